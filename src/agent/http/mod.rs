@@ -1,6 +1,6 @@
 //! The HTTP API (port 8500), as Consul's clients know it.
 //!
-//! A request comes in through `server.rs` (sockets, limits), which asks `router.rs` for the route and calls its handler.
+//! A request comes in through `connection.rs` and `server.rs` (sockets, limits), which asks `router.rs` for the route and calls its handler.
 //! Handlers use only what [`AgentHandle`] offers. `model::api` writes their JSON, `error.rs` chooses the status codes.
 //!
 //! A new endpoint needs a file with its handler, the line `mod …;` here and a line in the table of `router.rs`. The
@@ -13,6 +13,7 @@ mod cache;
 mod cache_control;
 mod catalog;
 mod config;
+mod connection;
 mod coordinate;
 mod error;
 mod event;

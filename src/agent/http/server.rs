@@ -1,39 +1,30 @@
 //! Sockets: bind, accept within limits, read requests with timeouts, stop gracefully.
 
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{CACHE_CONTROL, EXPECT};
 use hyper::http::request::Parts;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
 use hyper::{Method, Response, StatusCode};
-use hyper_util::rt::TokioIo;
 use nix::errno::Errno;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use super::connection::serve;
 use super::error::HttpError;
-use super::header_timeout::HeaderTimeout;
-use super::idle_timer::IdleTimer;
 use super::listeners::{Listeners, Stream};
 use super::permission::token_of;
 use super::request::{Query, Request, Waits};
 use super::response::{Answer, Body, deny_by_default};
 use super::router::{Route, Target, find};
-use super::sending::Sending;
 use super::{Api, Settings, cache, https, not_found, refusal, ui};
-use crate::agent::connection_limits::{self, Connections, Slot};
+use crate::agent::connection_limits::{self, Connections};
 use crate::agent::handle::AgentHandle;
 use crate::tasks::Spawner;
 
@@ -41,10 +32,6 @@ use crate::tasks::Spawner;
 const FLEET_LOCK: &str = "fleet-lock-protocol";
 /// The clients for whom proxies have passed the request on, the first one first.
 const FORWARDED_FOR: &str = "x-forwarded-for";
-/// Largest request header in bytes, with the request line: a key of 60 KiB in the URL fits.
-const HEAD_BYTES_MAX: usize = 64 * 1024;
-/// Most header fields of a request; clients send about ten.
-const HEADERS_MAX: usize = 100;
 /// Bytes of a refused body that are read and discarded: clients read the error only after they have sent the body.
 const DRAIN_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// How long open requests may continue when the agent stops. Blocking queries are answered at once.
@@ -176,7 +163,8 @@ pub async fn run(
                 match tls {
                     None => connections.spawn(serve(api, stream, slot, stop)),
                     Some(tls) => connections.spawn(async move {
-                        if let Some(stream) = https::handshake(stream, &tls, patience, &slot, &stop).await {
+                        let handshake = Box::pin(https::handshake(stream, &tls, patience, &slot, &stop));
+                        if let Some(stream) = handshake.await {
                             serve(api, stream, slot, stop).await;
                         }
                     }),
@@ -224,60 +212,12 @@ fn prepare(stream: &TcpStream) {
     }
 }
 
-async fn serve(
-    api: Arc<Api>,
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    slot: Arc<Slot>,
-    stop: CancellationToken,
-) {
-    let limits = &api.settings.limits;
-    let (idle_deadline, head_deadline) = (limits.idle_deadline, limits.head_deadline);
-    // Each request takes a reference to this pair, which only this connection has. Those to `api` are counted by all threads.
-    let both = Arc::new((api, Arc::clone(&slot)));
-    let service = service_fn(move |request| {
-        let both = Arc::clone(&both);
-        both.1.begin();
-        async move {
-            let (api, slot) = &*both;
-            let response = api.handle(request, slot.client()).await;
-            Ok::<_, Infallible>(response.map(|body| Sending::new(body, Arc::clone(slot))))
-        }
-    });
-    let stream = HeaderTimeout::new(stream, Arc::clone(&slot), head_deadline);
-    let connection = http1::Builder::new()
-        .timer(IdleTimer::default())
-        .header_read_timeout(idle_deadline)
-        .max_buf_size(HEAD_BYTES_MAX)
-        .max_headers(HEADERS_MAX)
-        .title_case_headers(true)
-        .serve_connection(TokioIo::new(stream), service);
-    tokio::pin!(connection);
-    let closing = async {
-        tokio::select! {
-            () = slot.closed_for_another() => slot.is_busy(),
-            () = stop.cancelled() => true,
-        }
-    };
-    // A set polls only what has woken it. Otherwise each request would look at both tokens, behind four locks.
-    let mut closing = FuturesUnordered::from_iter([closing]);
-    let ended = tokio::select! {
-        biased;
-        ended = connection.as_mut() => ended,
-        Some(may_finish) = closing.next() => {
-            if !may_finish {
-                return;
-            }
-            connection.as_mut().graceful_shutdown();
-            connection.await
-        }
-    };
-    if let Err(error) = ended {
-        tracing::debug!(%error, "an HTTP connection ended early");
-    }
-}
-
 impl Api {
-    async fn handle(&self, request: hyper::Request<Incoming>, client: Option<IpAddr>) -> Response<Body> {
+    pub(super) async fn handle(
+        &self,
+        request: hyper::Request<Incoming>,
+        client: Option<IpAddr>,
+    ) -> Response<Body> {
         let (mut head, body) = request.into_parts();
         let answer = match self.settings.access.check(&head.method, head.uri.path(), client) {
             Ok(()) => self.direct(&mut head, body, client).await,

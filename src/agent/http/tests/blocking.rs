@@ -123,3 +123,50 @@ async fn a_closed_connection_ends_its_blocking_query() {
     drop(client);
     until("the query has ended", || subject.replica.watched_topics() == 0).await;
 }
+
+#[tokio::test]
+async fn requests_behind_a_waiting_query_are_answered_after_it_in_their_order() {
+    let subject = Subject::start().await;
+    subject.expect_put("/v1/kv/other", "behind", 200, "true").await;
+    let behind = "GET /v1/kv/other?raw HTTP/1.1\r\nHost: t\r\n\r\n";
+    let mut client = subject.connect().await;
+    // How much of the next request comes with the query; the rest comes while that waits.
+    for (round, together) in [0, 1, 20, behind.len()].into_iter().enumerate() {
+        let index = subject.get("/v1/kv/a").await.index();
+        let (first, rest) = behind.split_at(together);
+        client.write(&format!("GET /v1/kv/a?raw&index={index} HTTP/1.1\r\nHost: t\r\n\r\n{first}")).await;
+        until("the query waits", || subject.replica.watched_topics() > 0).await;
+        client.write(rest).await;
+        subject.expect_put("/v1/kv/a", &round.to_string(), 200, "true").await;
+        assert_eq!(client.read(false).await.text(), round.to_string());
+        assert_eq!(client.read(false).await.text(), "behind");
+    }
+}
+
+#[tokio::test]
+async fn a_connection_is_kept_or_closed_after_a_wait_as_its_query_asked() {
+    let subject = Subject::start().await;
+    subject.expect_put("/v1/kv/a", "", 200, "true").await;
+    for (round, (version, field, is_kept)) in [
+        ("HTTP/1.1", "", true),
+        ("HTTP/1.1", "Connection: close\r\n", false),
+        ("HTTP/1.0", "", false),
+        ("HTTP/1.0", "Connection: Keep-Alive\r\n", true),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let index = subject.get("/v1/kv/a").await.index();
+        let mut client = subject.connect().await;
+        client.write(&format!("GET /v1/kv/a?raw&index={index} {version}\r\nHost: t\r\n{field}\r\n")).await;
+        let reply = client.read(false).await_in(&subject, ("/v1/kv/a", &round.to_string())).await;
+        assert!(reply.head.starts_with(version), "{}", reply.head);
+        assert_eq!(reply.text(), round.to_string());
+        if is_kept {
+            assert_eq!(client.send("GET", "/v1/kv/a?raw", "").await.text(), round.to_string());
+        } else {
+            let rest = tokio::time::timeout(DEADLINE, client.read_to_end()).await;
+            assert_eq!(rest.as_deref(), Ok(""), "{version} {field}");
+        }
+    }
+}

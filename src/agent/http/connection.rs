@@ -1,0 +1,240 @@
+//! One connection: its requests one after the other, until it is closed or the agent stops.
+//!
+//! Hyper has two buffers of 8 KiB for a connection, and most connections of an agent wait in a blocking query. So a connection is
+//! parked meanwhile: hyper gives the socket back, and only the query's handler is kept. When that has its answer, hyper gets the
+//! socket again, with a stand-in for the request in front of what the client has sent since.
+
+use std::convert::Infallible;
+use std::io::IoSlice;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::future::{BoxFuture, poll_immediate};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use hyper::body::{Body as _, Incoming};
+use hyper::header::CONNECTION;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response};
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio_util::sync::CancellationToken;
+
+use super::Api;
+use super::header_timeout::HeaderTimeout;
+use super::idle_timer::IdleTimer;
+use super::response::Body;
+use super::sending::Sending;
+use crate::agent::connection_limits::Slot;
+
+/// Largest request header in bytes, with the request line: a key of 60 KiB in the URL fits.
+const HEAD_BYTES_MAX: usize = 64 * 1024;
+/// Most header fields of a request; clients send about ten.
+const HEADERS_MAX: usize = 100;
+
+/// What the requests of one connection share. Each takes a reference to it; those to `api` are counted by all threads.
+struct Shared {
+    api: Arc<Api>,
+    slot: Arc<Slot>,
+    /// The query for which the connection is to be parked.
+    waiting: Mutex<Option<Waiting>>,
+    /// The answer to the stand-in.
+    answer: Mutex<Option<Response<Body>>>,
+}
+
+/// A blocking query without an answer so far.
+struct Waiting {
+    handler: BoxFuture<'static, Response<Body>>,
+    stand_in: Vec<u8>,
+}
+
+/// Answers the requests of a connection.
+pub(super) async fn serve(
+    api: Arc<Api>,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    slot: Arc<Slot>,
+    stop: CancellationToken,
+) {
+    let stream = HeaderTimeout::new(stream, Arc::clone(&slot), api.settings.limits.head_deadline);
+    let mut stream = Prefixed { prefix: Vec::new(), stream };
+    let shared = Arc::new(Shared { api, slot, waiting: Mutex::default(), answer: Mutex::default() });
+    // In a box, so that a parked connection has no memory for it.
+    while let Some((parked, mut waiting)) = Box::pin(exchange(stream, &shared, &stop)).await {
+        stream = parked;
+        let answer = tokio::select! {
+            biased;
+            answer = &mut waiting.handler => answer,
+            () = stream.closed() => return,
+        };
+        *shared.answer.lock() = Some(answer);
+        stream.prefix.splice(..0, waiting.stand_in);
+    }
+}
+
+/// Lets hyper have the connection until it ends, or is to be parked.
+async fn exchange<S>(
+    stream: Prefixed<S>,
+    shared: &Arc<Shared>,
+    stop: &CancellationToken,
+) -> Option<(Prefixed<S>, Waiting)>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let ours = Arc::clone(shared);
+    let service = service_fn(move |request| {
+        // Otherwise hyper may still hold a part of the answer before, to a client that sends requests without waiting.
+        let is_all_sent = !ours.slot.is_busy();
+        ours.slot.begin();
+        Arc::clone(&ours).respond(request, is_all_sent)
+    });
+    let mut connection = http1::Builder::new()
+        .timer(IdleTimer::default())
+        .header_read_timeout(shared.api.settings.limits.idle_deadline)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .max_headers(HEADERS_MAX)
+        .title_case_headers(true)
+        .serve_connection(TokioIo::new(stream), service);
+    let closing = async {
+        tokio::select! {
+            () = shared.slot.closed_for_another() => shared.slot.is_busy(),
+            () = stop.cancelled() => true,
+        }
+    };
+    // A set polls only what has woken it. Otherwise each request would look at both tokens, behind four locks.
+    let mut closing = FuturesUnordered::from_iter([closing]);
+    let waiting = std::future::poll_fn(|context| {
+        loop {
+            if let Poll::Ready(ended) = connection.poll_unpin(context) {
+                if let Err(error) = ended {
+                    tracing::debug!(%error, "an HTTP connection ended early");
+                }
+                return Poll::Ready(None);
+            }
+            if let Some(waiting) = shared.waiting.lock().take() {
+                return Poll::Ready(Some(waiting));
+            }
+            match closing.poll_next_unpin(context) {
+                Poll::Ready(Some(true)) => Pin::new(&mut connection).graceful_shutdown(),
+                Poll::Ready(Some(false)) => return Poll::Ready(None),
+                Poll::Ready(None) | Poll::Pending => return Poll::Pending,
+            }
+        }
+    });
+    let waiting = waiting.await?;
+    let parts = connection.into_parts();
+    let mut stream = parts.io.into_inner();
+    stream.prefix.splice(..0, parts.read_buf);
+    Some((stream, waiting))
+}
+
+impl Shared {
+    async fn respond(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+        may_park: bool,
+    ) -> Result<Response<Sending>, Infallible> {
+        let answer = self.answer.lock().take();
+        let response = match answer {
+            Some(answer) => answer,
+            None if may_park && is_blocking_query(&request) => self.answer_or_park(request).await,
+            None => self.api.handle(request, self.slot.client()).await,
+        };
+        Ok(response.map(|body| Sending::new(body, Arc::clone(&self.slot))))
+    }
+
+    /// Returns only if the query is answered at once.
+    async fn answer_or_park(&self, request: Request<Incoming>) -> Response<Body> {
+        let stand_in = stand_in(&request);
+        let (api, client) = (Arc::clone(&self.api), self.slot.client());
+        let mut handler = async move { api.handle(request, client).await }.boxed();
+        if let Some(response) = poll_immediate(&mut handler).await {
+            return response;
+        }
+        *self.waiting.lock() = Some(Waiting { handler, stand_in });
+        std::future::pending().await
+    }
+}
+
+/// Whether a request may wait for a change. A mistake here costs memory or a little time, and changes no answer.
+fn is_blocking_query(request: &Request<Incoming>) -> bool {
+    let waits = |pair: &str| pair.starts_with("index=") || pair.starts_with("hash=");
+    request.method() == Method::GET
+        && request.uri().query().is_some_and(|query| query.split('&').any(waits))
+        && request.body().is_end_stream()
+}
+
+/// A request whose answer hyper sends in the same form, and after which it keeps or closes the connection alike.
+fn stand_in(request: &Request<Incoming>) -> Vec<u8> {
+    let mut head = format!("GET / {:?}\r\n", request.version()).into_bytes();
+    for value in request.headers().get_all(CONNECTION) {
+        head.extend([b"Connection: ", value.as_bytes(), b"\r\n"].concat());
+    }
+    head.extend(b"\r\n");
+    head
+}
+
+/// A stream with bytes that are read before its own.
+struct Prefixed<S> {
+    prefix: Vec<u8>,
+    stream: S,
+}
+
+impl<S: AsyncRead + Unpin> Prefixed<S> {
+    /// Returns when the client has gone. As in hyper, that is not noticed behind a further request.
+    async fn closed(&mut self) {
+        if self.prefix.is_empty() {
+            let Ok(byte) = self.stream.read_u8().await else { return };
+            self.prefix.push(byte);
+        }
+        std::future::pending::<()>().await;
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Prefixed<S> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<std::io::Result<()>> {
+        let this = self.get_mut();
+        if this.prefix.is_empty() {
+            return Pin::new(&mut this.stream).poll_read(context, buffer);
+        }
+        let rest = this.prefix.split_off(this.prefix.len().min(buffer.remaining()));
+        buffer.put_slice(&std::mem::replace(&mut this.prefix, rest));
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Prefixed<S> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<std::io::Result<usize>> {
+        Pin::new(&mut self.get_mut().stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        Pin::new(&mut self.get_mut().stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        Pin::new(&mut self.get_mut().stream).poll_shutdown(context)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<std::io::Result<usize>> {
+        Pin::new(&mut self.get_mut().stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+}
