@@ -16,6 +16,7 @@ pub(crate) trait Client {
 }
 
 /// The results of a measurement.
+#[derive(Clone, Copy)]
 pub(crate) struct Load {
     /// Requests per second.
     pub(crate) rate: f64,
@@ -45,6 +46,35 @@ pub(crate) async fn run<C: Client>(mut clients: Vec<C>, servers: &[u32], time: D
         slowest: at(count * 99 / 100),
         cpu: used.as_secs_f64() * 1e6 / requests,
     })
+}
+
+/// Measurements of two things in turn. The speed of a shared machine changes from second to second, by more than they may differ.
+pub(crate) struct Rounds(Vec<[Load; 2]>);
+
+impl Rounds {
+    /// Lets `measure` run for the first (0) and the second (1) of them, in each round for a quarter of `time`.
+    pub(crate) async fn run(
+        count: usize,
+        time: Duration,
+        mut measure: impl AsyncFnMut(usize, Duration) -> Result<Load>,
+    ) -> Result<Self> {
+        let mut rounds = Vec::new();
+        for round in 0..count {
+            let first = round % 2;
+            let mut pair = [measure(first, time / 4).await?, measure(1 - first, time / 4).await?];
+            pair.rotate_left(first);
+            rounds.push(pair);
+        }
+        Ok(Self(rounds))
+    }
+
+    /// The round in which the ratio of this figure is the median.
+    pub(crate) fn median(&self, figure: fn(&Load) -> f64) -> [Load; 2] {
+        let mut rounds = self.0.clone();
+        let ratio = |[first, second]: &[Load; 2]| figure(first) / figure(second);
+        rounds.sort_by(|one, other| ratio(one).total_cmp(&ratio(other)));
+        rounds[rounds.len() / 2]
+    }
 }
 
 async fn all<C: Client>(clients: &mut [C], time: Duration) -> Result<Vec<Duration>> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 
 use super::agents::Cluster;
-use super::load::Load;
+use super::load::{Load, Rounds};
 use super::place::{Place, eventually};
 use super::process::{Running, corediscover, family};
 use super::table::{Better, Figure, Row};
@@ -19,7 +19,7 @@ const INSTANCES: usize = 3;
 /// Size of their answers.
 const BODY_BYTES: usize = 1024;
 /// The proxies are measured in turn this many times: a small difference would be lost in the noise of a single time.
-const ROUNDS: usize = 5;
+const ROUNDS: usize = 15;
 /// The least part of plain HAProxy's speed.
 const SHARE_MIN: f64 = 0.98;
 
@@ -43,26 +43,32 @@ pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
         servers.push((address, process));
     }
     let addresses: Vec<Ipv4Addr> = servers.iter().map(|(address, _)| *address).collect();
-    let proxies = [start_ours(place, &cluster)?, start_plain(place, &addresses)?];
+    let mut rows = Vec::new();
+    for flags in [&[][..], &["--no-resend"]] {
+        let proxies = [start_ours(place, &cluster, flags)?, start_plain(place, &addresses)?];
+        rows.extend(compare(&proxies, &[&["proxy"], flags].concat().join(" "), time).await?);
+    }
+    Ok(rows)
+}
+
+/// Measures ours, the first one, beside the second.
+async fn compare(proxies: &[Proxy; 2], title: &str, time: Duration) -> Result<Vec<Row>> {
     let mut ids = Vec::new();
-    for Proxy { address, process } in &proxies {
+    for Proxy { address, process } in proxies {
         let answers = async || http::once(*address, "GET", "/", b"").await;
         eventually("a proxy answers", answers).await.with_context(|| process.said())?;
         ids.push(family(process.id())?);
     }
-    let mut loads = [Vec::new(), Vec::new()];
-    for _ in 0..ROUNDS {
-        for ((proxy, ids), loads) in proxies.iter().zip(&ids).zip(&mut loads) {
-            let load = reads::read(proxy.address, "/", ids, time).await;
-            loads.push(load.with_context(|| proxy.process.said())?);
-        }
-    }
-    let [ours, plain] = &loads;
+    let rounds = Rounds::run(ROUNDS, time, async |which, time| {
+        let Proxy { address, process } = &proxies[which];
+        reads::read(*address, "/", &ids[which], time).await.with_context(|| process.said())
+    })
+    .await?;
     let row = |what: &str, unit, better: Better, value: fn(&Load) -> f64| {
-        let (ours, plain) = (median(ours, value), median(plain, value));
+        let [ours, plain] = rounds.median(value).map(|load| value(&load));
         let goal = if better == Better::More { plain * SHARE_MIN } else { plain / SHARE_MIN };
         Row {
-            what: format!("proxy, 3 instances, 64 connections: {what}"),
+            what: format!("{title}, 3 instances, 64 connections: {what}"),
             unit,
             better,
             ours: Figure::new("", ours),
@@ -76,19 +82,13 @@ pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
     ])
 }
 
-fn median(loads: &[Load], value: fn(&Load) -> f64) -> f64 {
-    let mut values: Vec<f64> = loads.iter().map(value).collect();
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
-}
-
 /// `corediscover proxy` at the client agent.
-fn start_ours(place: &Place, cluster: &Cluster) -> Result<Proxy> {
+fn start_ours(place: &Place, cluster: &Cluster, flags: &[&str]) -> Result<Proxy> {
     let (folder, address) = (place.folder("proxy")?, place.address());
     let mut command = Command::new(corediscover()?);
     command.args(["proxy", "--http-addr", &format!("{}:8500", cluster.agents[1].address)]);
     command.args(["--bind", &address.to_string(), "--http-port", "8500"]);
-    command.args(["--stats", &format!("{address}:1936"), "--run-dir"]).arg(folder.join("run"));
+    command.args(["--stats", &format!("{address}:1936"), "--run-dir"]).arg(folder.join("run")).args(flags);
     Ok(Proxy { address, process: Running::start(&mut command, &folder.join("log"))? })
 }
 

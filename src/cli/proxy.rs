@@ -51,6 +51,9 @@ pub(crate) struct Args {
     /// Expect the PROXY protocol from a load balancer in front, and take the clients' addresses from there.
     #[arg(long)]
     accept_proxy: bool,
+    /// Do not send a GET to another instance when the first one dies with it. Saves HAProxy a tenth of its processor time.
+    #[arg(long)]
+    no_resend: bool,
     /// Where HAProxy shows its statistics, at `/` for people and at `/metrics` for Prometheus.
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:1936")]
     stats: SocketAddr,
@@ -86,6 +89,7 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
         https_port: args.https_port,
         only_https: args.only_https,
         accept_proxy: args.accept_proxy,
+        resends: !args.no_resend,
         stats: args.stats,
     };
     logging::start("info")?;

@@ -1,5 +1,6 @@
 //! `corediscover proxy` with the real HAProxy: who answers at which URL, and what happens to clients when something changes.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -295,6 +296,27 @@ fn no_request_fails_while_instances_and_services_come_and_go() {
     assert!(requests.load(Ordering::Relaxed) > CHANGES, "{requests:?}");
     let configurations = proxy.log().matches("(configuration ").count();
     assert!((3..=6).contains(&configurations), "only new services need one: {}", proxy.log());
+}
+
+#[test]
+fn a_get_that_an_instance_drops_is_sent_to_another_one_unless_that_is_turned_off() {
+    for (flags, wanted) in [(&[][..], &[200][..]), (&["--no-resend"], &[200, 502])] {
+        let proxy = Proxy::start(flags);
+        let address = proxy.machine.address;
+        let nobody = TcpListener::bind((address, 0)).unwrap().local_addr().unwrap().port();
+        let dropping = TcpListener::bind((address, 0)).unwrap();
+        proxy.register("refuses", "web", nobody, json!({}));
+        proxy.register("drops", "web", dropping.local_addr().unwrap().port(), json!({}));
+        std::thread::spawn(move || {
+            for stream in dropping.incoming() {
+                head(&mut BufReader::new(stream.unwrap()));
+            }
+        });
+        proxy.register("answers", "web", instance(address, "web"), json!({}));
+        proxy.answers("web", "/", "web");
+        let statuses: BTreeSet<u16> = (0..12).map(|_| proxy.get("web", "/").unwrap().0).collect();
+        assert_eq!(Vec::from_iter(statuses), wanted, "{flags:?}");
+    }
 }
 
 #[test]

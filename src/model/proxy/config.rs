@@ -56,7 +56,8 @@ fn write(
     process: &Process,
 ) -> fmt::Result {
     global(text, limits, process)?;
-    http(text, settings, limits, &quoted(&process.map))?;
+    http(text, settings, limits)?;
+    routes(text, site, &quoted(&process.map))?;
     statistics(text, settings.stats)?;
     let (mut http, mut tcp) = (Vec::new(), Vec::new());
     for (name, backend) in &site.backends {
@@ -111,17 +112,19 @@ fn global(text: &mut String, limits: &Limits, process: &Process) -> fmt::Result 
     Ok(())
 }
 
-fn http(text: &mut String, settings: &Settings, limits: &Limits, map: &str) -> fmt::Result {
+fn http(text: &mut String, settings: &Settings, limits: &Limits) -> fmt::Result {
     let Limits { connect, client, server, .. } = limits;
+    let resend = if settings.resends { " empty-response" } else { "" };
     write!(
         text,
         "\ndefaults\n    \
          mode http\n    \
+         balance static-rr\n    \
          option forwardfor\n    \
          option idle-close-on-response\n    \
          option redispatch 1\n    \
          retries 3\n    \
-         retry-on conn-failure empty-response\n    \
+         retry-on conn-failure{resend}\n    \
          timeout connect {connect}\n    \
          timeout client {client}\n    \
          timeout server {server}\n    \
@@ -140,19 +143,44 @@ fn http(text: &mut String, settings: &Settings, limits: &Limits, map: &str) -> f
             writeln!(text, "    http-request redirect scheme https unless {{ ssl_fc }}")?;
         }
     }
-    // The key in the map: `HOST./PATH/`, in which a name without a domain ends with a dot too.
+    if settings.resends {
+        writeln!(text, "    http-request disable-l7-retry unless METH_GET")?;
+    }
+    forwarded(text, settings)
+}
+
+/// The header fields that tell instances how the client has asked. What is the same for all requests is not looked up for each.
+fn forwarded(text: &mut String, settings: &Settings) -> fmt::Result {
+    const SET: &str = "    http-request set-header X-Forwarded";
+    if settings.certificate.is_some() {
+        write!(text, "{SET}-Proto http unless {{ ssl_fc }}\n{SET}-Proto https if {{ ssl_fc }}\n")?;
+    } else {
+        writeln!(text, "{SET}-Proto http")?;
+    }
+    if settings.certificate.is_some() || settings.accept_proxy {
+        writeln!(text, "{SET}-Port %[dst_port]")
+    } else {
+        writeln!(text, "{SET}-Port {}", settings.http_port)
+    }
+}
+
+/// The end of the frontend for HTTP. The key in the map is `HOST./PATH/`, in which a name without a domain ends with a dot too.
+fn routes(text: &mut String, site: &Site, map: &str) -> fmt::Result {
+    const HOST: &str = "req.hdr(host),field(1,:),lower,rtrim(.)";
+    if site.reads_paths {
+        write!(
+            text,
+            "    http-request set-var(txn.path) path\n    \
+             http-request set-var(txn.backend) {HOST},concat(.,txn.path,/),map_beg({map})\n    \
+             http-request set-var(txn.backend) path,concat(/),map_beg({map}) unless {{ var(txn.backend) -m found }}\n    \
+             use_backend %[var(txn.backend)] if {{ var(txn.backend) -m found }}\n"
+        )?;
+    } else {
+        writeln!(text, "    use_backend %[{HOST},concat(./),map_beg({map},{UNKNOWN})]")?;
+    }
     write!(
         text,
-        "    http-request disable-l7-retry unless METH_GET\n    \
-         http-request set-header X-Forwarded-Proto http unless {{ ssl_fc }}\n    \
-         http-request set-header X-Forwarded-Proto https if {{ ssl_fc }}\n    \
-         http-request set-header X-Forwarded-Port %[dst_port]\n    \
-         http-request set-var(txn.path) path\n    \
-         http-request set-var(txn.backend) \
-         req.hdr(host),field(1,:),lower,rtrim(.),concat(.,txn.path,/),map_beg({map})\n    \
-         http-request set-var(txn.backend) path,concat(/),map_beg({map}) unless {{ var(txn.backend) -m found }}\n    \
-         use_backend %[var(txn.backend)] if {{ var(txn.backend) -m found }}\n    \
-         default_backend {UNKNOWN}\n\
+        "    default_backend {UNKNOWN}\n\
          \nbackend {UNKNOWN}\n    \
          http-request return status 404 content-type text/plain string \"No service has this name.\\n\"\n"
     )

@@ -26,6 +26,7 @@ pub(crate) fn answers(bytes: &[u8]) {
         certificate: None,
         only_https: false,
         accept_proxy: false,
+        resends: true,
         stats: ([127, 0, 0, 1], 1936).into(),
     };
     let process = Process {

@@ -47,6 +47,9 @@ pub struct Settings {
     pub only_https: bool,
     /// Whether a load balancer before the proxy tells the clients' addresses by the PROXY protocol.
     pub accept_proxy: bool,
+    /// Whether a GET goes to another instance when the first one closes the connection without an answer. HAProxy copies each
+    /// for that.
+    pub resends: bool,
     /// Where the statistics page is.
     pub stats: SocketAddr,
 }

@@ -32,6 +32,8 @@ pub struct Site {
     pub(super) backends: BTreeMap<String, Backend>,
     /// How URLs begin, and the backends that they lead to.
     pub(super) urls: BTreeMap<String, String>,
+    /// Whether it looks at the paths of requests. Where all URLs are whole hosts it saves that time.
+    pub(super) reads_paths: bool,
 }
 
 /// How a running HAProxy follows the catalog.
@@ -52,7 +54,7 @@ impl Site {
         let urls = groups
             .iter()
             .flat_map(|(name, group)| group.urls.iter().map(move |url| (url.clone(), name.clone())));
-        Self { backends: backends.collect(), urls: urls.collect() }
+        Self { backends: backends.collect(), urls: urls.collect(), reads_paths: has_paths(groups) }
     }
 
     /// The TCP ports that are open.
@@ -66,7 +68,7 @@ impl Site {
 
     /// Makes the state that of these groups, as far as the configuration allows it, and tells how.
     pub fn change(&mut self, groups: &Groups) -> Change {
-        let mut change = Change::default();
+        let mut change = Change { is_partial: !self.reads_paths && has_paths(groups), ..Change::default() };
         let mut leaving = Vec::new();
         let mut urls = BTreeMap::new();
         for (name, group) in groups {
@@ -109,6 +111,13 @@ impl Site {
         commands.extend(gone.map(|url| Command::Forget { url: url.clone() }));
         self.urls = urls;
     }
+}
+
+/// Whether any URL is more than a host (`NAME.` or `HOST./`).
+fn has_paths(groups: &Groups) -> bool {
+    let is_host =
+        |url: &str| url.split_once('/').is_none_or(|(host, path)| !host.is_empty() && path.is_empty());
+    !groups.values().flat_map(|group| &group.urls).all(|url| is_host(url))
 }
 
 impl Backend {
@@ -227,6 +236,17 @@ mod tests {
             (vec![serve(0, 101), serve(1, 102), serve(2, 103)], false)
         );
         assert!(site.change(&web(vec![tagged(&["grpc"])])).is_partial, "no place speaks HTTP/2");
+    }
+
+    #[test]
+    fn the_first_url_with_a_path_needs_a_new_configuration() {
+        for (tag, is_partial) in [("urlprefix-a.b/", false), ("urlprefix-a.b/x", true), ("urlprefix-/", true)]
+        {
+            let mut site = Site::new(&web(vec![tagged(&[])]));
+            assert_eq!(site.change(&web(vec![tagged(&[tag])])).is_partial, is_partial, "{tag}");
+        }
+        let mut site = Site::new(&web(vec![tagged(&["urlprefix-/x"])]));
+        assert!(!site.change(&web(vec![tagged(&["urlprefix-/x", "urlprefix-/y"])])).is_partial);
     }
 
     #[test]

@@ -12,6 +12,7 @@ pub(super) fn settings() -> Settings {
         certificate: None,
         only_https: false,
         accept_proxy: false,
+        resends: true,
         stats: ([127, 0, 0, 1], 1936).into(),
     }
 }
