@@ -9,7 +9,7 @@ use etcd_client::{Client as Etcd3, LockOptions};
 use super::agents::Cluster;
 use super::etcd::{self, Etcd};
 use super::http::{self, Connection};
-use super::load::{self, Client, Load};
+use super::load::{self, Client, Load, Rounds};
 use super::place::{Place, eventually};
 use super::table::{Better, Figure, Row};
 
@@ -20,61 +20,61 @@ const CREATE: &str = "/v1/session/create";
 const SESSION: &[u8] = br#"{"TTL": "60s", "Checks": []}"#;
 /// The same time for etcd, in seconds.
 const LEASE_SECONDS: i64 = 60;
+/// How often both are measured, in turn.
+const ROUNDS: usize = 7;
 /// How many times as fast as etcd it should be.
 const TIMES: f64 = 2.0;
 
 pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
-    let ours = ours(place, time).await?;
-    let peers = peers(place, time).await?;
+    let cluster = Cluster::start(place, 3, 0).await?;
+    let address = cluster.leader().address;
+    // The first session has to wait until the leader knows that every server understands it.
+    eventually("a session is created", async || http::once(address, "PUT", CREATE, SESSION).await).await?;
+    let etcd = Etcd::start(place, 3).await?;
     let mut rows = Vec::new();
-    for ((clients, ours), peer) in CLIENTS.iter().zip(&ours).zip(&peers) {
-        let row = |figure: &str, unit, better, pick: fn(&Load) -> f64, goal| Row {
-            what: format!("session, lock and release, 3 servers, {clients} at once: {figure}"),
-            unit,
-            better,
-            ours: Figure::new("", pick(ours)),
-            peers: vec![Figure::new("etcd", pick(peer))],
-            goal,
+    for clients in CLIENTS {
+        let rounds = Rounds::run(ROUNDS, time, async |which, time| match which {
+            0 => ours(&cluster, clients, time).await,
+            _ => peers(&etcd, clients, time).await,
+        })
+        .await?;
+        let row = |figure: &str, unit, better, pick: fn(&Load) -> f64, times: Option<f64>| {
+            let [ours, peer] = rounds.median(pick).map(|load| pick(&load));
+            Row {
+                what: format!("session, lock and release, 3 servers, {clients} at once: {figure}"),
+                unit,
+                better,
+                ours: Figure::new("", ours),
+                peers: vec![Figure::new("etcd", peer)],
+                goal: times.map(|times| peer * times),
+            }
         };
-        rows.push(if *clients == 1 {
-            row("median", "ms", Better::Less, |load| load.median, Some(peer.median / TIMES))
+        rows.push(if clients == 1 {
+            row("median", "ms", Better::Less, |load| load.median, Some(TIMES.recip()))
         } else {
-            row("throughput", "lock/s", Better::More, |load| load.rate, Some(peer.rate * TIMES))
+            row("throughput", "lock/s", Better::More, |load| load.rate, Some(TIMES))
         });
         rows.push(row("CPU of all servers", "µs/lock", Better::Less, |load| load.cpu, None));
     }
     Ok(rows)
 }
 
-async fn ours(place: &Place, time: Duration) -> Result<Vec<Load>> {
-    let cluster = Cluster::start(place, 3, 0).await?;
-    let address = cluster.leader().address;
-    // The first session has to wait until the leader knows that every server understands it.
-    eventually("a session is created", async || http::once(address, "PUT", CREATE, SESSION).await).await?;
-    let mut loads = Vec::new();
-    for count in CLIENTS {
-        let mut clients = Vec::new();
-        for number in 0..count {
-            let connection = Connection::open((address, 8500).into()).await?;
-            clients.push(Sessions { connection, key: format!("lock/{number}") });
-        }
-        loads.push(load::run(clients, &cluster.ids(), time).await?);
+async fn ours(cluster: &Cluster, count: usize, time: Duration) -> Result<Load> {
+    let mut clients = Vec::new();
+    for number in 0..count {
+        let connection = Connection::open((cluster.leader().address, 8500).into()).await?;
+        clients.push(Sessions { connection, key: format!("lock/{number}") });
     }
-    Ok(loads)
+    load::run(clients, &cluster.ids(), time).await
 }
 
-async fn peers(place: &Place, time: Duration) -> Result<Vec<Load>> {
-    let etcd = Etcd::start(place, 3).await?;
-    let mut loads = Vec::new();
-    for count in CLIENTS {
-        let mut clients = Vec::new();
-        for number in 0..count {
-            let connection = etcd::connect(etcd.leader()).await?;
-            clients.push(Leases { connection, name: format!("lock/{number}") });
-        }
-        loads.push(load::run(clients, &etcd.ids(), time).await?);
+async fn peers(etcd: &Etcd, count: usize, time: Duration) -> Result<Load> {
+    let mut clients = Vec::new();
+    for number in 0..count {
+        let connection = etcd::connect(etcd.leader()).await?;
+        clients.push(Leases { connection, name: format!("lock/{number}") });
     }
-    Ok(loads)
+    load::run(clients, &etcd.ids(), time).await
 }
 
 /// Creates a session, takes and releases a lock with it, and destroys it.

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use super::agents::Cluster;
 use super::etcd::{self, Etcd, StaleGets};
 use super::http::{self, Requests};
-use super::load::{self, Load};
+use super::load::{self, Load, Rounds};
 use super::place::Place;
 use super::table::{Better, Figure, Row};
 use super::{dns, echo};
@@ -20,11 +20,13 @@ const GOAL_CPU: f64 = 1e6 / 80_000.0;
 
 /// A default read may cost this many times as much as the same read with `?stale`.
 const DEFAULT_TIMES_MAX: f64 = 1.1;
+/// How often both are measured, in turn.
+const ROUNDS: usize = 9;
 /// The least part of bare hyper's rate, by CPU, at which a client agent answers reads of keys. It has to ask a server.
 const KEY_SHARE_MIN: f64 = 0.33;
 
-/// The reads: title, path, and whether they go to the client agent. A default read of the catalog stands behind the same
-/// read with `?stale`, with which it is compared.
+/// The reads: title, path, and whether they go to the client agent. A default read of the catalog is compared with the same
+/// read with `?stale`.
 const READS: &[(&str, &str, bool)] = &[
     ("health/service?passing&stale at a server", "/v1/health/service/web?passing&stale", false),
     ("health/service?passing (default) at the leader", "/v1/health/service/web?passing", false),
@@ -47,11 +49,20 @@ pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
 
     let etcd = etcd_reads(place, time).await?;
     let mut rows = Vec::new();
-    let mut stale: Option<Load> = None;
     let mut echoed: Option<(String, Load)> = None;
     for (title, path, client) in READS {
         let address = cluster.agents[usize::from(*client)].address;
-        let ours = read(address, path, &cluster.ids(), time).await?;
+        let (is_key, is_stale) = (path.starts_with("/v1/kv/"), path.ends_with("stale"));
+        let ids = cluster.ids();
+        let (ours, stale) = if is_key || is_stale {
+            (read(address, path, &ids, time).await?, None)
+        } else {
+            let paths =
+                [(*path).to_owned(), format!("{path}{}stale", if path.contains('?') { '&' } else { '?' })];
+            let measure = async |which: usize, time| read(address, &paths[which], &ids, time).await;
+            let [ours, stale] = Rounds::run(ROUNDS, time, measure).await?.median(|load| load.cpu);
+            (ours, Some(stale))
+        };
         let family = path.split('?').next().unwrap_or_default();
         if echoed.as_ref().is_none_or(|(echoed, _)| echoed != family) {
             let body = http::once(address, "GET", path, b"").await.context("no answer")?;
@@ -60,14 +71,13 @@ pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
         }
         let (_, ceiling) = echoed.as_ref().context("no ceiling was measured")?;
         let mut peers = vec![figure("bare hyper", ceiling)];
-        let (is_key, is_stale) = (path.starts_with("/v1/kv/"), path.ends_with("stale"));
         let mut goal = GOAL_CPU;
         if is_key {
             peers.push(figure("etcd linearizable=false", &etcd));
             if *client {
                 goal = ceiling.cpu / KEY_SHARE_MIN;
             }
-        } else if let Some(stale) = stale.take().filter(|_| !is_stale) {
+        } else if let Some(stale) = stale {
             peers.push(figure("the same ?stale", &stale));
             goal = stale.cpu * DEFAULT_TIMES_MAX;
         }
@@ -79,7 +89,6 @@ pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
             peers,
             goal: Some(goal),
         });
-        stale = is_stale.then_some(ours);
     }
     Ok(rows)
 }
