@@ -34,7 +34,7 @@ pub const GOSSIP_BIRTH_FORMAT: Format = Format::new(1);
 /// Pause between two timer events of the protocol.
 const TIMER_INTERVAL: Duration = Duration::from_millis(100);
 /// The same after the cluster has formed, so that an idle machine can sleep.
-const TIMER_INTERVAL_FORMED: Duration = Duration::from_secs(2);
+const TIMER_INTERVAL_FORMED: Duration = Duration::from_millis(2048);
 /// Timeout of a request; the protocol repeats unanswered ones.
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
 /// Queue length for requests of other servers: there are few, each with one request at a time.
@@ -137,8 +137,7 @@ pub(super) async fn run(
                 if !formed && let Some(cluster) = context.replica.load().cluster() {
                     formed = true;
                     driver.step(GossipEvent::Formed(cluster.clone()))?;
-                    timer = tokio::time::interval(TIMER_INTERVAL_FORMED);
-                    timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+                    timer = crate::host::timers::ticks(TIMER_INTERVAL_FORMED);
                 }
                 driver.step(GossipEvent::Timer)?;
             }

@@ -17,6 +17,7 @@ use super::handle::{
 };
 use super::sessions::SessionClock;
 use crate::host::platform::Platform;
+use crate::host::timers::next_tick;
 use crate::model::catalog::{Catalog, Command, Departure, Purpose, ServersCommand, Settlement};
 use crate::model::membership::{Member, MemberList};
 use crate::model::sync::servers::{
@@ -24,7 +25,7 @@ use crate::model::sync::servers::{
 };
 
 /// Time between checks of the servers when nothing seems to change: learners catch up meanwhile.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const LOOK_INTERVAL: Duration = Duration::from_millis(256);
 /// Pause after a change that failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait until the whole log is applied; if that takes longer, nothing is decided this time. A disk that is
@@ -116,16 +117,16 @@ impl Stewardship {
             let leader = leaders.borrow_and_update().as_ref().map(|leader| (leader.id, leader.here));
             let leads = leader.is_some_and(|(_, here)| here);
             let untold = leader.filter(|(id, here)| !here && told_by != Some(*id)).map(|(id, _)| id);
-            let wait = if leads {
+            let look_at = if leads {
                 tokio::select! {
                     biased;
                     () = stop.cancelled() => return Ok(()),
-                    wait = self.look() => wait,
+                    look_at = self.look() => look_at,
                 }
             } else {
                 let catalog = self.context.replica.snapshot();
                 self.steward.lock().follow(self.began.elapsed(), catalog.servers());
-                Duration::from_hours(1)
+                Instant::now() + Duration::from_hours(1)
             };
             tokio::select! {
                 biased;
@@ -134,7 +135,7 @@ impl Stewardship {
                 () = self.changed.notified() => {}
                 () = table.changed(), if !leads => {}
                 () = self.learn(), if untold.is_some() => told_by = untold,
-                () = tokio::time::sleep(wait) => {}
+                () = tokio::time::sleep_until(look_at) => {}
             }
         }
     }
@@ -201,27 +202,27 @@ impl Stewardship {
         self.steward.lock().step(self.began.elapsed(), &view)
     }
 
-    /// Carries out the next action, if there is one; returns the time until the next check.
-    async fn look(&self) -> Duration {
+    /// Carries out the next action, if there is one; returns the time of the next check.
+    async fn look(&self) -> Instant {
         let _turn = self.turn.lock().await;
         let facts = self.facts();
         // Usually the whole log is applied and there is nothing to do. Only an action needs to know what raft has taken since then,
         // and that question wakes raft up.
         if facts.catalog.index() >= self.context.server.log_end() && self.next_action(&facts).is_none() {
-            return LOOK_INTERVAL;
+            return next_tick(LOOK_INTERVAL);
         }
         let has_applied_all = self.has_applied_all().await;
         let facts = self.facts();
         let action = self.next_action(&facts).filter(|_| has_applied_all);
-        let Some(action) = action else { return LOOK_INTERVAL };
+        let Some(action) = action else { return next_tick(LOOK_INTERVAL) };
         match self.carry_out(&action).await {
             Ok(()) => {
                 audit(&action, &facts);
-                Duration::ZERO
+                Instant::now()
             }
             Err(error) => {
                 tracing::warn!(?action, "the servers could not be changed: {error}");
-                RETRY_INTERVAL
+                Instant::now() + RETRY_INTERVAL
             }
         }
     }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 /// The length of the first of Tokio's six wheels of timers.
 const COARSE: Duration = Duration::from_millis(64);
@@ -26,13 +26,38 @@ pub fn end_about(pause: Duration) -> Instant {
     START.lock().map_or(now + pause, |start| end_before(start, now, pause))
 }
 
+/// The latest multiple of `period` since the start, if the runtime has a known one.
+fn last_tick(period: Duration) -> Option<Instant> {
+    START.lock().map(|start| multiple_before(start, Instant::now(), period))
+}
+
+fn multiple_before(start: Instant, time: Instant, period: Duration) -> Instant {
+    let surplus = time.saturating_duration_since(start).as_nanos() % period.as_nanos();
+    time - u64::try_from(surplus).map_or(Duration::ZERO, Duration::from_nanos)
+}
+
+/// The next multiple of `period`, which is [`COARSE`] times a power of two. So all periodic work is done at the same moments.
+pub fn next_tick(period: Duration) -> Instant {
+    last_tick(period).unwrap_or_else(Instant::now) + period
+}
+
+/// Ticks at once, and then as [`next_tick`].
+pub fn ticks(period: Duration) -> Interval {
+    let mut ticks = tokio::time::interval_at(last_tick(period).unwrap_or_else(Instant::now), period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    ticks
+}
+
+/// How long before `now` the latest tick of such a period was.
+pub fn since_tick(now: Instant, period: Duration) -> Duration {
+    START.lock().map_or(Duration::ZERO, |start| now - multiple_before(start, now, period))
+}
+
 /// The last multiple before the end of a pause, unless that leaves hardly anything of it.
 fn end_before(start: Instant, now: Instant, pause: Duration) -> Instant {
     let end = now + pause;
-    let since_start = end.saturating_duration_since(start).as_micros();
-    let surplus =
-        u64::try_from(since_start % COARSE.as_micros()).map_or(Duration::ZERO, Duration::from_micros);
-    if surplus + COARSE > pause { end } else { end - surplus }
+    let multiple = multiple_before(start, end, COARSE);
+    if multiple < now + COARSE { end } else { multiple }
 }
 
 #[cfg(test)]

@@ -14,10 +14,12 @@ use tokio::time::{Instant, sleep_until};
 
 use super::state::ServerState;
 use super::timing::{ELECTION_MAX, HEARTBEAT};
-use crate::host::timers::end_about;
+use crate::host::timers::{end_about, next_tick};
 
 /// When to look again if nothing depends on time. Its length does not matter, since a change of the servers wakes the task.
 const IDLE: Duration = Duration::from_hours(1);
+/// Time between heartbeats from here: [`HEARTBEAT`], shortened to a period of [`next_tick`].
+const TICK: Duration = Duration::from_millis(128);
 
 impl ServerState {
     /// A message of the leader was accepted that had arrived at this time.
@@ -50,12 +52,13 @@ impl ServerState {
             let entry = self.raft.data_metrics().borrow_watched().last_log;
             let writes = std::mem::replace(&mut last_entry, entry) != entry;
             let since = heard.borrow_and_update().filter(|_| knows_leader);
-            let (on, pause) = if leads && is_alone {
-                (false, IDLE)
+            let (on, look_at) = if leads && is_alone {
+                (false, end_about(IDLE))
             } else if leads {
-                (writes, HEARTBEAT)
+                (writes, next_tick(TICK))
             } else {
-                follow(since.map(|at| at.elapsed()))
+                let (on, pause) = follow(since.map(|at| at.elapsed()));
+                (on, end_about(pause))
             };
             self.raft.runtime_config().tick(on);
             // Heartbeats from here wait behind writes, so while there are many, they are left to openraft.
@@ -69,7 +72,7 @@ impl ServerState {
                 biased;
                 changed = changes.changed() => if changed.is_err() { return },
                 changed = heard.changed() => if changed.is_err() { return },
-                () = sleep_until(end_about(pause)) => {}
+                () = sleep_until(look_at) => {}
             }
         }
     }

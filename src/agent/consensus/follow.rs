@@ -11,12 +11,14 @@ use super::feed::Missed;
 use super::state::ServerState;
 use crate::agent::rpc::encode;
 use crate::agent::rpc::messages::FollowEvent;
-use crate::host::timers::end_about;
+use crate::host::timers::next_tick;
 use crate::model::catalog::Depth;
 use crate::model::pace;
 
 /// Time between keep-alive events.
-pub(super) const ALIVE_PAUSE: Duration = Duration::from_millis(500);
+const ALIVE_PAUSE: Duration = Duration::from_millis(512);
+/// The same in a large cluster: half of the silence after which a follower gives up.
+const ALIVE_PAUSE_LARGE: Duration = Duration::from_millis(1024);
 /// The pause after commands were sent, for each follower of this server: each write costs work on all of them, so many writes
 /// are sent together. A write after a quiet moment is sent at once.
 const FOLLOWER_PACE: Duration = Duration::from_micros(300);
@@ -56,7 +58,7 @@ pub(super) async fn stream(
                     biased;
                     changed = discovery.changed() => changed?,
                     // The replica changes a moment after the feed and does not wake this task, so look again.
-                    () = sleep_until(end_about(ALIVE_PAUSE)) => {}
+                    () = sleep_until(next_tick(ALIVE_PAUSE)) => {}
                     () = events.closed() => return Ok(()),
                 }
                 continue;
@@ -91,8 +93,10 @@ pub(super) async fn stream(
                 }
             }
         }
+        let is_large = state.replica.load().node_count() > pace::MEMBERS_WITHOUT_PAUSE;
+        let alive_pause = if is_large { ALIVE_PAUSE_LARGE } else { ALIVE_PAUSE };
         // Where something changes all the time, the stream is never idle.
-        if alive || alive_at.elapsed() >= ALIVE_PAUSE {
+        if alive || alive_at.elapsed() >= alive_pause {
             let event = FollowEvent::Alive { index: have.unwrap_or(0), freshness: state.freshness() };
             send(&event).await?;
             alive_at = Instant::now();
@@ -106,7 +110,7 @@ pub(super) async fn stream(
                 }
                 false
             }
-            () = sleep_until(end_about(ALIVE_PAUSE)) => true,
+            () = sleep_until(next_tick(alive_pause)) => true,
             () = events.closed() => return Ok(()),
         };
     }

@@ -4,6 +4,7 @@
 //! [`crate::agent::handle::Consensus`]. Which machines should be servers is decided elsewhere.
 
 mod clock;
+mod commit_notices;
 #[cfg(test)]
 mod crash_tests;
 mod data;

@@ -7,18 +7,22 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::Stream;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use openraft::RaftNetworkV2;
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{Backoff, RPCOption, RaftNetworkFactory};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
+use super::commit_notices;
 use super::types::{NodeId, Peer, SnapshotMeta, TypeConfig, Vote};
 use crate::agent::rpc::{Channel, Identity, Method, RpcError, decode, encode};
 use crate::model::membership::{MemberList, MemberStatus};
@@ -48,6 +52,8 @@ pub(super) struct Channels {
     /// All channels in use, including those that are not shared.
     opened: Mutex<Vec<(NodeId, Weak<Channel>)>>,
     book: Mutex<AddressBook>,
+    /// See [`Channels::tell_commits_now`].
+    urgent: Arc<Notify>,
 }
 
 /// The addresses of the servers according to gossip. Raft's configuration learns a new address only from a leader:
@@ -95,7 +101,13 @@ impl Channels {
             known: Mutex::default(),
             opened: Mutex::default(),
             book: Mutex::default(),
+            urgent: Arc::default(),
         })
+    }
+
+    /// Sends the notices of commits that are held back, because a read at a follower waits for them.
+    pub(super) fn tell_commits_now(&self) {
+        self.urgent.notify_waiters();
     }
 
     /// Takes the addresses of servers from `members` from now on. Requests that wait for a server at its old address
@@ -211,6 +223,8 @@ pub(super) struct SnapshotPiece {
 /// The answer to a piece: `None` until the last one.
 pub(super) type SnapshotAnswer = Option<SnapshotResponse<TypeConfig>>;
 
+type AppendResults<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+
 impl Network {
     /// The channel to the current address of the server.
     fn channel(&mut self) -> Arc<Channel> {
@@ -256,6 +270,18 @@ impl RaftNetworkV2<TypeConfig> for Network {
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.ask(Method::RaftAppend, &rpc, APPEND_WAIT).await
+    }
+
+    fn stream_append<S>(
+        &mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'_, Result<AppendResults<'_>, RPCError<TypeConfig>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+    {
+        let input = commit_notices::merged(input, Arc::clone(&self.channels.urgent));
+        stream_append_sequential(self, input, option)
     }
 
     async fn vote(

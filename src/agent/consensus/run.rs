@@ -19,14 +19,14 @@ use super::write::Write;
 use crate::agent::handle::ReadMode;
 use crate::agent::telemetry::{RAFT_CANDIDATE, RAFT_LAST_CONTACT, RAFT_LEADER};
 use crate::hint::WithHint as _;
-use crate::host::timers::end_about;
+use crate::host::timers::next_tick;
 use crate::model::catalog::Command;
 use crate::model::names::ClusterId;
 
 /// Bytes of commands in the log, and so in memory, above which it is compacted regardless of the number of entries.
 const LOG_BYTES_MAX: usize = 64 << 20;
 /// Time between checks of raft's health and of the log's size.
-const LOOK_PAUSE: Duration = Duration::from_millis(500);
+const LOOK_PAUSE: Duration = Duration::from_millis(512);
 /// Pause before the birth of a cluster is proposed again.
 const BIRTH_RETRY: Duration = Duration::from_millis(50);
 impl ServerState {
@@ -47,7 +47,7 @@ impl ServerState {
                 Ok(()) = space.changed() => {}
                 changed = changes.changed() => if changed.is_err() { break self.health() },
                 () = sleep_until(look_at) => {
-                    look_at = end_about(LOOK_PAUSE);
+                    look_at = next_tick(LOOK_PAUSE);
                     if let Err(error) = self.health() { break Err(error) }
                     self.measure_contact();
                     self.compact(&mut compacted).await;

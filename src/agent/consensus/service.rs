@@ -90,6 +90,7 @@ impl Service {
             }
             Method::ReadIndexHere => {
                 let question: ReadIndexQuestion = decode(&body)?;
+                state.channels.tell_commits_now();
                 let answer: ReadIndexAnswer =
                     state.read_index_here(question.mode).await.map(|index| ReadIndex { index, discovery: 0 });
                 encode(&answer)

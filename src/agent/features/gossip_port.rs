@@ -8,18 +8,18 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::handle::{AgentHandle, Order};
+use crate::host::timers;
 use crate::model::membership::{Member, MemberStatus};
 use crate::model::sync::{Blocked, GossipPort, plan_gossip_port};
 
 /// Between two looks.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+const LOOK_INTERVAL: Duration = Duration::from_millis(2048);
 /// Equal results in a row that count. A machine that has just started, or whose last other machine has, has one or two.
 const LOOKS_MIN: u32 = 3;
-/// Every member is probed at least twice a second, and gets an answer to each of its own probes.
+/// Every member is probed about once a second or more often, and gets an answer to each of its own probes.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// A leader that was heard by RPC within this time is alive.
 const CONTACT_MAX: Duration = Duration::from_secs(5);
@@ -28,8 +28,7 @@ const ASKED_MAX: usize = 8;
 
 /// Runs until the agent stops.
 pub(super) async fn run(agent: AgentHandle, stop: CancellationToken) -> anyhow::Result<()> {
-    let mut look = tokio::time::interval(LOOK_INTERVAL);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut look = timers::ticks(LOOK_INTERVAL);
     let work = async {
         let (mut last, mut looks) = (None, 0);
         loop {

@@ -15,7 +15,7 @@ use crate::agent::rpc::messages::{FollowEvent, FollowQuestion};
 use crate::agent::rpc::{Channel, Connection, Method, decode, encode};
 use crate::model::catalog::{Catalog, Changes, Command, TableCommand};
 
-/// A stream that is silent for this long is closed: four keep-alive events were missed.
+/// A stream that is silent for this long is closed: four keep-alive events were missed, in a large cluster two.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// How long a client stays at a server without contact to a leader if there are others: the network may have failed between the
 /// servers only. Longer than an election, and than a request waits for a leader.

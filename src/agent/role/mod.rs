@@ -34,6 +34,7 @@ use super::membership::Gossip;
 use super::rpc::{Identity, Link, Listener, Router};
 use crate::host::disk::may_fit;
 use crate::host::site::Site;
+use crate::host::timers;
 use crate::model::catalog::Nomination;
 use crate::model::election::Incarnation;
 use crate::model::names::ClusterId;
@@ -41,7 +42,7 @@ use crate::model::sync::servers::Standing;
 use crate::tasks::Spawner;
 
 /// How often a server without contact to a leader asks whether it still belongs to the servers.
-const STANDING_INTERVAL: Duration = Duration::from_secs(1);
+const STANDING_INTERVAL: Duration = Duration::from_millis(1024);
 /// How often a nominated machine checks whether it has become a voter.
 const PROMOTION_INTERVAL: Duration = Duration::from_millis(50);
 /// Pause after a failed promotion, for example because the RPC port is in use or the disk is full.
@@ -253,8 +254,7 @@ impl Roles {
         let asker = Asker::new(running.identity.clone(), running.group.clone());
         let part = self.part();
         let mut has_told = false;
-        let mut look = tokio::time::interval(STANDING_INTERVAL);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut look = timers::ticks(STANDING_INTERVAL);
         loop {
             look.tick().await;
             let settled = running.server.is_in_touch() && running.server.votes();

@@ -14,15 +14,16 @@ use crate::agent::consensus::{self, Peer};
 use crate::agent::handle::OrderError;
 use crate::agent::rpc::{Identity, Listener, Router};
 use crate::hint::causes;
+use crate::host::timers::next_tick;
 use crate::model::catalog::Catalog;
 use crate::model::membership::MemberStatus;
 use crate::model::names::ClusterId;
 use crate::model::sync::servers::{ServerMember, TAG_EPOCH};
 
 /// How often to ask servers that may be of a successor, besides each change of the members.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const LOOK_INTERVAL: Duration = Duration::from_millis(1024);
 /// The same while no member is such a server.
-const CALM_INTERVAL: Duration = Duration::from_secs(5);
+const CALM_INTERVAL: Duration = Duration::from_millis(4096);
 
 /// The ancestry of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,7 +70,7 @@ impl Roles {
                     std::future::pending::<()>().await;
                 }
             };
-            let _timed_out = tokio::time::timeout(pause, somebody_new).await.is_err();
+            let _timed_out = tokio::time::timeout_at(next_tick(pause), somebody_new).await.is_err();
             pause = LOOK_INTERVAL;
             // An agent that has just joined a successor still has the old cluster's catalog. An agent that lost
             // contact right after the founding has no cluster in its catalog, only in its birth certificate.

@@ -58,6 +58,8 @@ struct Waiting {
     jobs: VecDeque<Job>,
     /// The newest committed position that is not written yet; it is written together with the next job.
     committed: Option<LogId>,
+    /// Whether the writer's thread waits without a time limit.
+    is_idle: bool,
     stop: bool,
     failed: Option<Failure>,
 }
@@ -120,8 +122,14 @@ impl Queue {
 
     /// Queues the committed position. It is written with the next job, or alone after a short time.
     pub(super) fn put_committed(&self, committed: LogId) {
-        self.waiting.lock().committed = Some(committed);
-        self.ring();
+        let mut waiting = self.waiting.lock();
+        waiting.committed = Some(committed);
+        // This follows every write, and a thread with a time limit would wake up only to wait on.
+        if waiting.is_idle {
+            self.changed.notify_one();
+        }
+        drop(waiting);
+        self.woken.notify_one();
     }
 
     /// Refuses new jobs; the writer ends after those in the queue.
@@ -191,7 +199,11 @@ impl Queue {
                     return Wake::Pause;
                 }
                 Some(_) => {}
-                None => self.changed.wait(&mut waiting),
+                None => {
+                    waiting.is_idle = true;
+                    self.changed.wait(&mut waiting);
+                    waiting.is_idle = false;
+                }
             }
         }
         Wake::Work

@@ -1,0 +1,121 @@
+//! Lets the next entry carry the news of a commit while writes follow each other closely.
+//!
+//! Raft tells each follower of a commit by a request without entries, and the next entry waits for its answer. For a client that
+//! writes one thing after the other, as for a lock, that doubles the requests. A lone write is told at once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt as _};
+use openraft::raft::AppendEntriesRequest;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until};
+
+use super::types::TypeConfig;
+
+/// Entries that are sent within this time of each other are a series. Also the longest delay of a notice.
+const SERIES_GAP: Duration = Duration::from_millis(2);
+
+type Request = AppendEntriesRequest<TypeConfig>;
+
+/// The requests for one follower.
+struct Requests<S> {
+    input: S,
+    urgent: Arc<Notify>,
+    last_entries: Option<Instant>,
+    /// Until when the next entries of a series are expected.
+    expected_until: Option<Instant>,
+}
+
+/// The same requests, without the notices that a later request makes unnecessary. `urgent` ends the wait for that one.
+pub(super) fn merged<S>(input: S, urgent: Arc<Notify>) -> impl Stream<Item = Request> + Send + Unpin + 'static
+where
+    S: Stream<Item = Request> + Send + Unpin + 'static,
+{
+    let requests = Requests { input: input.fuse(), urgent, last_entries: None, expected_until: None };
+    Box::pin(futures_util::stream::unfold(requests, |mut requests| async move {
+        requests.next().await.map(|request| (request, requests))
+    }))
+}
+
+impl<S: Stream<Item = Request> + Unpin> Requests<S> {
+    async fn next(&mut self) -> Option<Request> {
+        let mut request = self.input.next().await?;
+        if request.entries.is_empty()
+            && let Some(until) = self.expected_until.take()
+        {
+            // A later request begins at the same place of the log, and its commit is no older.
+            tokio::select! {
+                biased;
+                later = self.input.next() => request = later.unwrap_or(request),
+                () = self.urgent.notified() => {}
+                () = sleep_until(until) => {}
+            }
+        }
+        if !request.entries.is_empty() {
+            let now = Instant::now();
+            let is_series = self.last_entries.replace(now).is_some_and(|last| now - last < SERIES_GAP);
+            self.expected_until = is_series.then_some(now + SERIES_GAP);
+        }
+        Some(request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use futures_util::StreamExt as _;
+    use openraft::EntryPayload;
+    use tokio::sync::Notify;
+    use tokio::time::{Instant, sleep_until};
+
+    use super::{Request, merged};
+    use crate::agent::consensus::types::{Entry, LogId, Vote};
+
+    /// At which millisecond a request is made or sent, whether it has an entry, and its commit.
+    type Sent = (u64, bool, u64);
+
+    /// What a follower gets of these requests, if a read waits for it at `urgent_at`.
+    async fn sent(made: &'static [Sent], urgent_at: u64) -> Vec<Sent> {
+        let begin = Instant::now();
+        let at = move |milliseconds| sleep_until(begin + Duration::from_millis(milliseconds));
+        let input = futures_util::stream::iter(made).then(move |&(time, has_entry, commit)| async move {
+            at(time).await;
+            let entry = Entry { log_id: LogId::new_term_index(1, commit + 1), payload: EntryPayload::Blank };
+            let last = Some(LogId::new_term_index(1, commit));
+            let entries = has_entry.then_some(entry).into_iter().collect();
+            Request { vote: Vote::new_committed(1, 1), prev_log_id: last, entries, leader_commit: last }
+        });
+        let urgent = Arc::new(Notify::new());
+        let output = merged(Box::pin(input), Arc::clone(&urgent)).map(|request| {
+            let time = u64::try_from(begin.elapsed().as_millis()).unwrap();
+            (time, !request.entries.is_empty(), request.leader_commit.unwrap().index)
+        });
+        let reading = async {
+            at(urgent_at).await;
+            urgent.notify_waiters();
+        };
+        tokio::join!(output.collect(), reading).0
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_commits_of_single_writes_are_told_at_once() {
+        let made = &[(0, true, 0), (0, false, 1), (9, true, 1), (9, false, 2), (20, true, 2)];
+        assert_eq!(sent(made, 99).await, made);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn in_a_series_only_the_last_commit_has_a_request_of_its_own() {
+        let made = &[(0, true, 0), (1, true, 1), (1, false, 2), (2, true, 2), (2, false, 3), (20, true, 3)];
+        let series = [(0, true, 0), (1, true, 1), (2, true, 2)];
+        assert_eq!(sent(made, 99).await, [&series[..], &[(4, false, 3), (20, true, 3)]].concat());
+        assert_eq!(sent(made, 3).await, [&series[..], &[(3, false, 3), (20, true, 3)]].concat());
+        assert_eq!(
+            sent(&made[..5], 99).await,
+            [&series[..], &[(2, false, 3)]].concat(),
+            "none is lost at the end"
+        );
+    }
+}
