@@ -193,8 +193,9 @@ impl ClusterNode {
         leader::follow_dead_nodes(name, self.replica.clone(), members, dead_nodes.clone(), &self.spawner);
         let stop = self.spawner.stop_token();
         if let Some(data_dir) = self.settings.data_dir.clone() {
-            let disk = self.site.disk.clone();
-            self.spawner.start("peers", members::remember(gossip.clone(), disk, data_dir, stop.clone()));
+            let (disk, platform) = (self.site.disk.clone(), self.site.platform.clone());
+            let remembering = members::remember(gossip.clone(), disk, platform, data_dir, stop.clone());
+            self.spawner.start("peers", remembering);
         }
         let (sender, state) = watch::channel(AgentState::default());
         let ended = plain_text::end_when_all_have_the_key(

@@ -13,6 +13,7 @@ use super::handle::ClusterKeys;
 use super::membership::Gossip;
 use crate::host::disk::Disk;
 use crate::host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
+use crate::host::platform::Platform;
 use crate::host::versioned::{Format, VersionedError};
 use crate::model::catalog::Catalog;
 use crate::model::membership::{MemberList, MemberStatus, TAG_BOUND, TAG_KEYS, TAG_ORIGIN};
@@ -192,6 +193,7 @@ pub(super) fn remembered(disk: &dyn Disk, data_dir: Option<&PathBuf>) -> anyhow:
 pub(super) async fn remember(
     gossip: Gossip,
     disk: Arc<dyn Disk>,
+    platform: Arc<dyn Platform>,
     data_dir: PathBuf,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
@@ -204,7 +206,9 @@ pub(super) async fn remember(
         let mut rest = Duration::ZERO;
         if written.as_ref() != Some(&addresses) && !addresses.is_empty() {
             let bytes = PEERS_FORMAT.encode(&addresses)?;
-            match write_atomic_on(&*disk, &path, &bytes, MODE_PRIVATE) {
+            let (disk, path) = (Arc::clone(&disk), path.clone());
+            // On a thread of the runtime, a slow disk could hold up the answers to probes.
+            match platform.blocking(move || write_atomic_on(&*disk, &path, &bytes, MODE_PRIVATE)).await? {
                 Ok(()) => {
                     written = Some(addresses);
                     rest = pace::pause(gossip.members().len(), SAVE_PACE);

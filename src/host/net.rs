@@ -20,6 +20,9 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 #[cfg(test)]
 use crate::simulation::network as simulated;
 
+/// Connections that may wait to be accepted. With the usual 128, a server that hundreds of agents join at once would seem to be
+/// off.
+const BACKLOG: u32 = 4096;
 /// Receive buffer of a UDP socket in bytes. When hundreds of agents start at once, more gossip arrives before it can be read
 /// than fits into the usual 208 KiB.
 const RECEIVE_BUFFER_BYTES: usize = 2 << 20;
@@ -51,9 +54,15 @@ impl Network {
     ///
     /// # Errors
     /// For this and all other methods: the operating system's errors.
+    #[allow(clippy::unused_async, reason = "as the other ways to open a socket; it needs the runtime too")]
     pub async fn listen(&self, at: SocketAddr) -> io::Result<Listener> {
         match self {
-            Self::Host => TcpListener::bind(at).await.map(Listener::Host),
+            Self::Host => {
+                let socket = if at.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+                socket.set_reuseaddr(true)?;
+                socket.bind(at)?;
+                socket.listen(BACKLOG).map(Listener::Host)
+            }
             #[cfg(test)]
             Self::Simulated(host) => host.listen(at).map(Listener::Simulated),
         }

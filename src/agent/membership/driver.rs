@@ -74,8 +74,9 @@ pub(super) struct Driver {
 }
 
 impl Driver {
+    /// `started` is time 0 of the state machine.
     pub(super) fn new(
-        swim: Swim,
+        (swim, started): (Swim, Instant),
         udp: Datagrams,
         streams: Streams,
         members: watch::Sender<MemberList>,
@@ -86,7 +87,7 @@ impl Driver {
         let secured = Secured::default();
         Self {
             swim,
-            started: Instant::now(),
+            started,
             udp,
             streams,
             members,
@@ -177,6 +178,10 @@ impl Driver {
         match report {
             Report::Request { bytes, reply } => {
                 *self.heard.lock() = Instant::now();
+                // Its connection has timed out. An agent that is that busy would never catch up if it answered those too.
+                if reply.is_closed() {
+                    return;
+                }
                 let stream = self.next_number();
                 self.questions.insert(stream, reply);
                 self.step(Input::StreamRequest { stream, bytes });

@@ -28,11 +28,12 @@ use crate::agent::handle::{ClusterKeys, JoinReport, NoSuchMember, RoundTrips, Us
 use crate::host::interfaces::not_bound;
 use crate::host::net::{Datagrams, Listener, Network};
 use crate::host::platform::Platform;
+use crate::host::timers;
 use crate::model::doctor::other_cluster::key_there;
 use crate::model::key_ring::RingState;
 use crate::model::membership::{
     Config, JoinFailure, Locked, Member, MemberList, MemberStatus, OtherCluster, StreamFailure, Swim,
-    TAG_KEYS, Tags, UserEvent,
+    TAG_KEYS, TICK, Tags, UserEvent,
 };
 use crate::model::sync::servers::ServerMember;
 use crate::tasks::Spawner;
@@ -194,6 +195,8 @@ impl Gossip {
             !advertise.ip().is_unspecified() && advertise.port() != 0,
             "{advertise} cannot be advertised: others could not reach it"
         );
+        let started = Instant::now();
+        let config = Config { tick_offset: timers::since_tick(started, TICK), ..config };
         let swim = Swim::new(config, name.clone(), advertise, tags, seed);
         let (members_sender, members) = watch::channel(swim.members());
         let (commands, commands_receiver) = mpsc::channel(COMMANDS_WAITING_MAX);
@@ -204,7 +207,7 @@ impl Gossip {
         let (round_trips, user_events) = (RoundTrips::default(), UserEvents::default());
         let heard = Arc::new(Mutex::new(Instant::now()));
         let driver = Driver::new(
-            swim,
+            (swim, started),
             bound.udp,
             streams,
             members_sender,

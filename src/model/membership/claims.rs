@@ -131,8 +131,9 @@ impl Swim {
             claim: Some(Mark::of(&encode_claim(&claim))),
         };
         self.note_ring_of(&record);
+        let is_passed_on = self.passes_on(name, &record);
         self.members.put(name, record);
-        if !self.first_contact {
+        if is_passed_on {
             self.tell(&claim);
         }
     }
@@ -180,6 +181,8 @@ impl Swim {
             known.since = now;
         });
         self.suspicions.insert(name.clone(), Suspicion::new(self.now, accuser.clone(), *evidence));
+        // Its neighbours may have died with it.
+        self.probe_at = self.probe_at.min(self.next_turn());
         self.tell(claim);
         if *accuser == self.name {
             self.ask_to_confirm(name);
@@ -208,7 +211,7 @@ impl Swim {
         let due: Vec<String> = self
             .suspicions
             .iter()
-            .filter(|(_, suspicion)| suspicion.deadline(others, &self.config) <= self.now)
+            .filter(|(_, suspicion)| suspicion.deadline(others, &self.config, self.awareness) <= self.now)
             .map(|(name, _)| name.clone())
             .collect();
         for name in due {

@@ -2,7 +2,7 @@
 //!
 //! Release 0.1 drops whole datagrams with an unknown message or field, so this format stays as it is; see `format_2`.
 
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize as _, Serialize, de::DeserializeOwned};
 
 use super::member::NAME_BYTES_MAX;
 use super::message::{Claim, Entry, Frame, Head, Message};
@@ -14,6 +14,8 @@ pub const PROTOCOL_VERSION: u8 = 1;
 pub const DATAGRAM_BYTES_MAX: usize = 1400;
 /// Longest frame in bytes: [`MEMBERS_MAX`] members with the longest tags.
 pub const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Room for a member in a frame, with the usual tags.
+const ENTRY_BYTES_USUAL: usize = 256;
 /// How deep values may nest; ours have five levels. Deeper ones could overflow the stack of the decoder.
 const DEPTH_MAX: usize = 16;
 /// Most members that are kept; ten times the size that the design is made for.
@@ -127,14 +129,20 @@ pub(super) fn decode_datagram(bytes: &[u8], members: &Roster) -> Result<(Head, V
 /// One side of a conversation over TCP.
 pub(super) fn encode_frame(frame: &Frame) -> Vec<u8> {
     let mut bytes = vec![PROTOCOL_VERSION];
-    bytes.extend(encode(frame));
+    if let Frame::Sync { entries, .. } = frame {
+        bytes.reserve(entries.len() * ENTRY_BYTES_USUAL);
+    }
+    rmp_serde::encode::write(&mut bytes, frame).expect("as in `encode`");
     bytes
 }
 
 /// The opposite of [`encode_frame`].
 pub(super) fn decode_frame(bytes: &[u8]) -> Result<Frame, CodecError> {
-    let Some((&PROTOCOL_VERSION, mut rest)) = bytes.split_first() else { return Err(CodecError::Version) };
-    let frame: Frame = decode(&mut rest)?;
+    let Some((&PROTOCOL_VERSION, rest)) = bytes.split_first() else { return Err(CodecError::Version) };
+    // Unlike `decode`, this copies no string before it is read.
+    let mut decoder = rmp_serde::Deserializer::from_read_ref(rest);
+    decoder.set_max_depth(DEPTH_MAX);
+    let frame = Frame::deserialize(&mut decoder).map_err(|error| CodecError::Malformed(error.to_string()))?;
     if let Frame::Sync { from, entries } = &frame {
         check_name(from)?;
         if entries.len() > MEMBERS_MAX {

@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use crate::model::pace::MEMBERS_WITHOUT_PAUSE;
 
+/// Probes begin at multiples of this time, or of its half or quarter, at which the process wakes up for its other periodic work too.
+pub const TICK: Duration = Duration::from_millis(1024);
+
 /// How long a suspect has to refute: `least` when enough other members confirm the suspicion, `most` when none does, `alone`
 /// when there is no other member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,12 +20,16 @@ pub struct Patience {
 }
 
 /// All that can be tuned. The defaults find a machine that lost its power within 3 s on every other machine:
-/// at most 0.5 s until its neighbour probes it, 0.5 s for that probe, 1 s of suspicion, 0.3 s of gossip.
+/// at most 0.5 s until its neighbour probes it (1 s in a large cluster), 0.5 s for that probe, 1 s of suspicion, 0.3 s of gossip.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// How often the ring neighbour is probed. Another member is probed as often, half an interval later.
-    /// Each member sends four packets a second, which keeps idle CPU below 0.05 % of a core.
     pub probe_interval: Duration,
+    /// How often the ring neighbour is probed in a large cluster while nobody is suspected; another member every eighth time.
+    /// Waking up is nearly all that an idle agent does, and this keeps it below 0.05 % of a core.
+    pub calm_probe_interval: Duration,
+    /// How long before time 0 the last [`TICK`] was.
+    pub tick_offset: Duration,
     /// How long a direct answer may take before other members are asked to probe. A LAN answers in 1 ms; the rest allows for
     /// scheduling delays on a busy machine.
     pub probe_timeout: Duration,
@@ -45,11 +52,14 @@ pub struct Config {
     pub patience_refused: Patience,
     /// For a suspect that accepts connections but does not answer: the process exists, but is stopped or starved.
     pub patience_stalled: Patience,
+    /// How much longer a probe lasts in a large cluster if its target is stalled, or this process is starved. A suspicion is
+    /// gossip for all members, and so is its refutation: where many are short of processor time, that would take the rest of it.
+    pub stall_grace: Duration,
     /// Between two full exchanges of state with a random member, which repair what gossip lost. Longer in a large cluster that is
     /// calm.
     pub sync_interval: Duration,
     /// Between two measurements of a round trip by one member (on average). A measurement is two small datagrams, so this
-    /// adds a sixth or less to what probing costs: below 0.01 % of a core and 200 bytes a second.
+    /// adds a tenth to what probing costs. Three times as long in a large cluster.
     pub round_trip_interval: Duration,
     /// Between two attempts of the whole cluster (on average) to reach a failed member again.
     pub reconnect_interval: Duration,
@@ -69,6 +79,16 @@ pub struct Config {
 }
 
 impl Config {
+    /// The end of a pause that begins at `now`, moved to a tick: at most 3 % later, and as much earlier as it takes.
+    pub(super) fn end_at_tick(&self, now: Duration, pause: Duration) -> Duration {
+        let longest = pause + pause / 40;
+        let Some(tick) = [TICK, TICK / 2, TICK / 4].into_iter().find(|tick| *tick <= longest) else {
+            return now + pause;
+        };
+        let surplus = (now + longest + self.tick_offset).as_nanos() % tick.as_nanos();
+        (now + longest).saturating_sub(u64::try_from(surplus).map_or(Duration::ZERO, Duration::from_nanos))
+    }
+
     /// The time between two full exchanges in a cluster of this size while nothing changes: as in Serf, one more interval for each
     /// doubling. An exchange carries all members, and who lacks one of the living notices that at the next ping.
     pub(super) fn calm_sync_interval(&self, members: usize) -> Duration {
@@ -89,6 +109,8 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             probe_interval: Duration::from_millis(500),
+            calm_probe_interval: Duration::from_secs(1),
+            tick_offset: Duration::ZERO,
             probe_timeout: Duration::from_millis(200),
             indirect_probes: 3,
             gossip_interval: Duration::from_millis(50),
@@ -99,6 +121,7 @@ impl Default for Config {
             patience_silent: patience(1000, 4000, 1200),
             patience_refused: patience(500, 2000, 700),
             patience_stalled: patience(5000, 12000, 6000),
+            stall_grace: Duration::from_secs(4),
             sync_interval: Duration::from_secs(30),
             round_trip_interval: Duration::from_secs(3),
             reconnect_interval: Duration::from_secs(5),

@@ -77,6 +77,11 @@ impl Member {
 }
 
 impl Tags {
+    /// Whether they say that the member is a server.
+    pub(super) fn are_of_a_server(&self) -> bool {
+        self.as_map().get(TAG_ROLE) == Some(ROLE_SERVER)
+    }
+
     /// Whether these and `others` have the same node id.
     pub(super) fn are_of_the_same_machine(&self, others: &Self) -> bool {
         let id = self.as_map().get(TAG_NODE_ID).filter(|id| !id.is_empty());

@@ -13,6 +13,8 @@
 //! - The result of a TCP connection (refused, accepted without an answer, no connection) decides how long a suspect has to
 //!   answer.
 //! - A member whose own timers run late extends all deadlines by that delay.
+//!
+//! In a large cluster, members probe less often while nobody is suspected, and joins go through the servers (`mass_join`).
 
 mod awareness;
 mod broadcast;
@@ -26,6 +28,7 @@ mod format_2;
 #[cfg(any(test, feature = "fuzz"))]
 pub(crate) mod fuzz;
 mod interface;
+mod mass_join;
 mod member;
 mod member_list;
 mod message;
@@ -58,7 +61,7 @@ mod thousand;
 
 pub use clusters::{Locked, OtherCluster, TAG_BOUND, TAG_CLUSTER, TAG_EPOCH, TAG_ORIGIN};
 pub use codec::{DATAGRAM_BYTES_MAX, FRAME_BYTES_MAX, PROTOCOL_VERSION};
-pub use config::Config;
+pub use config::{Config, TICK};
 pub use interface::{Change, Event, Input, JoinFailure, Output, Refusal, StreamFailure};
 pub use member::{Member, MemberStatus, NAME_BYTES_MAX, ROLE_SERVER, TAG_KEYS, TAG_NODE_ID, TAG_ROLE};
 pub use member_list::MemberList;

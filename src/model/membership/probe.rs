@@ -17,6 +17,8 @@ const RELAYS_MAX: usize = 256;
 /// When a helper reports that it has no answer either, in percent of the direct timeout: early enough to arrive before the
 /// probe ends.
 const NACK_AFTER_PERCENT: u32 = 80;
+/// Probes of the ring neighbour for each one of another member, in a large cluster while nobody is suspected.
+const CALM_TURNS_PER_ROTATION: u64 = 8;
 
 /// One probe under way.
 #[derive(Debug)]
@@ -28,6 +30,8 @@ pub(super) struct Probe {
     helpers: u32,
     nacks: u32,
     evidence: Evidence,
+    /// Whether [`Config::stall_grace`](super::Config) may still be added.
+    has_grace: bool,
 }
 
 impl Probe {
@@ -56,10 +60,16 @@ impl Swim {
             // A member that has left still answers until its process ends, but does not probe.
             self.probe_at = self.now + self.config.probe_interval;
         } else if self.probe_at <= self.now {
-            self.probe_at = self.now + self.awareness.scale(self.config.probe_interval / 2);
-            self.probe_ring_next = !self.probe_ring_next;
-            let target = if self.probe_ring_next { self.ring_neighbour() } else { self.next_in_rotation() };
-            if let Some(target) = target {
+            self.probe_at = self.next_turn();
+            self.probe_turns += 1;
+            let (on_ring, in_rotation) = if self.is_large_and_calm() {
+                (true, self.probe_turns.is_multiple_of(CALM_TURNS_PER_ROTATION))
+            } else {
+                (self.probe_turns.is_multiple_of(2), !self.probe_turns.is_multiple_of(2))
+            };
+            let targets =
+                [on_ring.then(|| self.ring_neighbour()), in_rotation.then(|| self.next_in_rotation())];
+            for target in targets.into_iter().flatten().flatten() {
                 self.probe(&target);
             }
         }
@@ -75,6 +85,17 @@ impl Swim {
                 self.send(relay.asker, Message::Nack { sequence: relay.sequence }, None);
             }
         }
+    }
+
+    fn is_large_and_calm(&self) -> bool {
+        self.is_large() && self.suspicions.is_empty()
+    }
+
+    /// When the next periodic probe is due, counted from now.
+    pub(super) fn next_turn(&self) -> Duration {
+        let least = if self.is_large_and_calm() { self.config.calm_probe_interval } else { Duration::ZERO };
+        let pause = self.awareness.scale(self.config.probe_interval / 2).max(least);
+        self.config.end_at_tick(self.now, pause)
     }
 
     /// Probes a member unless that is under way already.
@@ -93,6 +114,7 @@ impl Swim {
             helpers: 0,
             nacks: 0,
             evidence: Evidence::Silent,
+            has_grace: self.is_large() && suspicion.is_none(),
         };
         self.probes.insert(sequence, probe);
         self.ping(address, sequence, name.to_owned(), suspicion.as_ref());
@@ -109,6 +131,16 @@ impl Swim {
         };
         if probe.direct_until.take().is_some() {
             self.ask_others(sequence, &target, address);
+            return;
+        }
+        let may_be_slow = match probe.evidence {
+            Evidence::Stalled => true,
+            Evidence::Silent => self.awareness.is_starved(),
+            Evidence::Refused => false,
+        };
+        if may_be_slow && std::mem::take(&mut probe.has_grace) {
+            probe.until = self.now + self.config.stall_grace;
+            self.ping(address, sequence, target, None);
             return;
         }
         let (missing, evidence) = (probe.helpers.saturating_sub(probe.nacks), probe.evidence);
@@ -169,6 +201,11 @@ impl Swim {
         if let Some(probe) = self.probes.get_mut(&sequence) {
             probe.evidence = evidence;
         }
+    }
+
+    /// Whether a probe's target has accepted its TCP connection.
+    pub(super) fn was_connected(&self, sequence: u32) -> bool {
+        self.probes.get(&sequence).is_some_and(|probe| probe.evidence == Evidence::Stalled)
     }
 
     /// Probes for another member.

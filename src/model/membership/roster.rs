@@ -75,6 +75,12 @@ impl Roster {
         &self.living
     }
 
+    /// The addresses of the servers that are alive or suspected.
+    pub(super) fn servers(&self) -> impl Iterator<Item = SocketAddr> {
+        let records = self.shown.servers().filter_map(|server| self.get(&server.name));
+        records.filter(|record| record.is_live()).map(|record| record.address)
+    }
+
     /// How many are alive and not suspected.
     pub(super) fn unsuspected(&self) -> usize {
         self.ring.len()

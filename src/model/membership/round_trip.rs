@@ -16,6 +16,8 @@ use super::swim::Swim;
 
 /// Longest note in bytes; a network coordinate takes less than 100.
 pub const NOTE_BYTES_MAX: usize = 256;
+/// How many times longer the interval is in a large cluster, which probes less often too.
+const SLOWER_WHEN_LARGE: u32 = 3;
 /// Least time between two reports of datagrams of a later version.
 const NEWER_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -90,10 +92,6 @@ impl RoundTrips {
         }
     }
 
-    pub(super) fn deadline(&self) -> Duration {
-        self.next_at
-    }
-
     pub(super) fn set_note(&mut self, note: Note) {
         self.note = note;
     }
@@ -107,23 +105,22 @@ impl RoundTrips {
 impl Swim {
     /// Starts the next measurement if it is due. The one before it has failed if it has no answer yet.
     pub(super) fn run_round_trips(&mut self) {
-        let state = &mut self.round_trips;
-        if state.next_at > self.now {
+        if self.round_trips.next_at > self.now {
             return;
         }
+        let interval = self.config.round_trip_interval * if self.is_large() { SLOWER_WHEN_LARGE } else { 1 };
+        let state = &mut self.round_trips;
         state.pending = None;
-        state.next_at =
-            self.now + self.config.round_trip_interval.mul_f64(0.75 + state.chance.fraction() / 2.0);
+        state.next_at = self.now + interval.mul_f64(0.75 + state.chance.fraction() / 2.0);
         if self.departure != Departure::No || !format_2::is_read_with(&self.tags) {
             return;
         }
-        let candidates = || {
-            let members = self.members.iter();
-            members.filter(|(_, one)| one.state == State::Alive && !one.leaving && one.reads_format_2)
-        };
-        let Some((target, record)) = candidates().nth(state.chance.below(candidates().count())) else {
-            return;
-        };
+        // The first one that fits from a random place on: to count those that do would touch the memory of all members.
+        let (before, after) = self.members.living().split_at(state.chance.below(self.members.living().len()));
+        let mut living =
+            after.iter().chain(before).filter_map(|one| Some((&one.name, self.members.get(&one.name)?)));
+        let found = living.find(|(_, one)| one.state == State::Alive && !one.leaving && one.reads_format_2);
+        let Some((target, record)) = found else { return };
         let to = record.address;
         let number = u32::try_from(state.chance.next() >> 32).unwrap_or_default();
         state.pending = Some(Pending { number, target: target.to_string(), sent: self.now });

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::awareness::Awareness;
 use super::config::{Config, Patience};
 use super::message::Evidence;
 
@@ -28,7 +29,11 @@ impl Suspicion {
     }
 
     /// When the suspect is declared dead, if `others` members could confirm the suspicion.
-    pub(super) fn deadline(&self, others: usize, config: &Config) -> Duration {
+    pub(super) fn deadline(&self, others: usize, config: &Config, awareness: Awareness) -> Duration {
+        self.started + self.patience(others, config) * awareness.slowdown()
+    }
+
+    fn patience(&self, others: usize, config: &Config) -> Duration {
         let patience: Patience = match self.evidence {
             Evidence::Refused => config.patience_refused,
             Evidence::Silent => config.patience_silent,
@@ -36,7 +41,7 @@ impl Suspicion {
         };
         let enough = u32::try_from(others).unwrap_or(u32::MAX).min(config.confirmations);
         if enough == 0 {
-            return self.started + patience.alone;
+            return patience.alone;
         }
         let savable = patience.most.saturating_sub(patience.least);
         let saved = match self.confirmations() {
@@ -46,7 +51,7 @@ impl Suspicion {
             // Each confirmation shortens the time less than the one before (Lifeguard §3.2).
             confirmations => savable.mul_f64(f64::from(confirmations + 1).ln() / f64::from(enough + 1).ln()),
         };
-        self.started + patience.most.saturating_sub(saved)
+        patience.most.saturating_sub(saved)
     }
 
     /// Extends the deadline: for that `time` this process did not run and could not receive a refutation.

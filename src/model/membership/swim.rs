@@ -14,6 +14,7 @@ use super::codec::{Datagram, decode_datagram, encode_claim};
 use super::config::Config;
 use super::departure::Departure;
 use super::interface::{Change, Event, Input, Output, Refusal};
+use super::mass_join::{RecentChanges, Source};
 use super::member::{Member, MemberStatus};
 use super::member_list::MemberList;
 use super::message::{Claim, Head, Message};
@@ -22,15 +23,16 @@ use super::roster::Roster;
 use super::round_trip::RoundTrips;
 use super::security::Security;
 use super::suspicion::Suspicion;
-use super::sync::Exchange;
+use super::sync::{EncodedList, Exchange};
 use super::tags::Tags;
 use super::user_event::UserEvents;
+use crate::model::pace::MEMBERS_WITHOUT_PAUSE;
 
 /// Delay of this process's own timers that counts as normal imprecision.
 const LATENESS_TOLERATED: Duration = Duration::from_millis(20);
 /// Most sendings of a claim by one member; up to 63 members need no more. Each gets as many copies as each sends, whatever the
 /// cluster's size: with 18, one of a thousand members misses a claim once in 60,000 changes.
-const SENDINGS_MAX: u32 = 18;
+pub(super) const SENDINGS_MAX: u32 = 18;
 /// Between two removals of members that have been remembered long enough.
 const REAP_INTERVAL: Duration = Duration::from_mins(1);
 /// Between two reports of refused agents, so that one misconfigured machine does not fill the log.
@@ -56,14 +58,21 @@ pub struct Swim {
     pub(super) relays: BTreeMap<u32, Relay>,
     pub(super) exchanges: BTreeMap<u64, Exchange>,
     pub(super) rotation: Vec<String>,
-    pub(super) probe_ring_next: bool,
+    /// Counts the times at which a periodic probe was due.
+    pub(super) probe_turns: u64,
     pub(super) probe_at: Duration,
     pub(super) sync_at: Duration,
     pub(super) reconnect_at: Duration,
     pub(super) stranger_at: Duration,
-    pub(super) repair_at: Duration,
-    /// The first member list is being merged. Its members know each other already, so nothing of it is gossiped.
-    pub(super) first_contact: bool,
+    /// When an exchange was last started because lists differed.
+    pub(super) repaired: Option<Duration>,
+    /// The list that was last fetched from a server had nothing new.
+    pub(super) fetched_in_vain: bool,
+    pub(super) recent_changes: RecentChanges,
+    /// The last answer to an exchange, while it may be sent again.
+    pub(super) encoded_list: Option<EncodedList>,
+    /// Of the claims that are being taken in.
+    pub(super) source: Source,
     pub(super) outputs: Vec<Output>,
     /// The sender of the current input has an outdated state of this member.
     pub(super) misjudged: bool,
@@ -106,15 +115,18 @@ impl Swim {
             relays: BTreeMap::new(),
             exchanges: BTreeMap::new(),
             rotation: Vec::new(),
-            probe_ring_next: true,
+            probe_turns: 0,
             probe_at,
             sync_at,
             reconnect_at,
             stranger_at: Duration::ZERO,
             outputs: Vec::new(),
             misjudged: false,
-            repair_at: Duration::ZERO,
-            first_contact: false,
+            repaired: None,
+            fetched_in_vain: false,
+            recent_changes: RecentChanges::default(),
+            encoded_list: None,
+            source: Source::default(),
             gossip_at: Duration::ZERO,
             reap_at: REAP_INTERVAL,
             refusal_report_at: Duration::ZERO,
@@ -149,24 +161,28 @@ impl Swim {
         self.secure(outputs)
     }
 
-    /// When the next [`Input::Tick`] is due.
+    /// When the next [`Input::Tick`] is due. Periodic work other than probes can wait for the next step.
     pub fn next_deadline(&self) -> Duration {
-        let periodic =
-            [self.probe_at, self.sync_at, self.reconnect_at, self.reap_at, self.round_trips.deadline()];
         let gossip = (!self.news.is_empty()).then_some(self.gossip_at);
         let others = self.members.unsuspected();
-        let suspicions = self.suspicions.values().map(|suspicion| suspicion.deadline(others, &self.config));
-        periodic
+        let suspicions = self
+            .suspicions
+            .values()
+            .map(|suspicion| suspicion.deadline(others, &self.config, self.awareness));
+        gossip
             .into_iter()
-            .chain(gossip)
             .chain(self.user_events.deadline())
             .chain(self.security.deadline())
             .chain(self.departure.deadline())
             .chain(self.probes.values().map(Probe::deadline))
             .chain(self.relays.values().map(|relay| relay.until))
             .chain(suspicions)
-            .min()
-            .unwrap_or(self.reap_at)
+            .fold(self.probe_at, Duration::min)
+    }
+
+    /// Whether there are so many members that the cost for all of them counts more than the last bit of speed.
+    pub(super) fn is_large(&self) -> bool {
+        self.members.living().len() >= MEMBERS_WITHOUT_PAUSE
     }
 
     /// All members by name, this one included.
@@ -196,8 +212,12 @@ impl Swim {
     /// Extends all deadlines by the time that this process was stopped or starved, because answers may wait unread.
     fn forgive_our_own_lateness(&mut self) {
         let late = self.now.saturating_sub(self.woken_by);
+        self.awareness.advance(self.now);
         if late <= LATENESS_TOLERATED {
             return;
+        }
+        if self.is_large() && late >= self.config.probe_timeout / 4 {
+            self.awareness.starve(self.now);
         }
         self.round_trips.discard_pending();
         for probe in self.probes.values_mut() {
@@ -237,7 +257,9 @@ impl Swim {
         }
         self.tags = tags;
         self.incarnation += 1;
-        self.announce_self();
+        if !self.announce_to_servers() {
+            self.announce_self();
+        }
         self.emit(Event::Member { change: Change::Updated, member: self.me() });
         self.forget_strangers();
     }
@@ -250,7 +272,10 @@ impl Swim {
             return;
         }
         self.misjudged = false;
+        let is_answer = matches!(head.message, Message::Ack { .. });
         for claim in claims {
+            let is_direct = is_answer && claim.name() == head.from;
+            self.source = if is_direct { Source::Direct } else { Source::Gossip };
             self.hear(claim);
         }
         let answered = self.message(from, head);
@@ -299,7 +324,7 @@ impl Swim {
     }
 
     fn gossip(&mut self) {
-        self.gossip_at = self.now + self.config.gossip_interval;
+        self.gossip_at = self.now + self.config.gossip_interval * self.awareness.slowdown();
         let living = self.members.living();
         if living.is_empty() {
             // There is no receiver, and a new member gets everything by a full exchange.
@@ -331,7 +356,7 @@ impl Swim {
         self.tell(&claim);
     }
 
-    fn own_claim(&self) -> Claim {
+    pub(super) fn own_claim(&self) -> Claim {
         if self.departure.status() == MemberStatus::Left {
             let (name, address) = (self.name.clone(), self.address);
             return Claim::Left { name, address, incarnation: self.incarnation };

@@ -8,11 +8,12 @@ use super::codec::{MEMBERS_MAX, decode_frame, encode_frame};
 use super::departure::Departure;
 use super::format_2;
 use super::interface::{Change, Event, JoinFailure, Output, StreamFailure};
+use super::mass_join::Source;
 use super::message::{Claim, Entry, Evidence, Frame, State};
 use super::record::{Record, ring_of};
 use super::strangers::other_cluster;
 use super::swim::Swim;
-use crate::model::pace::MEMBERS_WITHOUT_PAUSE;
+use crate::model::pace;
 
 /// Least time between two exchanges with unknown agents that ping this one.
 const STRANGER_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,6 +24,17 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 const REPAIR_PACE: Duration = Duration::from_millis(10);
 /// Most exchanges under way, not counting joins of users; that many only wait when nothing answers any more.
 const EXCHANGES_MAX: usize = 512;
+/// How long an encoded list is sent again. What has changed meanwhile is in the next exchange.
+const LIST_KEPT: Duration = Duration::from_millis(500);
+
+/// The member list as it was sent.
+#[derive(Debug)]
+pub(super) struct EncodedList {
+    until: Duration,
+    /// This member's entry in it.
+    own: Entry,
+    bytes: Vec<u8>,
+}
 
 /// The purpose of an exchange under way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +47,8 @@ pub(super) enum Exchange {
     Join { to: SocketAddr, request: u64 },
     /// Started by this member itself.
     Sync,
+    /// The same, to get the list of a server.
+    Fetch,
 }
 
 impl Exchange {
@@ -48,7 +62,7 @@ impl Exchange {
         match self {
             Self::Join { request, .. } => Some(request),
             Self::Look { join, .. } => join,
-            Self::Ping { .. } | Self::Sync => None,
+            Self::Ping { .. } | Self::Sync | Self::Fetch => None,
         }
     }
 }
@@ -70,29 +84,44 @@ impl Swim {
         if self.departure != Departure::No {
             return;
         }
-        match self.members.get(name) {
-            // It knows this agent from before a restart. In a large cluster with news it is rather new, and gossip will tell of it
-            // soon: while hundreds start, exchanges with them would take all of the processor.
-            None if self.stranger_at <= self.now
-                && (self.members.len() <= MEMBERS_WITHOUT_PAUSE || self.news.is_empty()) =>
-            {
+        let known = self.members.get(name).map(|known| (known.address, known.is_live()));
+        if known.is_none() && !self.is_large() {
+            // It knows this agent from before a restart.
+            if self.stranger_at <= self.now {
                 self.stranger_at = self.now + STRANGER_INTERVAL;
                 self.approach(address, None);
             }
-            // Differences are normal while claims wait to be sent.
-            Some(known)
-                if known.is_live()
-                    && self.repair_at <= self.now
-                    && self.news.is_empty()
-                    && digest != self.digest() =>
-            {
-                let to = known.address;
-                let pause = crate::model::pace::pause(self.members.len(), REPAIR_PACE);
-                self.repair_at = self.now + REPAIR_INTERVAL.max(pause);
-                self.start_sync(to, Exchange::Sync);
-            }
-            _ => {}
+            return;
         }
+        let differs = known.is_none_or(|(_, is_live)| is_live && digest != self.digest());
+        // Differences are normal while claims wait to be sent.
+        if !differs || !self.may_repair() || !self.news.is_empty() {
+            return;
+        }
+        self.repaired = Some(self.now);
+        if self.is_large() && !std::mem::take(&mut self.fetched_in_vain) && self.fetch_from_a_server() {
+            return;
+        }
+        match known {
+            Some((to, _)) => self.start_sync(to, Exchange::Sync),
+            None => self.approach(address, None),
+        }
+    }
+
+    fn may_repair(&self) -> bool {
+        let pause = REPAIR_INTERVAL.max(pace::pause(self.members.len(), REPAIR_PACE));
+        self.repaired.is_none_or(|last| last + pause * self.awareness.slowdown() <= self.now)
+    }
+
+    /// Asks a server for its list, if there is one: servers hear of all newcomers (`mass_join`). The request has only this
+    /// member's own entry, which halves the work.
+    fn fetch_from_a_server(&mut self) -> bool {
+        let servers: Vec<SocketAddr> = self.members.servers().collect();
+        let Some(to) = self.chance.choose(&servers, 1).first().map(|to| **to) else { return false };
+        let request = Frame::Sync { from: self.name.clone(), entries: vec![self.own_entry()] };
+        self.start_exchange(to, Exchange::Fetch, encode_frame(&request));
+        self.sync_at = self.sync_at.max(self.now + self.config.sync_interval);
+        true
     }
 
     /// A hash of all living members and their incarnations.
@@ -116,7 +145,8 @@ impl Swim {
 
     /// Starts the periodic exchanges that are due.
     pub(super) fn run_syncs(&mut self) {
-        if self.sync_at <= self.now {
+        self.encoded_list.take_if(|list| list.until <= self.now);
+        if self.sync_at <= self.now && !self.awareness.is_starved() {
             let interval = if self.news.is_empty() {
                 self.config.calm_sync_interval(self.members.living().len() + 1)
             } else {
@@ -149,14 +179,29 @@ impl Swim {
 
     /// Answers a request over TCP.
     pub(super) fn stream_request(&mut self, stream: u64, bytes: &[u8]) {
-        let reply = match decode_frame(bytes) {
-            Ok(Frame::Ping { target }) => Some(Frame::Pong { right_name: target == self.name }),
-            Ok(Frame::Sync { from, entries }) => self.merge(&from, entries).then(|| self.everything()),
+        let bytes = match decode_frame(bytes) {
+            Ok(Frame::Ping { target }) => {
+                Some(encode_frame(&Frame::Pong { right_name: target == self.name }))
+            }
+            Ok(Frame::Sync { from, entries }) => self.merge(&from, entries).then(|| self.list_as_answer()),
             // A reply without a request, or bytes of another program.
             Ok(Frame::Pong { .. } | Frame::KeyNeeded | Frame::NoKey) | Err(_) => None,
         };
-        let bytes = reply.as_ref().map(encode_frame);
         self.outputs.push(Output::Reply { stream, bytes });
+    }
+
+    /// The whole list. A server of a large cluster is asked by many at once, and encodes it once for all of them.
+    fn list_as_answer(&mut self) -> Vec<u8> {
+        let own = self.own_entry();
+        if let Some(list) = self.encoded_list.as_ref().filter(|list| self.now < list.until && list.own == own)
+        {
+            return list.bytes.clone();
+        }
+        let bytes = encode_frame(&self.everything());
+        if self.is_large() && self.tags.are_of_a_server() {
+            self.encoded_list = Some(EncodedList { until: self.now + LIST_KEPT, own, bytes: bytes.clone() });
+        }
+        bytes
     }
 
     /// The connection is established, so the process exists.
@@ -187,6 +232,11 @@ impl Swim {
                 self.merge(&from, entries);
                 self.end_join(purpose, Ok(()));
             }
+            (Exchange::Fetch, Ok(Frame::Sync { from, entries })) => {
+                let before = self.digest();
+                self.merge(&from, entries);
+                self.fetched_in_vain = self.digest() == before;
+            }
             (_, Ok(_)) => self.end_join(purpose, Err(JoinFailure::NoAgent("unexpected reply".to_owned()))),
             (_, Err(error)) => self.end_join(purpose, Err(JoinFailure::NoAgent(error.to_string()))),
         }
@@ -201,19 +251,21 @@ impl Swim {
 
     pub(super) fn stream_failed(&mut self, exchange: u64, failure: StreamFailure) {
         match self.exchanges.remove(&exchange) {
+            // A server that hundreds join resets connections beyond its limit, as a process does that has just ended.
+            Some(Exchange::Ping { sequence }) if self.is_large() && self.was_connected(sequence) => {}
             Some(Exchange::Ping { sequence }) if failure == StreamFailure::Refused => {
                 self.note_evidence(sequence, Evidence::Refused);
             }
+            Some(Exchange::Fetch) => self.fetched_in_vain = true,
             // The probe ends by its own deadline, and the next periodic exchange is with another member.
             Some(purpose) => self.end_join(purpose, Err(failure.into())),
             None => {}
         }
     }
 
-    /// The whole member list, beginning with this member.
-    fn everything(&self) -> Frame {
+    fn own_entry(&self) -> Entry {
         let left = matches!(self.departure, Departure::Parting(_) | Departure::Done);
-        let own = Entry {
+        Entry {
             name: self.name.clone(),
             address: self.address,
             incarnation: self.incarnation,
@@ -221,7 +273,12 @@ impl Swim {
             state: if left { State::Left } else { State::Alive },
             leaving: self.departure != Departure::No,
             age: 0,
-        };
+        }
+    }
+
+    /// The whole member list, beginning with this member.
+    fn everything(&self) -> Frame {
+        let own = self.own_entry();
         let others = self.members.iter().map(|(name, record)| Entry {
             name: name.to_string(),
             address: record.address,
@@ -242,11 +299,14 @@ impl Swim {
         if self.departure == Departure::Done {
             return true;
         }
-        self.first_contact = self.members.is_empty();
+        self.source = if self.members.is_empty() { Source::FirstList } else { Source::Direct };
         for entry in entries {
             self.merge_entry(from, entry);
         }
-        self.first_contact = false;
+        if self.source == Source::FirstList && self.announce_to_servers() {
+            // The next list of a server would have little that this one lacks.
+            self.repaired = Some(self.now);
+        }
         true
     }
 

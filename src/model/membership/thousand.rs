@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::codec::{Datagram, encode_claim, encode_frame};
 use super::message::{Claim, Entry, Frame, Message, State};
 use super::simulator::Simulation;
-use super::{Change, Config, Input, Output, Swim, Tags};
+use super::{Change, Config, Input, MemberStatus, Output, ROLE_SERVER, Swim, TAG_ROLE, Tags};
 use crate::simulation::say;
 
 /// Size of the cluster.
@@ -106,6 +106,91 @@ fn a_thousand_members_hear_of_a_change_within_half_a_second() {
     );
     say(&text);
     assert!(most <= HEARD_WITHIN, "{text}");
+}
+
+/// Three servers, and clients that start within `time` and join them. Each sets a tag soon after, as agents do.
+fn started_together(count: usize, time: Duration, loss: f64) -> Simulation {
+    let tags = |role: &str, cluster: &str| {
+        let tags =
+            [(TAG_ROLE, role), ("cluster", cluster)].map(|(name, value)| (name.to_owned(), value.to_owned()));
+        Input::SetTags(BTreeMap::from(tags).try_into().unwrap())
+    };
+    let mut simulation = Simulation::cluster(22, 3);
+    for server in simulation.names() {
+        simulation.input(&server, tags(ROLE_SERVER, "1"));
+    }
+    simulation.run(SETTLED);
+    simulation.loss = loss;
+    simulation.datagrams = 0;
+    for number in 4..=count {
+        let name = format!("n{number}");
+        simulation.start(&name, number);
+        simulation.join(&name, &format!("n{}", 1 + number % 3));
+        simulation.run(time / u32::try_from(count).unwrap());
+        simulation.input(&name, tags("node", "1"));
+    }
+    simulation
+}
+
+/// Whether all have the same members, with the same tags.
+fn agree(simulation: &Simulation, count: usize) -> bool {
+    let wanted = simulation.members("n1");
+    wanted.len() == count && simulation.names().iter().all(|by| simulation.members(by) == wanted)
+}
+
+#[test]
+fn members_that_join_together_know_each_other_soon_and_each_sends_no_more_in_a_larger_cluster() {
+    let datagrams_of_one = |count: usize, loss: f64| {
+        let mut simulation = started_together(count, Duration::from_secs(4), loss);
+        simulation.run(Duration::from_secs(12));
+        assert!(agree(&simulation, count), "{count} members, {loss} of the datagrams lost");
+        simulation.datagrams / count
+    };
+    let [few, many] = [100, 300].map(|count| datagrams_of_one(count, 0.0));
+    assert!(many <= few, "{many} datagrams of each of 300 members, {few} of each of 100");
+    datagrams_of_one(150, 0.02);
+}
+
+#[test]
+fn a_death_is_gossiped_while_many_join() {
+    let mut simulation = started_together(150, Duration::from_secs(3), 0.0);
+    simulation.power_off("n5");
+    simulation.run_until(Duration::from_secs(3), |simulation| simulation.agreed("n5", MemberStatus::Failed));
+}
+
+#[test]
+fn members_that_are_stopped_again_and_again_are_not_suspected_in_a_large_cluster() {
+    let mut simulation = started_together(100, Duration::from_secs(1), 0.0);
+    simulation.run(Duration::from_secs(10));
+    simulation.seen.clear();
+    let names = simulation.names();
+    for round in 0..12 {
+        let stopped = || names.iter().skip(round % 3).step_by(3);
+        stopped().for_each(|name| simulation.pause(name));
+        simulation.run(Duration::from_millis(1500));
+        stopped().for_each(|name| simulation.resume(name));
+    }
+    simulation.run(Duration::from_secs(10));
+    assert_eq!(simulation.seen, []);
+
+    simulation.pause("n5");
+    simulation.run_until(Duration::from_secs(15), |simulation| simulation.agreed("n5", MemberStatus::Failed));
+}
+
+#[test]
+fn a_calm_large_cluster_sends_three_datagrams_a_second_and_finds_a_dead_member_within_three_seconds() {
+    let mut simulation = started_together(100, Duration::from_secs(1), 0.0);
+    simulation.run(Duration::from_secs(20));
+    simulation.datagrams = 0;
+    simulation.run(Duration::from_secs(10));
+    assert!(simulation.datagrams <= 3 * 10 * 100, "{}", simulation.datagrams);
+    for number in 10..30 {
+        let name = format!("n{number}");
+        simulation.power_off(&name);
+        simulation.run(Duration::from_secs(3));
+        assert!(simulation.agreed(&name, MemberStatus::Failed), "{name}");
+        simulation.run(Duration::from_millis(1100));
+    }
 }
 
 /// Whether a member that knows `count` others asks an unknown one for its list when it is pinged by it: while there is news to
