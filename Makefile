@@ -32,7 +32,7 @@ BENCH_TOOLS := dnsperf:dnsperf knotd:knot unbound:unbound etcd:etcd-server hapro
 SIMULATIONS := births_ clusters_
 PLANTED     := planted_
 
-.PHONY: up build test test-unit test-it test-cluster test-upgrade compile-tests node-image simulate simulate-mutants lint fmt release image deb regenerate bench fuzz build-tools test-tools bench-tools fuzz-tools soak soak-simulations soak-storage soak-processes soak-fuzz fuzz-build
+.PHONY: up build test test-unit test-it test-cluster test-upgrade dependencies compile-tests compile-unit compile-it node-image simulate simulate-mutants lint fmt release image deb regenerate bench fuzz build-tools test-tools bench-tools fuzz-tools soak soak-simulations soak-storage soak-processes soak-fuzz fuzz-build
 
 up: build
 	@target/debug/corediscover up $(ARGS)
@@ -43,14 +43,31 @@ build: build-tools
 # Each part runs alone as well, with ARGS for its tests: make test-it ARGS=dns
 test: test-unit simulate test-it test-cluster test-upgrade
 
-# Tests and the program are one build with the release profile: dependencies are compiled once, and simulations of whole
+# Tests and the program have the release profile: dependencies are compiled once, and simulations of whole
 # clusters run at full speed. To try one test after an edit, `cargo test NAME` is quicker.
 # `embed-bitcode` lets the program alone be optimised as a whole. OpenSSL, on which SSH stands, is linked in.
 RELEASE_BUILD := OPENSSL_STATIC=1 RUSTFLAGS='--cfg tokio_unstable -C embed-bitcode=yes' cargo
-CARGO_TEST    := $(RELEASE_BUILD) test --locked --release
+# LINT=1: clippy compiles the tests, so that the linter needs no build of its own.
+CARGO      := $(if $(LINT),RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/clippy) $(RELEASE_BUILD)
+TEST_FLAGS := --locked --release --all-features
+OUR_CRATE  := --config profile.release.package.corediscover
+# Unit tests and simulations. In few pieces the compiler inlines more, which saves simulations a third of their time.
+UNIT_TEST := $(CARGO) test $(TEST_FLAGS) --target-dir target/unit $(OUR_CRATE).codegen-units=2
+# Tests that start the released program. They wait for it, so they are not optimised.
+UNOPTIMISED  := --target-dir target/it $(OUR_CRATE).opt-level=0
+PROGRAM_TEST := $(CARGO) test $(TEST_FLAGS) $(UNOPTIMISED)
 
-test-unit: test-tools
-	$(CARGO_TEST) --lib -p corediscover -p base2histogram -- $(addprefix --skip ,$(SIMULATIONS) $(PLANTED)) $(ARGS)
+# `--version` ends the compiler when the turn of our own crate has come.
+dependencies: build-tools
+	$(RELEASE_BUILD) rustc --locked --release --lib --crate-type bin -- --version
+
+# Cargo lets one command at a time into a folder. So each build of tests has its own, which begins with the same dependencies.
+target/unit target/it:
+	@$(MAKE) --no-print-directory dependencies
+	rm -rf $@.new && mkdir $@.new && cp -a target/release $@.new/ && mv $@.new $@
+
+test-unit: test-tools | target/unit
+	$(UNIT_TEST) --lib -p corediscover -p base2histogram -- $(addprefix --skip ,$(SIMULATIONS) $(PLANTED)) $(ARGS)
 
 # Has the tests by which py-consul judges our agents. pip compares the source with the hash in the requirements.
 PY_CONSUL := target/py-consul/PKG-INFO
@@ -61,23 +78,23 @@ $(PY_CONSUL): tests/fixtures/py-consul/requirements.txt | test-tools
 	touch $@
 
 # The released program against real etcd, Docker and DNS clients. Most of it is waiting, so more tests than cores run at once.
-test-it: test-tools image $(PY_CONSUL)
-	RUST_TEST_THREADS=4 COREDISCOVER_PROGRAM=$(CURDIR)/$(RELEASE) $(CARGO_TEST) --test it -- $(ARGS)
+test-it: test-tools image $(PY_CONSUL) | target/it
+	RUST_TEST_THREADS=4 COREDISCOVER_PROGRAM=$(CURDIR)/$(RELEASE) $(PROGRAM_TEST) --test it -- $(ARGS)
 
 # Clusters of three machines, each with systemd, Docker and etcd. ARGS='--nocapture' tells how long each step took.
-test-cluster: test-tools deb node-image
-	RUST_TEST_THREADS=4 $(CARGO_TEST) --test cluster -- $(ARGS)
+test-cluster: test-tools deb node-image | target/it
+	RUST_TEST_THREADS=4 $(PROGRAM_TEST) --test cluster -- $(ARGS)
 
 # From an earlier release to this one and back, machine by machine. OLD is its program, packed by xz or not; without it, the
 # last release is built from git.
 LAST_RELEASE := 74851b6
 OLD_PROGRAM  := target/released/$(LAST_RELEASE)/corediscover
-test-upgrade: test-tools release $(if $(OLD),,$(OLD_PROGRAM))
+test-upgrade: test-tools release $(if $(OLD),,$(OLD_PROGRAM)) | target/it
 	@mkdir -p target/released
 	@case '$(OLD)' in *.xz) xz -dc '$(OLD)' >target/released/old;; *) cp '$(or $(OLD),$(OLD_PROGRAM))' target/released/old;; esac
 	@chmod +x target/released/old
 	COREDISCOVER_OLD=$(CURDIR)/target/released/old COREDISCOVER_PROGRAM=$(CURDIR)/$(RELEASE) \
-	  $(CARGO_TEST) --test upgrade -- --test-threads=1 $(ARGS)
+	  $(PROGRAM_TEST) --test upgrade -- --test-threads=1 $(ARGS)
 
 $(OLD_PROGRAM): | build-tools
 	rm -rf target/released/source
@@ -89,20 +106,25 @@ $(OLD_PROGRAM): | build-tools
 	git worktree remove --force target/released/source
 	rm -rf target/released/build
 
-# All tests, without running them.
-compile-tests: build-tools
-	$(CARGO_TEST) --no-run -p corediscover -p base2histogram --lib --test it --test cluster --test upgrade
+# The tests, without running them.
+compile-tests: compile-unit compile-it
+
+compile-unit: build-tools | target/unit
+	$(UNIT_TEST) --no-run -p corediscover -p base2histogram --lib
+
+compile-it: build-tools | target/it
+	$(PROGRAM_TEST) --no-run --test it --test cluster --test upgrade
 
 node-image: test-tools
 	tests/cluster/node/build $(NODE_IMAGE)
 
 # Only the simulations. ARGS='--nocapture' and the environment (src/simulation/mod.rs) go through to them.
-simulate: build-tools
-	$(CARGO_TEST) --lib -- $(SIMULATIONS) $(PLANTED) $(ARGS)
+simulate: build-tools | target/unit
+	$(UNIT_TEST) --lib -- $(SIMULATIONS) $(PLANTED) $(ARGS)
 
 # Plants faults in the code, one at a time, and fails when the simulations do not find one (src/simulation/mutants.rs).
-simulate-mutants: build-tools
-	$(CARGO_TEST) --lib -- $(PLANTED) --nocapture $(ARGS)
+simulate-mutants: build-tools | target/unit
+	$(UNIT_TEST) --lib -- $(PLANTED) --nocapture $(ARGS)
 
 # The long form of all that looks for rare faults, with fresh seeds, which are printed: MINUTES=60 make soak, a whole number.
 # Every part is run; it fails at the end if one of them has failed. The processes alone take a quarter of an hour at least: ten
@@ -110,19 +132,20 @@ simulate-mutants: build-tools
 soak: test-tools fuzz-tools
 	@$(MAKE) --no-print-directory --keep-going soak-simulations simulate-mutants soak-storage soak-processes soak-fuzz
 
-soak-simulations:
-	CDSIM_MINUTES=$(MINUTES) $(CARGO_TEST) --lib -- $(SIMULATIONS) --test-threads=8
+soak-simulations: | target/unit
+	CDSIM_MINUTES=$(MINUTES) $(UNIT_TEST) --lib -- $(SIMULATIONS) --test-threads=8
 
-soak-storage:
-	COREDISCOVER_CRASH_RUNS=$$(($(MINUTES) * 10)) $(CARGO_TEST) --lib -- crash_tests
+soak-storage: | target/unit
+	COREDISCOVER_CRASH_RUNS=$$(($(MINUTES) * 10)) $(UNIT_TEST) --lib -- crash_tests
 
-soak-processes:
-	COREDISCOVER_SOAK_MINUTES=$(MINUTES) $(CARGO_TEST) --test it -- --nocapture --test-threads=1 linearizability stress
+soak-processes: release | target/it
+	COREDISCOVER_SOAK_MINUTES=$(MINUTES) COREDISCOVER_PROGRAM=$(CURDIR)/$(RELEASE) \
+	  $(PROGRAM_TEST) --test it -- --nocapture --test-threads=1 linearizability stress
 
 soak-fuzz:
 	@$(MAKE) --no-print-directory fuzz SECONDS=$$(($(MINUTES) * 12))
 
-# Not in the folder of the tests' build: Cargo lets one command at a time into each, and the gate runs both.
+# The quick way after an edit. The gate lints the same code while it compiles the tests (LINT=1).
 lint: build-tools
 	cargo clippy --locked --all-targets --all-features -- -D warnings
 	@# `--all-targets` leaves out those that `cargo test` does not run.
@@ -170,9 +193,10 @@ regenerate: build-tools
 	UPDATE_EXPECT=1 cargo test --locked --test it provision
 
 # Prints the table of docs/benchmarks.md eight minutes after the build; ARGS='--seconds 1 dns kv' measures less.
-bench: bench-tools release
-	$(RELEASE_BUILD) rustc --locked --release --features bench --bin corediscover-bench $(WHOLE)
-	install target/release/corediscover-bench $(dir $(RELEASE))
+# The load generator needs next to nothing of the library, so only its own code is optimised.
+bench: bench-tools release | target/it
+	$(CARGO) rustc $(TEST_FLAGS) $(UNOPTIMISED) --bin corediscover-bench $(WHOLE) -C opt-level=s
+	install target/it/release/corediscover-bench $(dir $(RELEASE))
 	$(dir $(RELEASE))corediscover-bench $(ARGS)
 
 # Runs each target for SECONDS with libFuzzer, JOBS of them at once, from its seeds and what was found before. SEED=1 plays

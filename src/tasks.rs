@@ -32,8 +32,7 @@ pub(crate) type Ended = (&'static str, anyhow::Result<()>);
 /// Runs the tasks of a simulated process.
 #[cfg(test)]
 pub(crate) type Run = dyn Fn(Task) -> Task + Send + Sync;
-/// A task of a simulated process.
-#[cfg(test)]
+/// A task. In a box, so that the runtime's code for tasks is compiled once and not for each kind of them.
 pub(crate) type Task = std::pin::Pin<Box<dyn Future<Output = Ended> + Send>>;
 
 /// Starts tasks. Cheap to clone, so that components can start their own helpers.
@@ -78,7 +77,7 @@ impl Spawner {
     /// Starts a task that must run until the stop token is cancelled. If it ends earlier, the process stops.
     pub fn start(&self, name: &'static str, task: impl Future<Output = anyhow::Result<()>> + Send + 'static) {
         let stop = self.stop.clone();
-        self.put(async move {
+        self.put(Box::pin(async move {
             let ended = task.await.with_context(|| format!("task {name} failed"));
             match ended {
                 Ok(()) if !stop.is_cancelled() => {
@@ -86,21 +85,21 @@ impl Spawner {
                 }
                 ended => (name, ended),
             }
-        });
+        }));
     }
 
     /// Starts a short task, such as for a connection or request, whose end does not affect the others. It is dropped
     /// at the latest when the process stops.
     pub fn start_short(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
-        self.put(async move {
+        self.put(Box::pin(async move {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
                 () = task => {}
             }
             (name, Ok(()))
-        });
+        }));
     }
 
     /// Drops all tasks, as when a simulated process is killed.
@@ -109,7 +108,7 @@ impl Spawner {
         self.set.lock().abort_all();
     }
 
-    fn put(&self, task: impl Future<Output = Ended> + Send + 'static) {
+    fn put(&self, task: Task) {
         let task = self.running.track_future(task);
         #[cfg(test)]
         let task: Task = match &self.run {

@@ -340,9 +340,14 @@ impl std::fmt::Display for Usage {
 
 /// Runs an async command to its end.
 pub(crate) fn block_on<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .context("cannot start the runtime's threads")?
-        .block_on(future)
+    let mut result = None;
+    run_to_its_end(Box::pin(async { result = Some(future.await) }))?;
+    result.context("the command did not run")?
+}
+
+/// Has no type parameter, so that the runtime's code is compiled once and not for each command.
+fn run_to_its_end(future: std::pin::Pin<Box<dyn Future<Output = ()> + '_>>) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    runtime.context("cannot start the runtime's threads")?.block_on(future);
+    Ok(())
 }
