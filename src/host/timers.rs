@@ -2,7 +2,7 @@
 //!
 //! Tokio sorts timers that are further away than [`COARSE`] by multiples of it since the start of its runtime. It wakes up at the
 //! last multiple before their end, to sort them anew, and again at the end. On an idle server, that would be most of its work. Where a
-//! pause need not have an exact length, it ends at such a multiple, together with others.
+//! pause need not have an exact length, it ends at such a multiple, together with others. Periodic work has common ticks.
 
 use std::time::Duration;
 
