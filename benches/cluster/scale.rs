@@ -27,15 +27,10 @@ const KNOWN_GOAL: f64 = 250.0;
 const START_DEADLINE: Duration = Duration::from_mins(5);
 /// Pause between two looks at the catalog, whose answer has a line for each agent.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// Length of one measurement of CPU.
-const WINDOW: Duration = Duration::from_secs(10);
-/// Windows until the cluster counts as calm, even if it still becomes calmer.
-const WINDOWS_MAX: usize = 30;
-/// A cluster is calm when a window takes at least this share of the one before.
-const CALM_SHARE: f64 = 0.9;
-/// It is not while an agent sends more datagrams a second than this. Probes, their answers and measurements are nine; after a
-/// start, each tells the others for minutes whom it has met, which takes the same in each window.
-const CALM_DATAGRAMS: f64 = 20.0;
+/// Time after the start until the cluster is calm: each client saves its copy of the catalog a minute after that has changed.
+const SETTLING: Duration = Duration::from_secs(65);
+/// Length of the measurement of CPU: two turns of writing network coordinates.
+const WINDOW: Duration = Duration::from_secs(30);
 /// The run ends when the machine has less memory left, in MiB: the kernel would soon end programs.
 const MEMORY_LEFT_MIN: f64 = 1024.0;
 /// Registrations that are measured.
@@ -220,26 +215,19 @@ impl Used {
     }
 }
 
-/// CPU of all agents together in percent of a core, once it no longer falls.
+/// CPU of all agents together in percent of a core, once the work of their start is done.
 async fn calm_cpu(agents: &[Agent]) -> Result<f64> {
-    let count = f64::from(u32::try_from(agents.len())?);
-    let (mut last, mut before) = (f64::INFINITY, Used::now(agents)?);
-    for _ in 0..WINDOWS_MAX {
-        tokio::time::sleep(WINDOW).await;
-        let now = Used::now(agents)?;
-        let seconds = (now.at - before.at).as_secs_f64();
-        let share = now.cpu_since(&before).as_secs_f64() / seconds * 100.0;
-        let [sent, lost] = [0, 1].map(|at| (now.datagrams[at] - before.datagrams[at]) / seconds);
-        say(&format!(
-            "{share:.1} % of a core for all agents; {sent:.0} datagrams a second, {lost:.0} of them lost"
-        ));
-        if share >= last * CALM_SHARE && sent <= count * CALM_DATAGRAMS {
-            return Ok(share);
-        }
-        (last, before) = (share, now);
-    }
-    say("the agents are not calm yet");
-    Ok(last)
+    tokio::time::sleep(SETTLING).await;
+    let before = Used::now(agents)?;
+    tokio::time::sleep(WINDOW).await;
+    let now = Used::now(agents)?;
+    let seconds = (now.at - before.at).as_secs_f64();
+    let share = now.cpu_since(&before).as_secs_f64() / seconds * 100.0;
+    let [sent, lost] = [0, 1].map(|at| (now.datagrams[at] - before.datagrams[at]) / seconds);
+    say(&format!(
+        "{share:.1} % of a core for all agents; {sent:.0} datagrams a second, {lost:.0} of them lost"
+    ));
+    Ok(share)
 }
 
 /// Median time from a registration until every agent has it in its own catalog.
