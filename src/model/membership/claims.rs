@@ -9,12 +9,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::chance::scatter;
-use super::codec::{MEMBERS_MAX, encode_claim};
+use super::codec::{MEMBERS_MAX, mark_of};
 use super::departure::Departure;
 use super::format_2;
 use super::interface::{Change, Event, Refusal};
 use super::message::{Claim, Evidence, Message, State};
-use super::record::{Mark, Record, ring_of};
+use super::record::{Record, ring_of};
 use super::suspicion::Suspicion;
 use super::swim::Swim;
 use super::tags::Tags;
@@ -128,7 +128,7 @@ impl Swim {
             place: scatter(name),
             reads_format_2,
             keys,
-            claim: Some(Mark::of(&encode_claim(&claim))),
+            claim: mark_of(&claim),
         };
         self.note_ring_of(&record);
         let is_passed_on = self.passes_on(name, &record);

@@ -6,6 +6,7 @@ use serde::{Deserialize as _, Serialize, de::DeserializeOwned};
 
 use super::member::NAME_BYTES_MAX;
 use super::message::{Claim, Entry, Frame, Head, Message};
+use super::record::Mark;
 use super::roster::Roster;
 
 /// First byte of every datagram and frame.
@@ -25,6 +26,14 @@ pub(super) const MEMBERS_MAX: usize = 10_000;
 const INCARNATION_MAX: u64 = 1 << 48;
 /// How an encoded [`Claim::Alive`] begins, up to the name: a map with the entry "a", whose value has five parts.
 const ALIVE_START: [u8; 4] = [0x81, 0xa1, b'a', 0x95];
+/// The same for [`Frame::Sync`], up to its sender.
+const SYNC_START: [u8; 5] = [PROTOCOL_VERSION, 0x81, 0xa1, b's', 0x92];
+/// How a list of 16 to 65,535 values begins, before their number.
+const LONG_LIST_START: u8 = 0xdc;
+/// How an [`Entry`] begins: it has seven parts.
+const ENTRY_START: u8 = 0x97;
+/// The state of an entry that is alive, and that it is not leaving.
+const ALIVE_AND_STAYING: [u8; 3] = [0xa1, b'a', 0xc2];
 
 /// Why bytes cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -93,9 +102,31 @@ impl Datagram {
     }
 }
 
-/// The name in the [`Claim::Alive`] that `bytes` begin with. `None` if they begin with something else.
-pub(super) fn name_of_alive(bytes: &[u8]) -> Option<&str> {
-    let (&kind, rest) = bytes.strip_prefix(&ALIVE_START)?.split_first()?;
+/// The mark of a [`Claim::Alive`]. Its fields are encoded alike in an [`Entry`].
+pub(super) fn mark_of(claim: &Claim) -> Option<Mark> {
+    let bytes = encode_claim(claim);
+    let (_leaving, fields) = bytes.strip_prefix(&ALIVE_START)?.split_last()?;
+    Some(Mark::of(fields))
+}
+
+/// What follows the claim that `bytes` begin with, if it only repeats what is known of a member.
+fn behind_known_claim<'a>(bytes: &'a [u8], members: &Roster) -> Option<&'a [u8]> {
+    let fields = bytes.strip_prefix(&ALIVE_START)?;
+    let mut rest = members.behind_known(first_string(fields)?, fields)?;
+    decode::<bool>(&mut rest).ok().map(|_leaving| rest)
+}
+
+/// The same for an entry of a list, unless it is that of the sender.
+fn behind_known_entry<'a>(bytes: &'a [u8], from: &str, members: &Roster) -> Option<&'a [u8]> {
+    let fields = bytes.strip_prefix(&[ENTRY_START])?;
+    let name = first_string(fields).filter(|name| *name != from)?;
+    let mut rest = members.behind_known(name, fields)?.strip_prefix(&ALIVE_AND_STAYING)?;
+    decode::<u64>(&mut rest).ok().map(|_age| rest)
+}
+
+/// The string that `bytes` begin with, if it is short enough for a name.
+fn first_string(bytes: &[u8]) -> Option<&str> {
+    let (&kind, rest) = bytes.split_first()?;
     let (length, rest) = match kind {
         0xa0..=0xbf => (kind & 0x1f, rest),
         0xd9 => rest.split_first().map(|(length, rest)| (*length, rest))?,
@@ -114,8 +145,8 @@ pub(super) fn decode_datagram(bytes: &[u8], members: &Roster) -> Result<(Head, V
     check_name(&head.from)?;
     let mut claims = Vec::new();
     while !rest.is_empty() {
-        if let Some(length) = members.repeated(rest) {
-            rest = &rest[length..];
+        if let Some(behind) = behind_known_claim(rest, members) {
+            rest = behind;
             continue;
         }
         let claim: Claim = decode(&mut rest)?;
@@ -153,6 +184,32 @@ pub(super) fn decode_frame(bytes: &[u8]) -> Result<Frame, CodecError> {
     Ok(frame)
 }
 
+/// As [`decode_frame`], but a long list lacks the entries that only repeat what is known of `members`. Those are nearly all, and
+/// to recognise one takes a tenth of the time of decoding it.
+pub(super) fn decode_frame_for(bytes: &[u8], members: &Roster) -> Result<Frame, CodecError> {
+    let list = bytes.strip_prefix(&SYNC_START).and_then(|mut rest| {
+        let from: String = decode(&mut rest).ok()?;
+        let (count, rest) = rest.strip_prefix(&[LONG_LIST_START])?.split_first_chunk()?;
+        Some((from, usize::from(u16::from_be_bytes(*count)), rest))
+    });
+    let is_worth_it = |count: usize| !members.is_empty() && count <= MEMBERS_MAX;
+    let Some((from, count, mut rest)) = list.filter(|(_, count, _)| is_worth_it(*count)) else {
+        return decode_frame(bytes);
+    };
+    check_name(&from)?;
+    let mut entries = Vec::new();
+    for _ in 0..count {
+        if let Some(behind) = behind_known_entry(rest, &from, members) {
+            rest = behind;
+            continue;
+        }
+        let entry = decode(&mut rest)?;
+        check_entry(&entry)?;
+        entries.push(entry);
+    }
+    Ok(Frame::Sync { from, entries })
+}
+
 fn check_entry(entry: &Entry) -> Result<(), CodecError> {
     check_name(&entry.name)?;
     check_incarnation(entry.incarnation)
@@ -176,8 +233,8 @@ fn check_incarnation(incarnation: u64) -> Result<(), CodecError> {
 mod tests {
     use std::time::Duration;
 
-    use super::{Datagram, decode_datagram, encode_claim};
-    use crate::model::membership::message::{Claim, Message};
+    use super::{Datagram, decode_datagram, decode_frame_for, encode_claim, encode_frame};
+    use crate::model::membership::message::{Claim, Entry, Frame, Message, State};
     use crate::model::membership::simulator::Simulation;
     use crate::model::membership::{Config, Input, Swim, Tags};
 
@@ -187,6 +244,34 @@ mod tests {
         let mut datagram = Datagram::new("n3", Message::Gossip);
         assert!(datagram.add(&encode_claim(&claim)));
         datagram.into_bytes()
+    }
+
+    #[test]
+    fn only_the_sender_and_entries_that_say_something_new_are_decoded_of_a_long_list() {
+        let entry = |number: usize| Entry {
+            name: format!("n{number}"),
+            address: Simulation::address(number),
+            incarnation: 1,
+            tags: Tags::default(),
+            state: State::Alive,
+            leaving: false,
+            age: 1 << number,
+        };
+        let list = |entries: &[Entry]| Frame::Sync { from: "n1".to_owned(), entries: entries.to_vec() };
+        let mut entries: Vec<Entry> = (1..40).map(entry).collect();
+        let mut swim =
+            Swim::new(Config::default(), "me".to_owned(), Simulation::address(99), Tags::default(), 1);
+        swim.step(Duration::ZERO, Input::StreamRequest { stream: 0, bytes: encode_frame(&list(&entries)) });
+        entries[3].incarnation = 2;
+        entries[9].state = State::Failed;
+        entries[20].address = Simulation::address(77);
+        entries.push(entry(40));
+        let bytes = encode_frame(&list(&entries));
+        let wanted = [0, 3, 9, 20, 39].map(|at| entries[at].clone());
+        assert_eq!(decode_frame_for(&bytes, &swim.members), Ok(list(&wanted)));
+        for length in 0..bytes.len() {
+            assert!(decode_frame_for(&bytes[..length], &swim.members).is_err(), "cut at {length}");
+        }
     }
 
     #[test]

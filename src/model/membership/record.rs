@@ -16,7 +16,7 @@ pub(super) fn ring_of(tags: &Tags) -> Option<Arc<RingState>> {
     tags.as_map().get(TAG_KEYS)?.parse().ok().map(Arc::new)
 }
 
-/// Length and hash of an encoded claim, which recognise it without a copy.
+/// Length and hash of a member's encoded name, address, incarnation and tags, which recognise them without a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Mark {
     pub(super) length: usize,
@@ -24,10 +24,10 @@ pub(super) struct Mark {
 }
 
 impl Mark {
-    pub(super) fn of(claim: &[u8]) -> Self {
+    pub(super) fn of(fields: &[u8]) -> Self {
         let mut hasher = DefaultHasher::new();
-        hasher.write(claim);
-        Self { length: claim.len(), hash: hasher.finish() }
+        hasher.write(fields);
+        Self { length: fields.len(), hash: hasher.finish() }
     }
 }
 

@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::chance::fingerprint;
-use super::codec::name_of_alive;
 use super::member::MemberStatus;
 use super::member_list::MemberList;
 use super::message::State;
@@ -52,10 +51,11 @@ impl Roster {
         self.records.contains_key(name)
     }
 
-    /// The length of the claim that `bytes` begin with, if it repeats the one that its member's record is from.
-    pub(super) fn repeated(&self, bytes: &[u8]) -> Option<usize> {
-        let known = self.get(name_of_alive(bytes)?)?.claim?;
-        (Mark::of(bytes.get(..known.length)?) == known).then_some(known.length)
+    /// What follows the encoded name, address, incarnation and tags that `bytes` begin with, if this member's record is from those.
+    pub(super) fn behind_known<'a>(&self, name: &str, bytes: &'a [u8]) -> Option<&'a [u8]> {
+        let known = self.get(name)?.claim?;
+        let (fields, rest) = bytes.split_at_checked(known.length)?;
+        (Mark::of(fields) == known).then_some(rest)
     }
 
     pub(super) fn len(&self) -> usize {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::chance::Chance;
-use super::codec::{CodecError, DATAGRAM_BYTES_MAX, decode_frame, encode_frame};
+use super::codec::{CodecError, DATAGRAM_BYTES_MAX, decode_frame, decode_frame_for, encode_frame};
 use super::format_2::{self, Message, Packet};
 use super::interface::{Event, JoinFailure, Output, Refusal};
 use super::message::Frame;
@@ -206,9 +206,9 @@ impl Swim {
     /// Decodes a reply. If this member requires a key, the only clear text it accepts is that a key is missing.
     pub(super) fn read_reply(&self, bytes: &[u8]) -> Result<Frame, CodecError> {
         match open(self.security.ring(), bytes) {
-            Opened::Sealed(_, content) => decode_frame(&content),
+            Opened::Sealed(_, content) => decode_frame_for(&content, &self.members),
             Opened::Locked => Ok(Frame::KeyNeeded),
-            Opened::Plain => match decode_frame(bytes)? {
+            Opened::Plain => match decode_frame_for(bytes, &self.members)? {
                 frame @ (Frame::KeyNeeded | Frame::NoKey) => Ok(frame),
                 frame if self.security.hears_plain() => Ok(frame),
                 _ => Ok(Frame::NoKey),

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::chance::{fingerprint, scatter};
-use super::codec::{MEMBERS_MAX, decode_frame, encode_frame};
+use super::codec::{MEMBERS_MAX, decode_frame_for, encode_frame};
 use super::departure::Departure;
 use super::format_2;
 use super::interface::{Change, Event, JoinFailure, Output, StreamFailure};
@@ -22,6 +22,8 @@ const STRANGER_INTERVAL: Duration = Duration::from_secs(1);
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 /// The same for each member, where that is longer: each exchange carries all of them.
 const REPAIR_PACE: Duration = Duration::from_millis(10);
+/// The same while this member is short of processor time.
+const REPAIR_PACE_STARVED: Duration = Duration::from_millis(30);
 /// Most exchanges under way, not counting joins of users; that many only wait when nothing answers any more.
 const EXCHANGES_MAX: usize = 512;
 /// How long an encoded list is sent again. What has changed meanwhile is in the next exchange.
@@ -109,8 +111,16 @@ impl Swim {
     }
 
     fn may_repair(&self) -> bool {
-        let pause = REPAIR_INTERVAL.max(pace::pause(self.members.len(), REPAIR_PACE));
-        self.repaired.is_none_or(|last| last + pause * self.awareness.slowdown() <= self.now)
+        let each = if self.awareness.is_starved() { REPAIR_PACE_STARVED } else { REPAIR_PACE };
+        let pause = REPAIR_INTERVAL.max(pace::pause(self.members.len(), each));
+        self.repaired.is_none_or(|last| last + pause <= self.now)
+    }
+
+    /// A server's list is on its way or has just come, so neither a repair nor the periodic exchange would bring much soon.
+    fn postpone_exchanges(&mut self) {
+        let interval = self.config.calm_sync_interval(self.members.living().len() + 1);
+        self.repaired = Some(self.now);
+        self.sync_at = self.now + interval.mul_f64(0.5 + self.chance.fraction());
     }
 
     /// Asks a server for its list, if there is one: servers hear of all newcomers (`mass_join`). The request has only this
@@ -120,7 +130,7 @@ impl Swim {
         let Some(to) = self.chance.choose(&servers, 1).first().map(|to| **to) else { return false };
         let request = Frame::Sync { from: self.name.clone(), entries: vec![self.own_entry()] };
         self.start_exchange(to, Exchange::Fetch, encode_frame(&request));
-        self.sync_at = self.sync_at.max(self.now + self.config.sync_interval);
+        self.postpone_exchanges();
         true
     }
 
@@ -179,7 +189,7 @@ impl Swim {
 
     /// Answers a request over TCP.
     pub(super) fn stream_request(&mut self, stream: u64, bytes: &[u8]) {
-        let bytes = match decode_frame(bytes) {
+        let bytes = match decode_frame_for(bytes, &self.members) {
             Ok(Frame::Ping { target }) => {
                 Some(encode_frame(&Frame::Pong { right_name: target == self.name }))
             }
@@ -304,8 +314,7 @@ impl Swim {
             self.merge_entry(from, entry);
         }
         if self.source == Source::FirstList && self.announce_to_servers() {
-            // The next list of a server would have little that this one lacks.
-            self.repaired = Some(self.now);
+            self.postpone_exchanges();
         }
         true
     }
