@@ -64,7 +64,7 @@ dependencies: build-tools
 # Cargo lets one command at a time into a folder. So each build of tests has its own, which begins with the same dependencies.
 target/unit target/it:
 	@$(MAKE) --no-print-directory dependencies
-	rm -rf $@.new && mkdir $@.new && cp -a target/release $@.new/ && mv $@.new $@
+	rm -rf $@.new && mkdir -p $@.new && cp -a $(or $(CARGO_TARGET_DIR),target)/release $@.new/ && mv $@.new $@
 
 test-unit: test-tools | target/unit
 	$(UNIT_TEST) --lib -p corediscover -p base2histogram -- $(addprefix --skip ,$(SIMULATIONS) $(PLANTED)) $(ARGS)
