@@ -30,8 +30,9 @@ mount --bind "$1/lib" /var/lib
 mount --bind "$1/opt" /opt
 mount --bind "$1/systemctl" /usr/bin/systemctl
 mount --bind "$1/journalctl" /usr/bin/journalctl
-# What the shell of the tests' user prints at its start does not belong to this machine.
-if [ -e ~/.bashrc ]; then mount --bind /dev/null ~/.bashrc; fi
+# What the shell of the tests' user does at its start does not belong to this machine. There is no HOME here, and so no `~`.
+bashrc=$(getent passwd 0 | cut -d: -f6)/.bashrc
+if [ -e "$bashrc" ]; then mount --bind /dev/null "$bashrc"; fi
 mount -t tmpfs none /run
 mount -t tmpfs none /usr/local/bin
 mkdir -p /run/sshd /run/systemd/system
