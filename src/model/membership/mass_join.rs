@@ -52,6 +52,11 @@ impl Swim {
         self.is_large() && !self.tags.are_of_a_server() && self.members.servers().next().is_some()
     }
 
+    /// Whether there are servers, living or not. Without any, nobody has a whole list to fetch, and everything is gossiped.
+    fn knows_servers(&self) -> bool {
+        self.tags.are_of_a_server() || self.members.shown().servers().next().is_some()
+    }
+
     /// Whether to gossip that a member has this new record.
     pub(super) fn passes_on(&mut self, name: &str, record: &Record) -> bool {
         if self.source == Source::FirstList {
@@ -59,7 +64,7 @@ impl Swim {
         }
         let has_new_tags = |known: &Record| known.state == State::Alive && known.tags != record.tags;
         let is_routine = !record.leaving && self.members.get(name).is_none_or(has_new_tags);
-        if !is_routine || !self.is_large() || record.tags.are_of_a_server() {
+        if !is_routine || !self.is_large() || record.tags.are_of_a_server() || !self.knows_servers() {
             return true;
         }
         let may_begin = self.source == Source::Gossip || !self.leaves_it_to_servers();
