@@ -51,7 +51,7 @@ RELEASE_BUILD := OPENSSL_STATIC=1 RUSTFLAGS='--cfg tokio_unstable -C embed-bitco
 CARGO      := $(if $(LINT),RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/clippy) $(RELEASE_BUILD)
 TEST_FLAGS := --locked --release --all-features
 OUR_CRATE  := --config profile.release.package.corediscover
-# Unit tests and simulations. In few pieces the compiler inlines more, which saves simulations a third of their time.
+# Unit tests and simulations. In few pieces the compiler inlines more, which makes simulations faster.
 UNIT_TEST := $(CARGO) test $(TEST_FLAGS) --target-dir target/unit $(OUR_CRATE).codegen-units=2
 # Tests that start the released program. They wait for it, so they are not optimised.
 UNOPTIMISED  := --target-dir target/it $(OUR_CRATE).opt-level=0
@@ -192,7 +192,7 @@ regenerate: build-tools
 	UPDATE_EXPECT=1 cargo test --locked --lib
 	UPDATE_EXPECT=1 cargo test --locked --test it provision
 
-# Prints the table of docs/benchmarks.md eight minutes after the build; ARGS='--seconds 1 dns kv' measures less.
+# Prints the table of docs/benchmarks.md about ten minutes after the build; ARGS='--seconds 1 dns kv' measures less.
 # The load generator needs next to nothing of the library, so only its own code is optimised.
 bench: bench-tools release | target/it
 	$(CARGO) rustc $(TEST_FLAGS) $(UNOPTIMISED) --bin corediscover-bench $(WHOLE) -C opt-level=s
