@@ -1,19 +1,21 @@
 //! `corediscover proxy` with the real HAProxy: who answers at which URL, and what happens to clients when something changes.
 
+mod peers;
+
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::io::{BufReader, Read as _, Write as _};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use corediscover::host::files::{MODE_PRIVATE, write_atomic};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
+use self::peers::{REQUEST_WAIT, Visitor, head, instance, serve};
 use crate::docs::shell_lines;
 use crate::support::docker::{docker, unique_name};
 use crate::support::etcd::tls_file;
@@ -25,96 +27,6 @@ use crate::support::{Running, bare_command, binary, corediscover, eventually, sa
 const HTTP: u16 = 8080;
 const HTTPS: u16 = 8443;
 const STATISTICS: u16 = 1936;
-/// Timeout of a request. HAProxy answers by itself after the timeouts of its configuration.
-const REQUEST_WAIT: Duration = Duration::from_mins(1);
-
-/// The lines up to an empty one; `None` at the end of the connection.
-fn head(reader: &mut BufReader<TcpStream>) -> Option<String> {
-    let mut head = String::new();
-    loop {
-        let start = head.len();
-        reader.read_line(&mut head).ok().filter(|bytes| *bytes > 0)?;
-        if head[start..].trim_end().is_empty() {
-            return Some(head);
-        }
-    }
-}
-
-/// Starts an instance of a service, which answers with its name and the request; returns its port.
-fn instance(address: Ipv4Addr, name: &str) -> u16 {
-    let listener = TcpListener::bind((address, 0)).unwrap();
-    let port = listener.local_addr().unwrap().port();
-    serve(listener, name);
-    port
-}
-
-fn serve(listener: TcpListener, name: &str) {
-    let name = name.to_owned();
-    std::thread::spawn(move || {
-        for stream in listener.incoming() {
-            let (stream, name) = (stream.unwrap(), name.clone());
-            std::thread::spawn(move || answer(stream, &name));
-        }
-    });
-}
-
-/// Answers the requests of a connection. After an upgrade it sends back what it gets.
-fn answer(mut stream: TcpStream, name: &str) -> Option<()> {
-    let mut reader = BufReader::new(stream.try_clone().ok()?);
-    loop {
-        let head = head(&mut reader)?;
-        if head.contains("upgrade: websocket") {
-            let accepted = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
-                Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n";
-            stream.write_all(accepted.as_bytes()).ok()?;
-            let mut byte = [0];
-            while reader.read_exact(&mut byte).is_ok() {
-                stream.write_all(&byte).ok()?;
-            }
-            return None;
-        }
-        let body = format!("{name}\n{head}");
-        let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-        stream.write_all(answer.as_bytes()).ok()?;
-    }
-}
-
-/// A client that keeps its connection until the server closes it.
-struct Visitor {
-    address: SocketAddr,
-    connection: Option<BufReader<TcpStream>>,
-}
-
-impl Visitor {
-    fn new(address: SocketAddr) -> Self {
-        Self { address, connection: None }
-    }
-
-    /// Sends a GET, with `first` before it on a new connection; returns status and body.
-    fn get(&mut self, first: &str, host: &str, path: &str) -> Option<(u16, String)> {
-        let mut connection = if let Some(connection) = self.connection.take() {
-            connection
-        } else {
-            let mut stream = TcpStream::connect(self.address).ok()?;
-            stream.set_read_timeout(Some(REQUEST_WAIT)).ok()?;
-            stream.write_all(first.as_bytes()).ok()?;
-            BufReader::new(stream)
-        };
-        let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n");
-        connection.get_mut().write_all(request.as_bytes()).ok()?;
-        let head = head(&mut connection)?;
-        let status = head.split(' ').nth(1)?.parse().ok()?;
-        let length = head
-            .lines()
-            .find_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok())?;
-        let mut body = vec![0; length];
-        connection.read_exact(&mut body).ok()?;
-        if !head.to_lowercase().contains("connection: close") {
-            self.connection = Some(connection);
-        }
-        Some((status, String::from_utf8(body).ok()?))
-    }
-}
 
 /// A proxy and the agent that it asks.
 struct Proxy {
