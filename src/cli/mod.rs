@@ -347,7 +347,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = anyhow::Result<T>>) -> an
 
 /// Has no type parameter, so that the runtime's code is compiled once and not for each command.
 fn run_to_its_end(future: std::pin::Pin<Box<dyn Future<Output = ()> + '_>>) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    let runtime = crate::host::runtime::build();
     runtime.context("cannot start the runtime's threads")?.block_on(future);
     Ok(())
 }

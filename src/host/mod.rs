@@ -20,6 +20,7 @@ pub mod pid_file;
 pub mod platform;
 pub mod process;
 pub mod program;
+pub mod runtime;
 pub mod site;
 pub mod sockets;
 pub mod timers;

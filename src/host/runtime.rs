@@ -1,0 +1,40 @@
+//! The threads on which async code runs.
+
+use std::num::NonZero;
+
+use tokio::runtime::{Builder, Runtime};
+
+/// Tokio's own variable, with which an operator sets the number of threads.
+const WORKERS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
+/// Most threads by default: one answers some 30,000 requests a second.
+const WORKERS_MAX: usize = 8;
+
+/// Builds the runtime of a command, on half of the cores. DNS and the log have threads of their own, and threads that wake each other
+/// for small tasks cost more than those tasks: on two cores, a single one needs a third less CPU for the same writes.
+///
+/// Even a single thread is of the runtime for several, whose short local queue lets heartbeats pass a backlog of requests.
+pub fn build() -> std::io::Result<Runtime> {
+    let workers = workers(half_of_the_cores(), std::env::var(WORKERS_VARIABLE).ok().as_deref());
+    Builder::new_multi_thread().worker_threads(workers).enable_all().build()
+}
+
+/// Half of the cores that this process may use, at least one.
+pub fn half_of_the_cores() -> usize {
+    std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1))
+}
+
+fn workers(usual: usize, wanted: Option<&str>) -> usize {
+    let wanted = wanted.and_then(|text| text.trim().parse::<NonZero<usize>>().ok());
+    wanted.map_or(usual.min(WORKERS_MAX), NonZero::get)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::workers;
+
+    #[test]
+    fn only_a_given_number_of_threads_may_be_above_the_limit() {
+        assert_eq!([1, 2, 8, 64].map(|usual| workers(usual, None)), [1, 2, 8, 8]);
+        assert_eq!(["12", " 2 ", "0", ""].map(|wanted| workers(1, Some(wanted))), [12, 2, 1, 1]);
+    }
+}
