@@ -13,7 +13,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::{Instant, sleep_until};
 
 use super::state::ServerState;
-use super::timing::{ELECTION_MAX, HEARTBEAT};
+use super::timing::{ELECTION_MAX, HEARTBEAT, HEARTBEAT_QUIET};
 use crate::host::timers::{end_about, next_tick};
 
 /// When to look again if nothing depends on time. Its length does not matter, since a change of the servers wakes the task.
@@ -24,10 +24,11 @@ const TICK: Duration = Duration::from_millis(128);
 impl ServerState {
     /// A message of the leader was accepted that had arrived at this time.
     pub(super) fn heard_leader(&self, arrived: Instant) {
-        // The clock's task looks by itself when the leader may have become silent.
+        // The clock's task looks by itself when the leader may have become silent. Heartbeats put that off while the process is
+        // awake anyway; writes are too many for it.
         self.heard.send_if_modified(|heard| {
-            *heard = Some(arrived);
-            false
+            let before = heard.replace(arrived);
+            before.is_some_and(|before| arrived.saturating_duration_since(before) > TICK / 2)
         });
     }
 
@@ -55,7 +56,8 @@ impl ServerState {
             let (on, look_at) = if leads && is_alone {
                 (false, end_about(IDLE))
             } else if leads {
-                (writes, next_tick(TICK))
+                let is_quiet = !writes && !self.lease.was_used_within(HEARTBEAT_QUIET);
+                (writes, next_tick(if is_quiet { HEARTBEAT_QUIET } else { TICK }))
             } else {
                 let (on, pause) = follow(since.map(|at| at.elapsed()));
                 (on, end_about(pause))

@@ -59,6 +59,12 @@ impl Lease {
         until.is_some_and(|until| Instant::now() < until)
     }
 
+    /// Whether a read has had the lease confirmed within about this time.
+    pub(super) fn was_used_within(&self, time: Duration) -> bool {
+        let until = self.0.lock().until;
+        until.is_some_and(|until| Instant::now() < until + time)
+    }
+
     /// Ends the lease, because this server is about to allow that another one leads.
     pub(super) fn pause(&self) -> Pause<'_> {
         let mut state = self.0.lock();

@@ -10,7 +10,7 @@ use openraft::raft::{
 };
 
 use super::network::SnapshotPiece;
-use super::timing::{ELECTION_MAX, ELECTION_MIN, HEARTBEAT, raft_config};
+use super::timing::{ELECTION_MAX, ELECTION_MIN, HEARTBEAT, HEARTBEAT_QUIET, raft_config};
 use super::types::{LogId, TypeConfig, Vote};
 use crate::agent::rpc::recorded::{CLUSTER, M2, M5, assert_extended, assert_value, recorded_by, value};
 use crate::agent::rpc::{decode, encode};
@@ -290,6 +290,7 @@ fn heartbeat_election_and_lease_times_belong_to_the_protocol() {
         }
     };
     assert_eq!([HEARTBEAT, ELECTION_MIN, ELECTION_MAX], times.map(Duration::from_millis));
+    assert!(HEARTBEAT_QUIET + HEARTBEAT < ELECTION_MAX, "followers of every release wait that long");
     let config = raft_config();
     assert_eq!([config.heartbeat_interval, config.election_timeout_min, config.election_timeout_max], times);
     assert_eq!(config.enable_leader_restore, Some(false), "a restarted leader has forgotten its lease");

@@ -10,8 +10,11 @@ use openraft::{Config, SnapshotPolicy};
 /// Time between heartbeats of the leader. Two of three may be lost or late before its lease ends, and three of four before a
 /// follower asks for votes. Openraft looks at its clock five times as often while that is on (`clock.rs`).
 pub(super) const HEARTBEAT: Duration = Duration::from_millis(130);
+/// The same while nothing is written and no read needs the lease: heartbeats are most of what an idle leader does. The lease still
+/// lasts from one to the next, and each may be 0.3 s late before a follower asks for votes.
+pub(super) const HEARTBEAT_QUIET: Duration = Duration::from_millis(256);
 /// A follower suspects the leader after [`ELECTION_MAX`] of silence. It then asks for votes after a further random time
-/// between `ELECTION_MIN` and `ELECTION_MAX`, so the next leader is elected 0.5 to 0.8 s after the death of the old
+/// between `ELECTION_MIN` and `ELECTION_MAX`, so the next leader is elected 0.3 to 0.8 s after the death of the old
 /// one. If two followers ask at the same moment and neither wins, they ask again after another such time, and the first
 /// write still meets its goal of 1.2 s.
 pub(super) const ELECTION_MIN: Duration = Duration::from_millis(160);

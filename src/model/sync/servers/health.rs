@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Report, ServerReport};
 use crate::model::catalog::Autopilot;
 
-/// Smallest threshold for the last contact. Heartbeats come every 150 ms; with less, healthy servers seem unhealthy.
+/// Smallest threshold for the last contact. Heartbeats come up to 256 ms apart; with less, healthy servers seem unhealthy.
 const CONTACT_THRESHOLD_MIN: Duration = Duration::from_millis(600);
 
 /// The servers of a report, judged by the thresholds that operators set.
