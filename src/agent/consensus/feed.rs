@@ -14,6 +14,9 @@ const COMMANDS_MAX: usize = 8192;
 const BYTES_MAX: usize = 4 << 20;
 /// Maximum number of commands in one answer.
 const COMMANDS_TOGETHER_MAX: usize = 512;
+/// A snapshot is used again while it is this many times longer than the commands after it. A follower reads a row of a snapshot much
+/// faster than it applies the commands that led to it.
+const SNAPSHOT_PER_COMMANDS: usize = 8;
 
 /// An applied command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +32,8 @@ pub(super) struct Feed {
     ring: Mutex<Ring>,
     /// Index of the last command of the discovery part.
     discovery: watch::Sender<u64>,
+    /// Held by who makes a snapshot for followers.
+    pub(super) making_snapshot: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -54,7 +59,11 @@ pub(super) enum Missed {
 
 impl Default for Feed {
     fn default() -> Self {
-        Self { ring: Mutex::default(), discovery: watch::channel(0).0 }
+        Self {
+            ring: Mutex::default(),
+            discovery: watch::channel(0).0,
+            making_snapshot: tokio::sync::Mutex::default(),
+        }
     }
 }
 
@@ -122,10 +131,13 @@ impl Feed {
         self.discovery.receiver_count()
     }
 
-    /// The snapshot kept for followers, unless commands after it have been dropped.
+    /// The snapshot kept for followers, unless commands after it have been dropped, or are many for its size.
     pub(super) fn snapshot(&self) -> Option<(u64, Bytes)> {
         let ring = self.ring.lock();
-        ring.snapshot.clone().filter(|(index, _)| *index >= ring.floor)
+        let (index, bytes) = ring.snapshot.as_ref().filter(|(index, _)| *index >= ring.floor)?;
+        let later = ring.commands.iter().rev().take_while(|command| command.index > *index);
+        let later: usize = later.map(|command| command.bytes.len()).sum();
+        (later <= bytes.len() / SNAPSHOT_PER_COMMANDS).then(|| (*index, bytes.clone()))
     }
 
     /// Keeps a snapshot for the next follower.
@@ -159,5 +171,17 @@ mod tests {
         feed.restart(90_000);
         assert_eq!((feed.since(89_999), feed.floor()), (Missed::TooMuch, 90_000));
         assert_eq!(feed.since(90_000), Missed::Commands(vec![], 90_000));
+    }
+
+    #[test]
+    fn a_snapshot_is_kept_until_much_has_changed() {
+        let feed = Feed::default();
+        let snapshot = Bytes::from(vec![0; 80]);
+        feed.push([told(1, "what the snapshot has")], 1);
+        feed.keep_snapshot(1, snapshot.clone());
+        feed.push([told(2, "ten bytes.")], 2);
+        assert_eq!(feed.snapshot(), Some((1, snapshot)));
+        feed.push([told(3, "a")], 3);
+        assert_eq!(feed.snapshot(), None);
     }
 }

@@ -126,6 +126,8 @@ fn shows_all(state: &ServerState) -> bool {
 
 /// A snapshot of the discovery part that the commands in the feed continue.
 async fn snapshot(state: &ServerState) -> anyhow::Result<(u64, Bytes)> {
+    // Followers that come at the same time share one.
+    let _making = state.feed.making_snapshot.lock().await;
     if let Some(kept) = state.feed.snapshot() {
         return Ok(kept);
     }
