@@ -14,18 +14,14 @@ const WORKERS_MAX: usize = 8;
 ///
 /// Even a single thread is of the runtime for several, whose short local queue lets heartbeats pass a backlog of requests.
 pub fn build() -> std::io::Result<Runtime> {
-    let workers = workers(half_of_the_cores(), std::env::var(WORKERS_VARIABLE).ok().as_deref());
+    let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+    let workers = workers(cores, std::env::var(WORKERS_VARIABLE).ok().as_deref());
     Builder::new_multi_thread().worker_threads(workers).enable_all().build()
 }
 
-/// Half of the cores that this process may use, at least one.
-pub fn half_of_the_cores() -> usize {
-    std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1))
-}
-
-fn workers(usual: usize, wanted: Option<&str>) -> usize {
+fn workers(cores: usize, wanted: Option<&str>) -> usize {
     let wanted = wanted.and_then(|text| text.trim().parse::<NonZero<usize>>().ok());
-    wanted.map_or(usual.min(WORKERS_MAX), NonZero::get)
+    wanted.map_or((cores / 2).clamp(1, WORKERS_MAX), NonZero::get)
 }
 
 #[cfg(test)]
@@ -33,8 +29,8 @@ mod tests {
     use super::workers;
 
     #[test]
-    fn only_a_given_number_of_threads_may_be_above_the_limit() {
-        assert_eq!([1, 2, 8, 64].map(|usual| workers(usual, None)), [1, 2, 8, 8]);
-        assert_eq!(["12", " 2 ", "0", ""].map(|wanted| workers(1, Some(wanted))), [12, 2, 1, 1]);
+    fn half_of_the_cores_run_tasks_unless_a_number_is_given() {
+        assert_eq!([1, 2, 3, 4, 16, 128].map(|cores| workers(cores, None)), [1, 1, 1, 2, 8, 8]);
+        assert_eq!(["12", " 2 ", "0", ""].map(|wanted| workers(2, Some(wanted))), [12, 2, 1, 1]);
     }
 }
