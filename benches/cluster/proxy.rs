@@ -23,6 +23,20 @@ const ROUNDS: usize = 15;
 /// The least part of plain HAProxy's speed.
 const SHARE_MIN: f64 = 0.98;
 
+/// HAProxy with a fixed file: its name in the table, and further lines of its backend.
+#[derive(Clone, Copy)]
+struct Peer {
+    name: &'static str,
+    lines: &'static str,
+}
+
+const PLAIN: Peer = Peer { name: "HAProxy with a fixed file", lines: "" };
+/// Sends a request to another instance when the first one dies with it, as ours does.
+const RESENDING: Peer = Peer {
+    name: "the fixed file with resending",
+    lines: "    option redispatch 1\n    retry-on conn-failure empty-response\n",
+};
+
 /// A proxy at port 8500 of its address, like everything that is asked over HTTP here.
 struct Proxy {
     address: Ipv4Addr,
@@ -44,15 +58,15 @@ pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
     }
     let addresses: Vec<Ipv4Addr> = servers.iter().map(|(address, _)| *address).collect();
     let mut rows = Vec::new();
-    for flags in [&[][..], &["--no-resend"]] {
-        let proxies = [start_ours(place, &cluster, flags)?, start_plain(place, &addresses)?];
-        rows.extend(compare(&proxies, &[&["proxy"], flags].concat().join(" "), time).await?);
+    for (flags, peer) in [(&[][..], PLAIN), (&["--no-resend"], PLAIN), (&[], RESENDING)] {
+        let proxies = [start_ours(place, &cluster, flags)?, start_plain(place, &addresses, peer)?];
+        rows.extend(compare(&proxies, &[&["proxy"], flags].concat().join(" "), peer, time).await?);
     }
     Ok(rows)
 }
 
 /// Measures ours, the first one, beside the second.
-async fn compare(proxies: &[Proxy; 2], title: &str, time: Duration) -> Result<Vec<Row>> {
+async fn compare(proxies: &[Proxy; 2], title: &str, peer: Peer, time: Duration) -> Result<Vec<Row>> {
     let mut ids = Vec::new();
     for Proxy { address, process } in proxies {
         let answers = async || http::once(*address, "GET", "/", b"").await;
@@ -72,7 +86,7 @@ async fn compare(proxies: &[Proxy; 2], title: &str, time: Duration) -> Result<Ve
             unit,
             better,
             ours: Figure::new("", ours),
-            peers: vec![Figure::new("HAProxy with a fixed file", plain)],
+            peers: vec![Figure::new(peer.name, plain)],
             goal: Some(goal),
         }
     };
@@ -93,14 +107,15 @@ fn start_ours(place: &Place, cluster: &Cluster, flags: &[&str]) -> Result<Proxy>
 }
 
 /// HAProxy with a file as people write it: it finds the service by the host, and tells it the client's address.
-fn start_plain(place: &Place, servers: &[Ipv4Addr]) -> Result<Proxy> {
+fn start_plain(place: &Place, servers: &[Ipv4Addr], peer: Peer) -> Result<Proxy> {
     let address = place.address();
     let mut configuration = format!(
         "global\n    maxconn 20000\n    no strict-limits\n\
          defaults\n    mode http\n    option forwardfor\n    timeout connect 2s\n    timeout client 50s\n    \
          timeout server 50s\n\
          frontend http\n    bind {address}:8500\n    use_backend bench if {{ hdr(host) -i bench }}\n\
-         backend bench\n"
+         backend bench\n{}",
+        peer.lines
     );
     for (number, server) in servers.iter().enumerate() {
         writeln!(configuration, "    server s{number} {server}:8500")?;
