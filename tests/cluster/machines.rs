@@ -12,6 +12,7 @@ use std::time::Duration;
 use corediscover::host::files::{MODE_PUBLIC, write_atomic};
 
 use crate::docker::docker;
+use crate::shell::Shells;
 use crate::wait::eventually;
 
 /// The image built by `make node-image`.
@@ -45,6 +46,8 @@ const RIGHTS: &[&str] = &[
     "--tmpfs=/run/lock",
     "--tmpfs=/tmp:exec",
 ];
+/// Docker options for the machine's `/usr`: the copy that all share, and a volume for its own changes. See `node/init`.
+const PROGRAMS: &[&str] = &["--volume=corediscover-node-usr:/.usr/shared:ro", "--volume=/.usr/own"];
 /// Timeout of a step on a busy host.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(4);
 /// Journal lines of a machine that are shown when a test fails.
@@ -109,6 +112,7 @@ pub(crate) struct Machine {
     /// Its address in the network.
     pub(crate) address: String,
     container: String,
+    shells: Shells,
 }
 
 impl Machine {
@@ -120,9 +124,10 @@ impl Machine {
         let mut line = vec!["create", "--name", &container, "--hostname", &name, "--network", &network.name];
         line.extend(["--ip", &address]);
         line.extend(RIGHTS);
+        line.extend(PROGRAMS);
         line.push(IMAGE);
         docker(&line);
-        let machine = Self { name, address, container };
+        let machine = Self { name, address, container, shells: Shells::default() };
         let root = tempfile::tempdir().unwrap();
         put(root.path(), "etc/docker/daemon.json", &format!("{}\n", daemon_json()));
         machine.bring(root.path());
@@ -223,7 +228,7 @@ impl Machine {
 
     /// Runs a program on the machine; it may fail.
     pub(crate) fn try_run(&self, words: &[&str]) -> Output {
-        Command::new("docker").args(["exec", &self.container]).args(words).output().unwrap()
+        self.shells.run(&self.container, words)
     }
 
     /// Runs a program on the machine; returns its output.

@@ -18,6 +18,7 @@ mod over_ssh;
 mod package;
 mod reboots;
 mod released;
+mod shell;
 mod story;
 mod vagrant;
 mod wait;
