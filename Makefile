@@ -79,7 +79,7 @@ $(PY_CONSUL): tests/fixtures/py-consul/requirements.txt | test-tools
 
 # The released program against real etcd, Docker and DNS clients. Most of it is waiting, so more tests than cores run at once.
 test-it: test-tools image $(PY_CONSUL) | target/it
-	RUST_TEST_THREADS=4 COREDISCOVER_PROGRAM=$(CURDIR)/$(RELEASE) $(PROGRAM_TEST) --test it -- $(ARGS)
+	RUST_TEST_THREADS=8 COREDISCOVER_PROGRAM=$(CURDIR)/$(RELEASE) $(PROGRAM_TEST) --test it -- $(ARGS)
 
 # Clusters of three machines, each with systemd, Docker and etcd. ARGS='--nocapture' tells how long each step took.
 test-cluster: test-tools deb node-image | target/it
