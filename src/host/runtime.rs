@@ -1,8 +1,10 @@
 //! The threads on which async code runs.
 
 use std::num::NonZero;
+use std::sync::LazyLock;
 
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
+use tokio::sync::Semaphore;
 
 /// Tokio's own variable, with which an operator sets the number of threads.
 const WORKERS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
@@ -14,9 +16,24 @@ const WORKERS_MAX: usize = 8;
 ///
 /// Even a single thread is of the runtime for several, whose short local queue lets heartbeats pass a backlog of requests.
 pub fn build() -> std::io::Result<Runtime> {
-    let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-    let workers = workers(cores, std::env::var(WORKERS_VARIABLE).ok().as_deref());
+    let workers = workers(cores(), std::env::var(WORKERS_VARIABLE).ok().as_deref());
     Builder::new_multi_thread().worker_threads(workers).enable_all().build()
+}
+
+/// Runs a computation. If it is long, the other tasks of this thread go on on another one meanwhile, so that no heartbeat waits for
+/// it. No more of those run at once than there are cores.
+pub async fn compute<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
+    static RUNNING: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores()));
+    if !is_long || Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
+        return work();
+    }
+    // It is never closed.
+    let _permit = RUNNING.acquire().await;
+    tokio::task::block_in_place(work)
+}
+
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, NonZero::get)
 }
 
 fn workers(cores: usize, wanted: Option<&str>) -> usize {
@@ -26,7 +43,20 @@ fn workers(cores: usize, wanted: Option<&str>) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::workers;
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use super::{compute, workers};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_go_on_during_a_long_computation() {
+        let (beat, heard) = mpsc::channel();
+        let long = tokio::spawn(compute(true, move || {
+            tokio::spawn(async move { beat.send(()) });
+            heard.recv_timeout(Duration::from_mins(1))
+        }));
+        assert_eq!(long.await.unwrap(), Ok(()));
+    }
 
     #[test]
     fn half_of_the_cores_run_tasks_unless_a_number_is_given() {

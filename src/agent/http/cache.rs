@@ -31,16 +31,21 @@ pub(super) struct Listings {
 }
 
 impl Listings {
+    /// The cached body of a listing, if it has this index.
+    pub(super) fn kept(&self, listing: Listing, index: u64) -> Option<Bytes> {
+        let body = self.bodies[listing as usize].load();
+        body.as_ref().filter(|body| body.index == index).map(|body| body.bytes.clone())
+    }
+
     /// The body of a listing at `index`; it is encoded if the cached one has another index.
     pub(super) fn get(&self, listing: Listing, index: u64, encode: impl FnOnce(&mut Vec<u8>)) -> Bytes {
-        let slot = &self.bodies[listing as usize];
-        if let Some(body) = slot.load().as_ref().filter(|body| body.index == index) {
-            return body.bytes.clone();
+        if let Some(bytes) = self.kept(listing, index) {
+            return bytes;
         }
         let mut out = Vec::new();
         encode(&mut out);
         let bytes = Bytes::from(out);
-        slot.store(Some(Arc::new(Body { index, bytes: bytes.clone() })));
+        self.bodies[listing as usize].store(Some(Arc::new(Body { index, bytes: bytes.clone() })));
         bytes
     }
 }

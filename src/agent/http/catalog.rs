@@ -23,16 +23,17 @@ pub(super) async fn nodes(api: &Api, request: &Request) -> Result<Answer, HttpEr
     let read = api.read(request, Topic::Nodes, Catalog::nodes_index).await?;
     let selects = ["node-meta", "near", "peer"].iter().any(|name| request.query.has(name));
     if filter.is_none() && !selects {
-        let body = api.listing(request, Listing::Nodes, read.meta.index, |out| {
-            json::list(out, read.catalog.nodes(), |out, row| rows::node(out, &row.node));
+        let answer = api.listing(request, Listing::Nodes, &read, |out, catalog| {
+            json::list(out, catalog.nodes(), |out, row| rows::node(out, &row.node));
         });
-        return Ok(Answer::json(body).meta(read.meta));
+        return Ok(answer.await);
     }
-    Ok(read.json(|out, catalog| {
+    let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
         let wanted = catalog.nodes().filter(|row| request.wants_node(&row.node));
         let wanted = api.nearest_first(request, wanted, |row| &row.node.node);
         list(out, filter.as_ref(), wanted, |out, row| rows::node(out, &row.node));
-    }))
+    };
+    Ok(read.json_of_all(encode).await)
 }
 
 pub(super) async fn services(api: &Api, request: &Request) -> Result<Answer, HttpError> {
@@ -40,17 +41,18 @@ pub(super) async fn services(api: &Api, request: &Request) -> Result<Answer, Htt
     let read = api.read_cached(request, Topic::Services, Catalog::services_index).await?;
     let selects = ["node-meta", "peer"].iter().any(|name| request.query.has(name));
     if filter.is_none() && !selects {
-        let body = api.listing(request, Listing::Services, read.meta.index, |out| {
-            rows::service_names(out, &read.catalog, |_| true);
+        let answer = api.listing(request, Listing::Services, &read, |out, catalog| {
+            rows::service_names(out, catalog, |_| true);
         });
-        return Ok(read.answer(body));
+        return Ok(answer.await);
     }
-    Ok(read.json(|out, catalog| {
+    let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
         rows::service_names(out, catalog, |instance| {
             request.wants_node(instance.node())
                 && fits(filter.as_ref(), |row| rows::service_node(row, *instance))
         });
-    }))
+    };
+    Ok(read.json_of_all(encode).await)
 }
 
 pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, HttpError> {
@@ -59,11 +61,12 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, Http
     let filter = request.filter(filter::SERVICE_NODE)?;
     let topic = Topic::Service(key_of(name));
     let read = api.read_cached(request, topic, |catalog| catalog.service_index(name)).await?;
-    Ok(read.json(|out, catalog| {
+    let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
         let wanted = catalog.instances(name).filter(|instance| request.wants_instance(instance));
         let wanted = api.nearest_first(request, wanted, |instance| &instance.node().node);
         list(out, filter.as_ref(), wanted, rows::service_node);
-    }))
+    };
+    Ok(read.json_of_service(name, encode).await)
 }
 
 pub(super) async fn node(api: &Api, request: &Request) -> Result<Answer, HttpError> {

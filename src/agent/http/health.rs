@@ -20,13 +20,14 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, Http
     let filter = request.filter(filter::HEALTH)?;
     let topic = Topic::Service(key_of(name));
     let read = api.read_cached(request, topic, |catalog| catalog.service_index(name)).await?;
-    Ok(read.json(|out, catalog| {
+    let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
         let instances = catalog.instances(name).filter(|instance| {
             request.wants_instance(instance) && (!only_passing || instance.status() == Status::Passing)
         });
         let instances = api.nearest_first(request, instances, |instance| &instance.node().node);
         list(out, filter.as_ref(), instances, health::service_row);
-    }))
+    };
+    Ok(read.json_of_service(name, encode).await)
 }
 
 pub(super) async fn node(api: &Api, request: &Request) -> Result<Answer, HttpError> {
@@ -44,12 +45,13 @@ pub(super) async fn checks(api: &Api, request: &Request) -> Result<Answer, HttpE
     let name = request.name("Missing service name")?;
     let filter = request.filter(filter::CHECK)?;
     let read = api.read(request, Topic::Service(key_of(name)), |catalog| catalog.service_index(name)).await?;
-    Ok(read.json(|out, catalog| {
+    let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
         let wanted = catalog.instances(name).filter(|instance| request.wants_node(instance.node()));
         let checks = wanted.flat_map(|instance| instance.row.checks.of_service(&instance.service.id));
         let checks = api.nearest_first(request, checks, |check| &check.node);
         list(out, filter.as_ref(), checks, |out, check| health::check(out, check));
-    }))
+    };
+    Ok(read.json_of_service(name, encode).await)
 }
 
 pub(super) async fn state(api: &Api, request: &Request) -> Result<Answer, HttpError> {
@@ -61,16 +63,16 @@ pub(super) async fn state(api: &Api, request: &Request) -> Result<Answer, HttpEr
     let selects = ["node-meta", "near", "peer"].iter().any(|name| request.query.has(name));
     let whole = state == "any" && filter.is_none() && !selects;
     if whole {
-        let catalog = &read.catalog;
-        let body = api.listing(request, Listing::Checks, read.meta.index, |out| {
+        let answer = api.listing(request, Listing::Checks, &read, |out, catalog| {
             list(out, None, catalog.checks(), |out, check| health::check(out, check));
         });
-        return Ok(Answer::json(body).meta(read.meta));
+        return Ok(answer.await);
     }
-    Ok(read.json(|out, catalog| {
+    let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
         let nodes = catalog.nodes().filter(|row| request.wants_node(&row.node));
         let checks = nodes.flat_map(|row| row.checks.iter()).filter(in_state);
         let checks = api.nearest_first(request, checks, |check| &check.node);
         list(out, filter.as_ref(), checks, |out, check| health::check(out, check));
-    }))
+    };
+    Ok(read.json_of_all(encode).await)
 }

@@ -7,13 +7,14 @@ use super::error::HttpError;
 use super::request::Request;
 use super::response::Answer;
 use crate::agent::handle::Topic;
+use crate::host::runtime::compute;
 use crate::model::api::summary::ServiceSummary;
 use crate::model::api::{catalog as rows, health, json};
 use crate::model::catalog::{Catalog, NodeRow};
 
 pub(super) async fn nodes(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let read = api.read(request, Topic::Discovery, Catalog::discovery_index).await?;
-    Ok(read.json(|out, catalog| json::list(out, catalog.nodes(), node_with_all)))
+    Ok(read.json_of_all(|out, catalog| json::list(out, catalog.nodes(), node_with_all)).await)
 }
 
 pub(super) async fn node(api: &Api, request: &Request) -> Result<Answer, HttpError> {
@@ -28,8 +29,8 @@ pub(super) async fn node(api: &Api, request: &Request) -> Result<Answer, HttpErr
 pub(super) async fn services(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let read = api.read(request, Topic::Discovery, Catalog::discovery_index).await?;
     let summary = |row| ServiceSummary::of(&read.catalog, row, &api.agent.identity.datacenter);
-    let all: Vec<ServiceSummary<'_>> = read.catalog.services().map(summary).collect();
-    Ok(Answer::value(&all)?.meta(read.meta))
+    let all = || Answer::value(&read.catalog.services().map(summary).collect::<Vec<_>>());
+    Ok(compute(read.is_large(), all).await?.meta(read.meta))
 }
 
 fn node_with_all(out: &mut Vec<u8>, row: &NodeRow) {

@@ -4,10 +4,12 @@ use hyper::StatusCode;
 
 use super::Api;
 use super::error::HttpError;
+use super::read::{BYTES_MANY, ROWS_MANY};
 use super::request::{Request, parse_number};
 use super::response::{Answer, ReadMeta};
 use crate::agent::handle::{Blocking, ProposeError, ReadError, ReadMode, ServerRead};
 use crate::hint::{self, fault};
+use crate::host::runtime::compute;
 use crate::model::acl::{Access, Resource};
 use crate::model::api::kv as rows;
 use crate::model::catalog::{Command, Condition, KvDelete, KvQuery, KvRows, KvWrite, Reply, ServerQuery};
@@ -65,8 +67,19 @@ pub(super) async fn get(api: &Api, request: &Request) -> Result<Answer, HttpErro
         return Ok(Answer::raw(entry.value.clone()).meta(meta));
     }
     let mut out = Vec::with_capacity(256);
-    rows::rows(&mut out, &found);
+    compute(is_long(&found), || rows::rows(&mut out, &found)).await;
     Ok(Answer::json(out).meta(meta))
+}
+
+/// Whether it takes long to encode them.
+fn is_long(found: &KvRows) -> bool {
+    match found {
+        KvRows::Keys(keys) => keys.len() >= ROWS_MANY,
+        KvRows::Entries(entries) => {
+            entries.len() >= ROWS_MANY
+                || entries.iter().map(|entry| entry.value.len()).sum::<usize>() >= BYTES_MANY
+        }
+    }
 }
 
 /// The read as if there were only the keys that the caller may read. So it does not wait for a change of others either.

@@ -68,6 +68,7 @@ use self::request::Request;
 use self::response::{Answer, ReadMeta};
 use crate::agent::handle::{AgentHandle, Freshness, ReloadRequest};
 use crate::agent::telemetry;
+use crate::host::runtime::compute;
 use crate::model::dns::{Name, Policy};
 
 pub use self::access::Access;
@@ -130,7 +131,7 @@ impl Api {
             answer = answer.filtered(true);
         }
         if answer.is_json() && (request.query.has("pretty") || self.agent.identity.pretty) {
-            answer.indent();
+            compute(answer.body_bytes() >= read::BYTES_MANY, || answer.indent()).await;
         }
         answer
     }

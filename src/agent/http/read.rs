@@ -12,9 +12,15 @@ use super::error::HttpError;
 use super::request::{ReadOptions, Request};
 use super::response::{Answer, ReadMeta};
 use crate::agent::handle::{Freshness, ReadMode, Topic, blocking};
+use crate::host::runtime::compute;
 use crate::model::api::filter::{Filter, Shape};
 use crate::model::api::json;
 use crate::model::catalog::{Catalog, Extent, Visible};
+
+/// So many rows take milliseconds to encode, and ten times as long to filter.
+pub(super) const ROWS_MANY: usize = 1000;
+/// The same for bytes.
+pub(super) const BYTES_MANY: usize = 1 << 20;
 
 /// A catalog as fresh as the request demands, with the values of the header fields.
 pub(super) struct Read {
@@ -33,6 +39,30 @@ impl Read {
         let mut out = Vec::with_capacity(1024);
         encode(&mut out, &self.catalog);
         self.answer(out)
+    }
+
+    /// The same for a body that is made from the instances of a service, which may be many.
+    pub(super) async fn json_of_service(
+        &self,
+        name: &str,
+        encode: impl FnOnce(&mut Vec<u8>, &Catalog),
+    ) -> Answer {
+        let is_long = self.catalog.service(name).is_some_and(|row| row.instances.len() >= ROWS_MANY);
+        compute(is_long, || self.json(encode)).await
+    }
+
+    /// The same for a body that is made from all nodes, services or checks.
+    pub(super) async fn json_of_all(&self, encode: impl FnOnce(&mut Vec<u8>, &Catalog)) -> Answer {
+        compute(self.is_large(), || self.json(encode)).await
+    }
+
+    /// Whether it takes long to go through the whole catalog.
+    pub(super) fn is_large(&self) -> bool {
+        let mut rows = 0;
+        self.catalog.nodes().any(|node| {
+            rows += 1 + node.services.len() + node.checks.len();
+            rows >= ROWS_MANY
+        })
     }
 
     /// Notes in the request whether ACLs hide any of the rows that are counted.
@@ -165,20 +195,23 @@ impl Api {
         Ok(Read { catalog, whole, meta, source: None })
     }
 
-    /// The body of a whole listing. It is kept for the next request, unless callers get different ones.
-    pub(super) fn listing(
+    /// The answer with a whole listing. Its body is kept for the next request, unless callers get different ones.
+    pub(super) async fn listing(
         &self,
         request: &Request,
         listing: Listing,
-        index: u64,
-        encode: impl FnOnce(&mut Vec<u8>),
-    ) -> Bytes {
+        read: &Read,
+        encode: impl FnOnce(&mut Vec<u8>, &Catalog),
+    ) -> Answer {
         if request.caller.is_restricted() {
-            let mut out = Vec::new();
-            encode(&mut out);
-            return out.into();
+            return read.json_of_all(encode).await;
         }
-        self.cache.get(listing, index, encode)
+        let index = read.meta.index;
+        if let Some(body) = self.cache.kept(listing, index) {
+            return read.answer(body);
+        }
+        let body = || self.cache.get(listing, index, |out| encode(out, &read.catalog));
+        read.answer(compute(read.is_large(), body).await)
     }
 
     /// Reads the catalog for a path without blocking queries, where Consul always reports index 1.

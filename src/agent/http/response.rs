@@ -232,6 +232,11 @@ impl Answer {
         self.kind == Kind::Json
     }
 
+    /// The length of its body.
+    pub(super) fn body_bytes(&self) -> usize {
+        self.body.len()
+    }
+
     /// Indents JSON, and ends it with a newline as Consul does only then.
     pub(super) fn indent(&mut self) {
         let mut body = go::indent(&self.body);
