@@ -49,6 +49,7 @@ mod tests {
     use super::{compute, workers};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    #[allow(clippy::disallowed_methods, reason = "it is about the runtime itself")]
     async fn other_tasks_go_on_during_a_long_computation() {
         let (beat, heard) = mpsc::channel();
         let long = tokio::spawn(compute(true, move || {
