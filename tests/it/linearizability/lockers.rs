@@ -30,6 +30,19 @@ const TTL: Duration = Duration::from_secs(10);
 /// Shortest and longest pause between two requests of a client.
 const REST: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(100));
 
+/// What a client takes turns with.
+#[derive(Clone, Copy)]
+pub(super) enum Resource {
+    Lock,
+    Semaphore,
+}
+
+/// The resource of each client. Both have more clients than places, so that some always wait.
+pub(super) const LOCKERS: [Resource; 6] = {
+    use Resource::{Lock, Semaphore};
+    [Lock, Lock, Lock, Semaphore, Semaphore, Semaphore]
+};
+
 /// What the clients share.
 pub(super) struct Lockers<'a> {
     load: &'a Load,
@@ -43,7 +56,7 @@ impl<'a> Lockers<'a> {
     }
 
     /// Runs one client until the load is stopped.
-    pub(super) fn run(&self, seed: u64) {
+    pub(super) fn run(&self, resource: Resource, seed: u64) {
         let clients: Vec<Client> =
             self.load.servers.iter().map(|address| Client::new(*address, WAIT)).collect();
         let mut chance = Chance::new(seed);
@@ -51,7 +64,10 @@ impl<'a> Lockers<'a> {
         let mut locker = Locker { shared: self, clients, server, chance };
         while !locker.stops() {
             // What an interrupted turn leaves ends with its session.
-            let done = if locker.chance.percent(70) { locker.lock() } else { locker.enter() };
+            let done = match resource {
+                Resource::Lock => locker.lock(),
+                Resource::Semaphore => locker.enter(),
+            };
             if done.is_none() {
                 locker.rest();
             }

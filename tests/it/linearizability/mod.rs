@@ -16,23 +16,24 @@ use std::time::{Duration, Instant};
 
 use self::cluster::Cluster;
 use self::history::History;
-use self::lockers::Lockers;
+use self::lockers::{LOCKERS, Lockers};
 use self::workload::Load;
 use crate::support::chance::{Chance, fresh_seed, soak, tell_seed};
 use crate::support::netns::turn;
 
 /// Concurrent clients; with five keys they conflict constantly.
 const CLIENTS: usize = 10;
-/// Clients that want a lock, or a place in a semaphore.
-const LOCKERS: usize = 4;
 /// Duration of faults in the short form.
 const SHORT: Duration = Duration::from_secs(18);
-/// Fewest operations in a run of the long form.
+/// Fewest operations in a run of the short form, and of the long form.
+const SHORT_OPERATIONS_MIN: u64 = 1_000;
 const OPERATIONS_MIN: u64 = 50_000;
+/// Fewest holders of the lock, and of the semaphore, in any run.
+const HOLDERS_MIN: usize = 5;
 
-/// A long run fails if it has not reached that number after this many times the requested time. Shorter times than
-/// `make soak`'s default are too short for that many operations on any machine.
+/// A run fails if it has not reached those numbers after this many times the requested time.
 const PATIENCE_FACTOR: u32 = 3;
+/// Shorter times than `make soak`'s default are too short for the operations of the long form on any machine.
 const SOAK_LEAST: Duration = Duration::from_mins(10);
 
 /// A number of operations that a run must reach, and the time limit for it.
@@ -42,8 +43,9 @@ struct Goal {
     within: Duration,
 }
 
-/// Runs clients while faults are injected, for `time` and until `goal` is reached; then checks their results.
-fn run(servers: usize, seed: u64, time: Duration, goal: Option<Goal>) {
+/// Runs clients while faults are injected, for `time` and until `goal` is reached; then checks their results. Some seeds
+/// leave the cluster without a quorum most of the time, so time alone does not give enough to check.
+fn run(servers: usize, seed: u64, time: Duration, goal: Goal) {
     let _turn = turn();
     let again = format!("again: COREDISCOVER_SEED={seed} cargo test --test it linearizability");
     let mut chance = Chance::new(seed);
@@ -55,11 +57,11 @@ fn run(servers: usize, seed: u64, time: Duration, goal: Option<Goal>) {
     std::thread::scope(|scope| {
         // Random numbers of their own, so that a seed gives the same faults with and without them.
         let mut own = Chance::new(!seed);
-        for _ in 0..LOCKERS {
+        for resource in LOCKERS {
             let (lockers, network, seed) = (&lockers, cluster.network(), own.next());
             scope.spawn(move || {
                 let _inside = network.enter();
-                lockers.run(seed);
+                lockers.run(resource, seed);
             });
         }
         for client in 0..CLIENTS {
@@ -72,13 +74,17 @@ fn run(servers: usize, seed: u64, time: Duration, goal: Option<Goal>) {
         let cluster = Stopping { cluster: &mut cluster, load: &load };
         loop {
             let (at, operations) = (began.elapsed(), load.operations.load(Ordering::Relaxed));
-            let missing = goal.filter(|goal| operations < goal.operations);
-            if at >= time && missing.is_none() {
+            let held = lockers.count();
+            let reached = operations >= goal.operations && held.0.min(held.1) >= HOLDERS_MIN;
+            if at >= time && reached {
                 break;
             }
-            if let Some(Goal { operations: wanted, within }) = missing {
-                assert!(at < within, "{operations} of {wanted} operations in {at:.0?}\n{events}{again}");
-            }
+            assert!(
+                reached || at < goal.within,
+                "{operations} of {} operations, and {held:?} of {HOLDERS_MIN} holders of a lock and a semaphore in \
+                 {at:.0?}\n{events}{again}",
+                goal.operations,
+            );
             let event = cluster.cluster.disturb(&mut chance, &load);
             writeln!(events, "  {at:.1?}: {event}").unwrap();
         }
@@ -107,7 +113,7 @@ fn run(servers: usize, seed: u64, time: Duration, goal: Option<Goal>) {
         panic!("{why}\n{summary}\nwhat happened:\n{events}{}\n{again}", cluster.log_ends());
     }
     tell(&format!("{summary}; what happened:\n{events}"));
-    assert!(done > 500 && held.0 > 1 && held.1 > 1, "the clients got something done: {summary}");
+    assert!(done > 500, "the clients got something done: {summary}");
 }
 
 /// Printed by `cargo test -- --nocapture`, and so by `make soak`.
@@ -132,7 +138,12 @@ impl Drop for Stopping<'_> {
 /// The short form runs one cluster; the long form repeats that with new seeds.
 fn runs(servers: usize, first: u64) {
     let Some(time) = soak() else {
-        run(servers, first, SHORT, None);
+        run(
+            servers,
+            first,
+            SHORT,
+            Goal { operations: SHORT_OPERATIONS_MIN, within: SHORT * PATIENCE_FACTOR },
+        );
         return;
     };
     let goal = Goal { operations: OPERATIONS_MIN, within: time.max(SOAK_LEAST) * PATIENCE_FACTOR };
@@ -145,7 +156,7 @@ fn runs(servers: usize, first: u64) {
         if seed != first {
             tell_seed(seed);
         }
-        run(servers, seed, left.min(Duration::from_mins(5)), Some(goal));
+        run(servers, seed, left.min(Duration::from_mins(5)), goal);
     }
 }
 
