@@ -198,9 +198,11 @@ fn one_refused_service_does_not_block_the_others() {
     agent.refuse_none();
     // A refused service is tried again when the agent may have changed: here it fails for a while.
     agent.set_failing(true);
-    let requests = agent.requests_with("").len();
+    // Only a failed read counts as such a change. The registrator also sends commands, for the containers of other tests.
+    let reads = || agent.requests_with("GET /v1/agent/services").len();
+    let before = reads();
     eventually(Duration::from_secs(30), "the registrator sees the failure", || {
-        (agent.requests_with("").len() > requests + 3).then_some(())
+        (reads() > before).then_some(())
     });
     agent.set_failing(false);
     let body = agent.wait_for(&refused);
