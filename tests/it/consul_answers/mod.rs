@@ -57,6 +57,10 @@ fn play_one(file: &Path) -> Vec<String> {
     } else {
         formed(&[&machine], 1);
     }
+    // A new leader writes its servers and then its protocol number. Between two steps they would raise the index of a snapshot.
+    eventually(PATIENCE, "the last write of a new cluster", || {
+        machine.log().contains("the cluster uses another protocol number").then_some(())
+    });
 
     let mut missing: Vec<&Difference> = ON_PURPOSE.iter().filter(|(of, ..)| *of == name).collect();
     let (mut seen, mut wrong) = (Seen::default(), Vec::new());
