@@ -80,8 +80,9 @@ impl Machine {
         File::create(configuration)
             .and_then(|mut file| std::io::Write::write_all(&mut file, service.as_bytes()))
             .unwrap();
-        let mut command =
-            self.command(&["corediscover", "agent", "-dev", "-node", "m1", "-dns-port", "8601"]);
+        // The agent is a child of nsenter, and has to end with it.
+        let mut command = self.command(&["setpriv", "--pdeathsig", "KILL"]);
+        command.args(["corediscover", "agent", "-dev", "-node", "m1", "-dns-port", "8601"]);
         command.args(["-config-file", "/tmp/agent.json"]).stdout(Stdio::null()).stderr(Stdio::null());
         *self.agent.lock().unwrap() = Some(Running::start("the agent", &mut command));
         eventually(PATIENCE, "the agent knows its service", || {
@@ -94,6 +95,9 @@ impl Machine {
     /// Kills the agent; the recording proxy before it no longer answers.
     pub(super) fn kill_agent(&self) {
         *self.agent.lock().unwrap() = None;
+        eventually(PATIENCE, "the agent is gone", || {
+            (!self.output(&["corediscover", "members"]).status.success()).then_some(())
+        });
     }
 
     /// The path of a machine's file on the host.
