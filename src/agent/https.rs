@@ -1,6 +1,7 @@
 //! TLS of the HTTP API: where it listens, and with which certificate.
 
 use std::net::SocketAddr;
+use std::path::Path;
 
 use rustls::ServerConfig;
 
@@ -35,7 +36,7 @@ impl Https {
     pub(super) fn read(settings: &Settings) -> anyhow::Result<ServerConfig> {
         let wanted = &settings.tls;
         let identity = match &wanted.certificate {
-            Some((certificate, key)) => Identity::read(certificate, key)?,
+            Some((certificate, key)) => read_identity(certificate, key)?,
             None => Identity::throw_away(names(settings))?,
         };
         let authorities = wanted.client_authorities.as_deref().map(Authorities::read).transpose()?;
@@ -46,6 +47,19 @@ impl Https {
         };
         tls::server(identity, requirements, PROTOCOL)
     }
+}
+
+/// A certificate that is not valid now is served all the same: clients that do not verify still work, and the clock may be wrong.
+fn read_identity(certificate: &Path, key: &Path) -> anyhow::Result<Identity> {
+    let identity = Identity::read(certificate, key)?;
+    if let Some(reason) = identity.not_valid_at(jiff::Timestamp::now()) {
+        tracing::warn!(
+            file = %certificate.display(),
+            hint = "check this machine's clock, or renew the certificate and run `corediscover reload`",
+            "clients refuse the certificate for HTTPS: it {reason}"
+        );
+    }
+    Ok(identity)
 }
 
 /// By what clients call this agent.

@@ -105,6 +105,36 @@ fn agents_with_certificates_serve_those_of_the_same_authority_alone() {
 }
 
 #[test]
+fn a_certificate_for_https_that_is_not_valid_now_is_told_at_the_start_and_at_a_reload() {
+    const WARNING: &str = "clients refuse the certificate for HTTPS: it ";
+    let ours = Authority::new();
+    let used = [ours.path("https.pem"), ours.path("https-key.pem")];
+    let install = |days_from_now: &str| {
+        let mut then = bare_command("faketime");
+        then.args(["-f", days_from_now])
+            .arg(built())
+            .args(["tls", "cert", "create", "-server", "-days", "1"]);
+        for (from, to) in ours.saved_by(&mut then).iter().zip(&used) {
+            write_atomic(to, &std::fs::read(from).unwrap(), MODE_PRIVATE).unwrap();
+        }
+    };
+    install("-3d");
+    let (file, text) = (ours.path("https.json"), json!({ "cert_file": used[0], "key_file": used[1] }));
+    write_atomic(&file, text.to_string().as_bytes(), MODE_PRIVATE).unwrap();
+    let flags = ["-server", "-bootstrap", "-https-port", "8501", "-config-file", file.to_str().unwrap()];
+    let server = Machine::agent("server", &flags).started();
+    formed(&[&server], 1);
+    until_told(&server, &format!("{WARNING}expired at 2"));
+
+    for days_from_now in ["+0d", "+3d"] {
+        install(days_from_now);
+        assert_eq!(server.command(&["reload"]).0, 0);
+    }
+    until_told(&server, &format!("{WARNING}is not valid before 2"));
+    assert_eq!(server.log().matches(WARNING).count(), 2, "none for the valid one: {}", server.log());
+}
+
+#[test]
 fn an_expired_certificate_is_told_and_a_reload_takes_the_next_one() {
     let ours = Authority::new();
     let file = ours.configuration(&ours.sign("-server"));

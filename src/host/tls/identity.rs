@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use jiff::Timestamp;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::{CertificateError, Error, RootCertStore};
+use x509_parser::time::ASN1Time;
 
 use super::client::Verifier;
 use crate::hint::{WithHint as _, fault};
@@ -56,6 +58,17 @@ impl Identity {
         let (certificate, key) = made().context("cannot make a certificate")?;
         let origin = "the certificate made at the start".to_owned();
         Ok(Self { chain: vec![certificate], key: PrivatePkcs8KeyDer::from(key).into(), origin })
+    }
+
+    /// Why the certificate is not valid at this time: `expired at …` or `is not valid before …`.
+    pub fn not_valid_at(&self, now: Timestamp) -> Option<String> {
+        let (_, certificate) = x509_parser::parse_x509_certificate(self.chain.first()?).ok()?;
+        let time = |time: ASN1Time| Timestamp::from_second(time.timestamp()).ok();
+        let validity = certificate.validity();
+        let expired = time(validity.not_after).filter(|end| *end < now);
+        let early = time(validity.not_before).filter(|begin| now < *begin);
+        let expired = expired.map(|end| format!("expired at {end}"));
+        expired.or(early.map(|begin| format!("is not valid before {begin}")))
     }
 }
 
