@@ -9,12 +9,11 @@ NODE_IMAGE := corediscover-node
 BINARY_BYTES_MAX := 30000000
 PYTHON   := /usr/lib/python3/dist-packages
 POSTGRES := /usr/lib/postgresql/*/bin/postgres
-# program (or a file's whole path, which may be a pattern):Debian package. A package with `-` behind it is not installed: libvirt
-# would come with vagrant otherwise.
+# program (or a file's whole path, which may be a pattern):Debian package.
 BUILD_TOOLS := cc:gcc make:make protoc:protobuf-compiler pkg-config:pkg-config /usr/include/openssl/ssl.h:libssl-dev
-TEST_TOOLS  := etcd:etcd-server etcdctl:etcd-client dig:dnsutils busybox:busybox-static docker:docker.io systemd-analyze:systemd bash:bash dash:dash ip:iproute2 faketime:faketime mkfs.ext4:e2fsprogs \
-  mmdebstrap:mmdebstrap cloud-init:cloud-init ignition-validate:ignition vagrant:vagrant vagrant:vagrant-libvirt- ruby:ruby docker-compose:docker-compose unshare:util-linux sshd:openssh-server ssh-keygen:openssh-client script:bsdutils \
-  hostname:hostname dbus-daemon:dbus-daemon nsenter:util-linux setpriv:util-linux groff:groff-base haproxy:haproxy prometheus:prometheus chromium:chromium \
+TEST_TOOLS  := etcd:etcd-server etcdctl:etcd-client dig:dnsutils busybox:busybox-static systemd-analyze:systemd bash:bash dash:dash ip:iproute2 faketime:faketime mkfs.ext4:e2fsprogs \
+  mmdebstrap:mmdebstrap cloud-init:cloud-init ignition-validate:ignition vagrant:vagrant ruby:ruby docker-compose:docker-compose unshare:util-linux sshd:openssh-server ssh-keygen:openssh-client script:bsdutils \
+  hostname:hostname curl:curl xz:xz-utils dbus-daemon:dbus-daemon nsenter:util-linux setpriv:util-linux groff:groff-base haproxy:haproxy prometheus:prometheus chromium:chromium \
   patroni:patroni $(PYTHON)/consul:python3-consul $(POSTGRES):postgresql pip:python3-pip $(PYTHON)/pytest:python3-pytest \
   $(PYTHON)/pytest_asyncio:python3-pytest-asyncio $(PYTHON)/pytest_rerunfailures*:python3-pytest-rerunfailures \
   $(PYTHON)/requests:python3-requests $(PYTHON)/aiohttp:python3-aiohttp $(PYTHON)/packaging:python3-packaging
@@ -32,7 +31,7 @@ BENCH_TOOLS := dnsperf:dnsperf knotd:knot unbound:unbound etcd:etcd-server hapro
 SIMULATIONS := births_ clusters_
 PLANTED     := planted_
 
-.PHONY: up build test test-unit test-it test-cluster test-upgrade dependencies compile-tests compile-unit compile-it node-image simulate simulate-mutants lint fmt release image deb regenerate bench fuzz build-tools test-tools bench-tools fuzz-tools soak soak-simulations soak-storage soak-processes soak-fuzz fuzz-build
+.PHONY: up build test test-unit test-it test-cluster test-upgrade dependencies compile-tests compile-unit compile-it node-image simulate simulate-mutants lint fmt release image deb regenerate bench fuzz build-tools test-tools test-clients bench-tools fuzz-tools soak soak-simulations soak-storage soak-processes soak-fuzz fuzz-build
 
 up: build
 	@target/debug/corediscover up $(ARGS)
@@ -51,15 +50,17 @@ RELEASE_BUILD := OPENSSL_STATIC=1 RUSTFLAGS='--cfg tokio_unstable -C embed-bitco
 CARGO      := $(if $(LINT),RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/clippy) $(RELEASE_BUILD)
 TEST_FLAGS := --locked --release --all-features
 OUR_CRATE  := --config profile.release.package.corediscover
+ALL_CRATES := -p corediscover -p corediscover-model -p histories -p base2histogram
 # Unit tests and simulations. In few pieces the compiler inlines more, which makes simulations faster.
 UNIT_TEST := $(CARGO) test $(TEST_FLAGS) --target-dir target/unit $(OUR_CRATE).codegen-units=2
 # Tests that start the released program. They wait for it, so they are not optimised.
 UNOPTIMISED  := --target-dir target/it $(OUR_CRATE).opt-level=0
 PROGRAM_TEST := $(CARGO) test $(TEST_FLAGS) $(UNOPTIMISED)
 
-# `--version` ends the compiler when the turn of our own crate has come.
+# The profile `bench` is that for releases, with the dependencies of tests. `--version` ends the compiler when the turn of the last
+# crate has come.
 dependencies: build-tools
-	$(RELEASE_BUILD) rustc --locked --release --lib --crate-type bin -- --version
+	$(CARGO) rustc --locked --profile bench -p corediscover --lib -- --version
 
 # Cargo lets one command at a time into a folder. So each build of tests has its own, which begins with the same dependencies.
 target/unit target/it:
@@ -67,7 +68,7 @@ target/unit target/it:
 	rm -rf $@.new && mkdir -p $@.new && cp -a $(or $(CARGO_TARGET_DIR),target)/release $@.new/ && mv $@.new $@
 
 test-unit: test-tools | target/unit
-	$(UNIT_TEST) --lib -p corediscover -p base2histogram -- $(addprefix --skip ,$(SIMULATIONS) $(PLANTED)) $(ARGS)
+	$(UNIT_TEST) --lib $(ALL_CRATES) -- $(addprefix --skip ,$(SIMULATIONS) $(PLANTED)) $(ARGS)
 
 # Has the tests by which py-consul judges our agents. pip compares the source with the hash in the requirements.
 PY_CONSUL := target/py-consul/PKG-INFO
@@ -77,8 +78,19 @@ $(PY_CONSUL): tests/fixtures/py-consul/requirements.txt | test-tools
 	tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1
 	touch $@
 
+# Clients of Consul that Debian does not have, or builds without their part for Consul.
+CLIENTS := prometheus=2.34.0 traefik=3.7.1
+CLIENTS_INSTALLED := target/clients/$(subst $() ,+,$(subst =,-,$(CLIENTS)))
+test-clients: $(CLIENTS_INSTALLED)
+$(CLIENTS_INSTALLED):
+	@command -v micromamba >/dev/null || { echo 'error: micromamba is missing, which installs $(CLIENTS)' >&2; \
+	  echo 'hint: it is a single program; "Micromamba Installation" in the manual of Mamba tells how to get it' >&2; exit 1; }
+	rm -rf $(@D)
+	micromamba create --quiet --yes --prefix $(CURDIR)/$(@D) --override-channels --channel conda-forge $(CLIENTS)
+	touch $@
+
 # The released program against real etcd, Docker and DNS clients. Most of it is waiting, so more tests than cores run at once.
-test-it: test-tools image $(PY_CONSUL) | target/it
+test-it: test-tools test-clients image $(PY_CONSUL) | target/it
 	RUST_TEST_THREADS=8 COREDISCOVER_PROGRAM=$(CURDIR)/$(RELEASE) $(PROGRAM_TEST) --test it -- $(ARGS)
 
 # Clusters of three machines, each with systemd, Docker and etcd. ARGS='--nocapture' tells how long each step took.
@@ -110,7 +122,7 @@ $(OLD_PROGRAM): | build-tools
 compile-tests: compile-unit compile-it
 
 compile-unit: build-tools | target/unit
-	$(UNIT_TEST) --no-run -p corediscover -p base2histogram --lib
+	$(UNIT_TEST) --no-run --lib $(ALL_CRATES)
 
 compile-it: build-tools | target/it
 	$(PROGRAM_TEST) --no-run --test it --test cluster --test upgrade
@@ -118,11 +130,11 @@ compile-it: build-tools | target/it
 node-image: test-tools
 	tests/cluster/node/build $(NODE_IMAGE)
 
-# Only the simulations. ARGS='--nocapture' and the environment (src/simulation/mod.rs) go through to them.
+# Only the simulations. ARGS='--nocapture' and the environment (crates/histories/src/lib.rs) go through to them.
 simulate: build-tools | target/unit
 	$(UNIT_TEST) --lib -- $(SIMULATIONS) $(PLANTED) $(ARGS)
 
-# Plants faults in the code, one at a time, and fails when the simulations do not find one (src/simulation/mutants.rs).
+# Plants faults in the code, one at a time, and fails when the simulations do not find one (crates/histories/src/mutants.rs).
 simulate-mutants: build-tools | target/unit
 	$(UNIT_TEST) --lib -- $(PLANTED) --nocapture $(ARGS)
 
@@ -163,10 +175,10 @@ WHOLE := -- -C target-feature=+crt-static -C lto=fat -C panic=abort -C force-unw
   -C link-arg=-Wl,--defsym=OPENSSL_init_ssl=OPENSSL_init_crypto
 
 release: build-tools
-	$(RELEASE_BUILD) rustc --locked --release --lib --crate-type bin $(WHOLE)
+	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.cargo/release-rustc $(RELEASE_BUILD) rustc --locked --release -p corediscover --lib --crate-type bin $(WHOLE)
 	@mkdir -p $(dir $(RELEASE))
 	@# The names of its own functions stay, for backtraces.
-	strip --wildcard --keep-symbol='_ZN12corediscover*' -o $(RELEASE) $(or $(CARGO_TARGET_DIR),target)/release/corediscover
+	strip --wildcard --keep-symbol='_ZN1[28]corediscover*' -o $(RELEASE) $(or $(CARGO_TARGET_DIR),target)/release/corediscover
 	@$(RELEASE) version >/dev/null || { echo 'error: the released program does not start' >&2; echo 'hint: build it where glibc is 2.36 or later' >&2; exit 1; }
 	@size=$$(stat -c %s $(RELEASE)); test $$size -le $(BINARY_BYTES_MAX) || \
 	  { echo "error: $(RELEASE) has $$size bytes, at most $(BINARY_BYTES_MAX) are allowed" >&2; exit 1; }
@@ -195,7 +207,7 @@ regenerate: build-tools
 # Prints the table of docs/benchmarks.md about ten minutes after the build; ARGS='--seconds 1 dns kv' measures less.
 # The load generator needs next to nothing of the library, so only its own code is optimised.
 bench: bench-tools release | target/it
-	$(CARGO) rustc $(TEST_FLAGS) $(UNOPTIMISED) --bin corediscover-bench $(WHOLE) -C opt-level=s
+	$(CARGO) rustc $(TEST_FLAGS) $(UNOPTIMISED) -p corediscover --bin corediscover-bench $(WHOLE) -C opt-level=s
 	install target/it/release/corediscover-bench $(dir $(RELEASE))
 	$(dir $(RELEASE))corediscover-bench $(ARGS)
 
@@ -216,13 +228,13 @@ fuzz-%:
 	  -seed=$$seed -max_total_time=$(SECONDS) -max_len=4096 -timeout=10 -rss_limit_mb=2048 -print_final_stats=1 -verbosity=0 || \
 	  { echo "hint: reduce the input with \`cargo fuzz tmin\`, keep it in fuzz/found/$*, and correct what it shows" >&2; exit 1; }
 
-# Installs what is missing when it may, else names it.
+# Installs what is missing when it may, else names it. The second argument has options for apt-get.
 define need
 	@missing=; for pair in $(1); do case $$pair in /*) ls -d $${pair%%:*};; *) command -v $${pair%%:*};; esac >/dev/null 2>&1 || missing="$$missing $${pair##*:}"; done; \
 	[ -z "$$missing" ] && exit 0; \
 	if [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null; then \
-	  apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq $$missing; \
-	else echo "error: these packages are missing:$$missing" >&2; echo "hint: sudo apt-get install$$missing" >&2; exit 1; fi
+	  apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq $(2) $$missing; \
+	else echo "error: these packages are missing:$$missing" >&2; echo "hint: sudo apt-get install$(if $(2), $(2))$$missing" >&2; exit 1; fi
 endef
 
 build-tools:
@@ -234,7 +246,9 @@ NO_DATABASE := /etc/postgresql-common/createcluster.d/corediscover.conf
 test-tools: build-tools
 	@ls $(POSTGRES) >/dev/null 2>&1 || [ "$$(id -u)" != 0 ] || \
 	  { mkdir -p $(dir $(NO_DATABASE)) && echo 'create_main_cluster = off' >$(NO_DATABASE); }
-	$(call need,$(TEST_TOOLS))
+	$(call need,docker:docker.io)
+	@# What the others recommend includes daemons that no test needs: libvirt, Avahi, an exporter of metrics.
+	$(call need,$(TEST_TOOLS),--no-install-recommends)
 	@rm -f $(NO_DATABASE)
 
 fuzz-tools: build-tools

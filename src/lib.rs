@@ -3,7 +3,8 @@
 //! The modules are in reading order, from the pure core outwards. Each imports only modules above it (checked by
 //! `tests/it/architecture.rs`).
 
-pub mod model;
+#[doc(inline)]
+pub use corediscover_model as model;
 
 pub mod client;
 pub mod hint;

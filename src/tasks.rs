@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -76,6 +77,11 @@ impl Spawner {
 
     /// Starts a task that must run until the stop token is cancelled. If it ends earlier, the process stops.
     pub fn start(&self, name: &'static str, task: impl Future<Output = anyhow::Result<()>> + Send + 'static) {
+        self.start_boxed(name, Box::pin(task));
+    }
+
+    /// Not generic, so that it is compiled once.
+    fn start_boxed(&self, name: &'static str, task: BoxFuture<'static, anyhow::Result<()>>) {
         let stop = self.stop.clone();
         self.put(Box::pin(async move {
             let ended = task.await.with_context(|| format!("task {name} failed"));

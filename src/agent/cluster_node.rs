@@ -159,7 +159,8 @@ impl ClusterNode {
                 copied_disk::ThisAgent { name: &self.settings.node_name, node_id: &self.node_id, address };
             copied_disk::refuse_copy(&*self.site.disk, data, me, &gossip).await?;
         }
-        self.spawner.start("keyring", self.key_store.clone().keep(self.spawner.stop_token()));
+        let keep_keys = self.key_store.clone().keep(self.site.platform.clone(), self.spawner.stop_token());
+        self.spawner.start("keyring", keep_keys);
         let mut tags = self.tag_source(rpc_address);
         let gossip = self.start_gossip(gossip, &tags)?;
         let machine = Machine {

@@ -15,6 +15,7 @@ use super::handle::{ClusterKeys, Keys};
 use crate::hint::fault;
 use crate::host::disk::Disk;
 use crate::host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
+use crate::host::platform::Platform;
 use crate::host::versioned::Format;
 use crate::model::key_ring::{ClusterKey, KeyId, KeyRing, PlainText};
 
@@ -133,14 +134,19 @@ impl KeyStore {
     }
 
     /// Saves and uses each later ring that is offered.
-    pub(super) async fn keep(self, stop: CancellationToken) -> anyhow::Result<()> {
+    pub(super) async fn keep(
+        self,
+        platform: Arc<dyn Platform>,
+        stop: CancellationToken,
+    ) -> anyhow::Result<()> {
         let mut offers = self.keys.offers();
         loop {
             let offered = offers.borrow_and_update().clone();
             if let Some(ring) = offered
                 && self.keys.current().ring.is_none_or(|current| ring.is_later_than(&current))
             {
-                self.save(&ring);
+                let (store, saved) = (self.clone(), ring.clone());
+                platform.blocking(move || store.save(&saved)).await?;
                 tracing::info!(keys = ring.keys().count(), "the keys of the cluster have changed");
                 self.take((*ring).clone());
             }
@@ -196,6 +202,7 @@ mod tests {
     use crate::agent::config::{EncryptFragment, Fragment, Settings};
     use crate::host::disk::HostDisk;
     use crate::host::files::write_atomic;
+    use crate::host::platform::HostPlatform;
     use crate::model::key_ring::{ClusterKey, KeyRing, PlainText};
 
     fn key(byte: u8) -> ClusterKey {
@@ -315,7 +322,7 @@ mod tests {
         later.install(key(2)).unwrap();
         let mut changes = keys.changes();
         let stop = tokio_util::sync::CancellationToken::new();
-        let (kept, ()) = tokio::join!(store.keep(stop.clone()), async {
+        let (kept, ()) = tokio::join!(store.keep(Arc::new(HostPlatform), stop.clone()), async {
             keys.offer(later.clone());
             changes.changed().await.unwrap();
             assert_eq!(ring(folder.path(), Some(&key(1)), None), Some(later.clone()));

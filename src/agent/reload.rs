@@ -17,6 +17,7 @@ use super::rpc::Encryption;
 use super::watches::{self, Watches};
 use super::{assembly, check_certificates, rpc_certificates};
 use crate::hint;
+use crate::host::runtime;
 
 /// Reload requests that may wait; any more are refused at once.
 const REQUESTS_WAITING_MAX: usize = 16;
@@ -69,7 +70,7 @@ async fn reload(source: &Arc<Source>, parts: &Parts) -> anyhow::Result<()> {
     let Parts { local, https, encryption, connectors, watches } = parts;
     let serves_https = https.is_some();
     let reader = source.clone();
-    let read = tokio::task::spawn_blocking(move || {
+    let read = runtime::spawn_blocking(move || {
         let settings = reader.read()?;
         let definitions = assembly::definitions(&settings)?;
         // A port that the new settings close stays as it is until the restart that closes it.

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::claims::{Changes, ClaimStore, NewClaim};
 use crate::host::files::{self, MODE_PRIVATE};
+use crate::host::runtime;
 use crate::host::versioned::Format;
 use crate::model::election::{Certificate, Claim, ClaimDetails, Revision, View};
 use crate::model::names::MachineId;
@@ -138,7 +139,7 @@ impl Embedded {
             Backend::Memory(_) => self.change(change),
             Backend::File(_) => {
                 let coordinator = self.clone();
-                tokio::task::spawn_blocking(move || coordinator.change(change))
+                runtime::spawn_blocking(move || coordinator.change(change))
                     .await
                     .context("the embedded store's thread ended")?
             }

@@ -11,8 +11,13 @@ pub(super) fn lay_out<Row: AsRef<[String]>>(rows: &[Row]) -> String {
 
 /// As [`lay_out`], with so many blanks between two columns.
 pub(super) fn lay_out_apart<Row: AsRef<[String]>>(rows: &[Row], gap: usize) -> String {
+    aligned(rows.iter().map(AsRef::as_ref).collect(), gap)
+}
+
+/// Not generic, so that it is compiled once.
+fn aligned(rows: Vec<&[String]>, gap: usize) -> String {
     let rows: Vec<Vec<String>> =
-        rows.iter().map(|row| row.as_ref().iter().map(|cell| visible(cell)).collect()).collect();
+        rows.iter().map(|row| row.iter().map(|cell| visible(cell)).collect()).collect();
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
         rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max().unwrap_or(0)

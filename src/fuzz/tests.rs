@@ -6,9 +6,10 @@ use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 
+use histories::say;
+
 use super::mutate::{Chance, mutated};
 use super::{TARGETS, Target, seeds};
-use crate::simulation::say;
 
 /// Number of damaged copies per target; half of them are the same in every run.
 const INPUTS: usize = 10_000;

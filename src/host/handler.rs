@@ -14,6 +14,8 @@ use rustix::thread::clear_ambient_capability_set;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 
+use super::runtime;
+
 /// The shell, unless `SHELL` names another one.
 const SHELL: &str = "/bin/sh";
 /// Variables by which systemd talks to an agent alone.
@@ -193,7 +195,7 @@ pub async fn start_unprivileged(mut command: std::process::Command) -> std::io::
     for name in OWN_VARIABLES {
         command.env_remove(name);
     }
-    let starting = tokio::task::spawn_blocking(move || {
+    let starting = runtime::spawn_blocking(move || {
         // Old kernels have no such set, and then nothing is inherited.
         if let Err(error) = clear_ambient_capability_set() {
             tracing::debug!("no capabilities to drop for a command: {error}");

@@ -8,6 +8,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 
+use super::runtime::spawn_blocking;
+
 /// Access to a machine's randomness, clock and threads.
 pub trait Platform: Debug + Send + Sync {
     /// 128 unpredictable bits.
@@ -44,7 +46,7 @@ impl dyn Platform {
         if !self.threads() {
             return Ok(work());
         }
-        tokio::task::spawn_blocking(work).await.context("work on another thread has failed")
+        spawn_blocking(work).await.context("work on another thread has failed")
     }
 
     /// As [`Self::blocking`], for async work that contains blocking steps.
@@ -59,7 +61,7 @@ impl dyn Platform {
             return Ok(work.await);
         }
         let runtime = tokio::runtime::Handle::current();
-        let done = tokio::task::spawn_blocking(move || runtime.block_on(work));
+        let done = spawn_blocking(move || runtime.block_on(work));
         done.await.context("work on another thread has failed")
     }
 }

@@ -1,10 +1,12 @@
 //! The threads on which async code runs.
 
+use std::any::Any;
 use std::num::NonZero;
 use std::sync::LazyLock;
 
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::sync::Semaphore;
+use tokio::task::JoinError;
 
 /// Tokio's own variable, with which an operator sets the number of threads.
 const WORKERS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
@@ -32,6 +34,18 @@ pub async fn compute<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
     tokio::task::block_in_place(work)
 }
 
+/// Tokio's `spawn_blocking`: the work begins at once, and completes even if the result is not awaited.
+///
+/// Tokio compiles some 80 functions for each type of closure and result, so both are passed in boxes.
+pub fn spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = Result<T, JoinError>> {
+    let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(|| Box::new(work()));
+    #[allow(clippy::disallowed_methods, reason = "the one place")]
+    let task = tokio::task::spawn_blocking(work);
+    async { Ok(*task.await?.downcast().expect("the box holds what `work` returned")) }
+}
+
 fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, NonZero::get)
 }
@@ -46,7 +60,16 @@ mod tests {
     use std::sync::mpsc;
     use std::time::Duration;
 
-    use super::{compute, workers};
+    use super::{compute, spawn_blocking, workers};
+
+    #[tokio::test]
+    async fn blocking_work_gives_its_result_or_its_panic_and_runs_without_being_awaited() {
+        assert_eq!(spawn_blocking(|| "done").await.unwrap(), "done");
+        assert!(spawn_blocking(|| panic!("broken")).await.unwrap_err().is_panic());
+        let (tell, told) = mpsc::channel();
+        drop(spawn_blocking(move || tell.send(())));
+        assert_eq!(told.recv_timeout(Duration::from_mins(1)), Ok(()));
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     #[allow(clippy::disallowed_methods, reason = "it is about the runtime itself")]

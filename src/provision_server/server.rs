@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::answer::answer;
 use super::{Program, Settings};
 use crate::hint::WithHint as _;
+use crate::host::runtime;
 
 /// Most open connections. If more machines boot at the same time, they wait in the kernel's queue.
 const CONNECTIONS_MAX: usize = 256;
@@ -137,7 +138,7 @@ async fn serve(
     let service = service_fn(move |request| {
         let (settings, program) = (settings.clone(), program.clone());
         async move {
-            let look = tokio::task::spawn_blocking(move || {
+            let look = runtime::spawn_blocking(move || {
                 let response = answer(&settings, &program, local, &request);
                 tracing::info!(
                     %peer,

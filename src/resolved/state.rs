@@ -6,6 +6,7 @@ use std::path::Path;
 use super::{docker, link, probe, system};
 use crate::hint::causes;
 use crate::host::files::read_if_there;
+use crate::model::dns::Rcode;
 use crate::model::resolved::{
     CONTAINERS, DELEGATE, DROP_IN, LINK, LINK_ADDRESS, Mode, STANDARD_PORT, Target, container_addresses,
 };
@@ -96,7 +97,7 @@ pub fn status(target: &Target) -> anyhow::Result<Status> {
         mode,
         settings,
         docker: docker::is_told()?,
-        agent: ask(target.agent, &name),
+        agent: ask_agent(target.agent, &name),
         machine: if resolves {
             ask_resolver(&name, systemd)?
         } else {
@@ -119,7 +120,19 @@ fn text_of(path: &str) -> anyhow::Result<Option<String>> {
 }
 
 pub(super) fn ask(server: SocketAddr, name: &str) -> Lookup {
-    match probe::ask(server, name) {
+    outcome(server, probe::ask(server, name))
+}
+
+/// An agent that answers SERVFAIL runs, but has no copy of the catalog yet: it does not know the name.
+fn ask_agent(agent: SocketAddr, name: &str) -> Lookup {
+    match probe::ask(agent, name) {
+        Ok(answer) if answer.rcode == Rcode::ServFail as u8 => Lookup::Unknown,
+        answer => outcome(agent, answer),
+    }
+}
+
+fn outcome(server: SocketAddr, answer: anyhow::Result<probe::Answered>) -> Lookup {
+    match answer {
         Ok(answer) if answer.rcode == 0 && answer.records > 0 => Lookup::Found,
         // Success, or "no such name".
         Ok(answer) if answer.rcode == 0 || answer.rcode == 3 => Lookup::Unknown,

@@ -1,29 +1,7 @@
-//! Deterministic simulation for tests: runs thousands of random histories with all kinds of faults. Each can be
-//! repeated from its seed.
-//!
-//! * [`chance`]: all random numbers of a history come from its seed.
-//! * [`explore`]: runs histories on all cores, prints their seeds, and shortens a failing one.
-//!
-//! Environment variables: `CDSIM_SEED=123 cargo test --lib births` repeats one history of each kind.
-//! `CDSIM_MINUTES=10` runs new ones for that time, and `CDSIM_PERCENT=10` a tenth of the usual number. `CDSIM_ALL=1`
-//! continues after a failure and lists all failing seeds. `CDSIM_LOG=corediscover=debug` prints the agents' log
-//! messages. `make simulate` runs all of them at full speed; a plain `cargo test`, which is not optimised, one in 50.
+//! For tests: a simulated network, clock and processes, on which whole agents play the histories of the crate [`histories`].
 
-use std::io::Write as _;
-
-pub(crate) mod chance;
-pub(crate) mod explore;
 mod log;
-pub(crate) mod mutants;
 pub(crate) mod network;
-pub(crate) mod panics;
 pub(crate) mod platform;
 pub(crate) mod running;
-mod seeds;
-mod shrink;
 mod streams;
-
-/// Prints to stderr even if `cargo test` captures output, so that the new seeds of every run are visible.
-pub(crate) fn say(text: &str) {
-    writeln!(std::io::stderr().lock(), "{text}").expect("a screen");
-}

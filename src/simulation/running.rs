@@ -11,10 +11,11 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
+use histories::chance::Chance;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use super::chance::Chance;
 use crate::model::catalog::Catalog;
 use crate::model::names::ClusterId;
 
@@ -92,6 +93,7 @@ impl Drop for Guard {
 
 /// Starts a simulation on this thread.
 pub(crate) fn begin(seed: u64) -> Guard {
+    super::log::start();
     let running = Running {
         chance: Chance::new(seed),
         hash: DefaultHasher::new(),
@@ -258,10 +260,10 @@ pub(crate) fn kill(process: u64) {
     resume(process);
 }
 
-/// Starts a task outside of all simulated processes.
+/// Starts a task outside of all simulated processes. It is boxed, so that tokio's code is compiled once for each `T`.
 #[allow(clippy::disallowed_methods, reason = "it ends with the runtime of its history")]
 pub(crate) fn spawn<T: Send + 'static>(
     task: impl Future<Output = T> + Send + 'static,
 ) -> tokio::task::JoinHandle<T> {
-    tokio::spawn(task)
+    tokio::spawn(task.boxed())
 }

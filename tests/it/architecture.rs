@@ -10,7 +10,7 @@ const LINES_MAX: usize = 500;
 const MIDDLE: &[&str] =
     &["agent", "bootstrap", "fleet", "provision_server", "proxy", "registrator", "render", "resolved"];
 /// The modules that the middle ring uses, beside `model`. They must not import the middle ring.
-const BELOW: &[&str] = &["client", "host", "tasks", "hint", "model"];
+const BELOW: &[&str] = &["client", "host", "tasks", "hint"];
 /// Parts of the middle ring that run before there is an agent, and the agent itself.
 const WITHOUT_CLIENT: &[&str] = &["agent", "bootstrap", "provision_server", "resolved"];
 
@@ -18,7 +18,7 @@ const WITHOUT_CLIENT: &[&str] = &["agent", "bootstrap", "provision_server", "res
 /// applies.
 const FORBIDDEN: &[(&str, &[&str])] = &[
     (
-        "src/model/",
+        "crates/model/src/",
         &[
             "tokio",
             "reqwest",
@@ -38,10 +38,6 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
             "std::net::Udp",
             "Instant::now",
             "SystemTime",
-            "crate::client",
-            "crate::host",
-            "crate::tasks",
-            "crate::hint",
         ],
     ),
     ("src/host/", &["crate::client"]),
@@ -75,7 +71,7 @@ const PLACES: &[(&str, &[&str])] = &[
     ("openraft::", &["src/agent/consensus/"]),
     ("hickory_", &["src/agent/dns/"]),
     ("ssh2::", &["src/fleet/"]),
-    ("tera::", &["src/model/provision/render.rs", "src/model/template/native/"]),
+    ("tera::", &["crates/model/src/provision/render.rs", "crates/model/src/template/native/"]),
     (
         "reqwest",
         &["src/client/", "src/bootstrap/etcd_v2/", "src/agent/checks/http.rs", "src/agent/watches/post.rs"],
@@ -98,8 +94,8 @@ fn forbidden_imports_are_reported_with_file_and_line() {
     let planted =
         "//! Fine: crate::agent in a comment.\nuse std::net::IpAddr;\nlet now = SystemTime::now();\n";
     assert_eq!(
-        violations(Path::new("src/model/a.rs"), planted),
-        ["src/model/a.rs:3: must not name `SystemTime`"]
+        violations(Path::new("crates/model/src/a.rs"), planted),
+        ["crates/model/src/a.rs:3: must not name `SystemTime`"]
     );
     let sideways = "use crate::agent::http::Server;\n";
     assert_eq!(
@@ -191,7 +187,9 @@ fn part_of(name: &str) -> Option<&str> {
 
 fn sources() -> Vec<PathBuf> {
     let mut files = Vec::new();
-    collect(Path::new("src"), &mut files);
+    for folder in ["src", "crates/histories/src", "crates/model/src"] {
+        collect(Path::new(folder), &mut files);
+    }
     files.sort();
     assert!(files.len() > 20, "the test must run in the package's root");
     files

@@ -291,7 +291,7 @@ fn every_test_that_the_guarantees_name_exists() {
 /// The text of all sources and tests.
 pub(crate) fn sources() -> String {
     let mut sources = String::new();
-    let mut folders = vec![root().join("src"), root().join("tests")];
+    let mut folders = ["src", "crates", "tests"].map(|folder| root().join(folder)).to_vec();
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();

@@ -25,6 +25,7 @@ use self::known::{Cache, Known};
 use self::store::Store;
 use self::tokens::OwnTokens;
 use crate::agent::handle::{Consensus, Replica};
+use crate::host::runtime;
 use crate::model::acl::{DefaultPolicy, Permissions, Secret, Settings};
 
 pub use caller::{Caller, Denied};
@@ -155,7 +156,7 @@ impl Acl {
         let Some(acl) = self.0.clone() else { return Ok(()) };
         acl.tokens.set(kind, token.clone());
         acl.tokens_changed.notify_one();
-        let kept = tokio::task::spawn_blocking(move || acl.store.keep_token(kind, token));
+        let kept = runtime::spawn_blocking(move || acl.store.keep_token(kind, token));
         kept.await.context("the write was interrupted")?
     }
 

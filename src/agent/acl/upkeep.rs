@@ -16,6 +16,7 @@ use super::resolve::now;
 use super::tokens::TokenKind;
 use super::{Acl, Inner};
 use crate::agent::handle::{ProposeError, ReadMode, Replica, ServerRead, Topic};
+use crate::host::runtime;
 use crate::model::acl::{ANONYMOUS, Identity, Secret, SecretHash};
 use crate::model::catalog::tables::acl::{AclPolicies, AclQuery, AclRoles, AclTokens};
 use crate::model::catalog::tables::prepared_queries::PreparedQueries;
@@ -138,7 +139,7 @@ impl Inner {
 
     async fn keep(self: &Arc<Self>, identities: Vec<(SecretHash, Identity)>) {
         let acl = self.clone();
-        let kept = tokio::task::spawn_blocking(move || acl.store.keep_identities(identities)).await;
+        let kept = runtime::spawn_blocking(move || acl.store.keep_identities(identities)).await;
         if let Ok(Err(error)) = kept {
             tracing::warn!("after a restart without servers, DNS may not know its permissions: {error:#}");
         }

@@ -17,6 +17,7 @@ use super::{AgentTls, Connectors, Finding, script, tcp, udp};
 use crate::agent::handle::{ProbeBoard, ProbeOrder, ProbeOrders, Replica};
 use crate::agent::testing::poll;
 use crate::host::files::{MODE_PRIVATE, write_atomic};
+use crate::host::runtime;
 use crate::host::tls::{self, Authorities, Authority, Identity, Issued, Requirements, Wanted};
 use crate::model::catalog::Status;
 use crate::model::health::{CheckDefinition, CheckKind};
@@ -326,7 +327,7 @@ fn the_time_of_an_https_check_includes_the_search_for_its_host() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build();
     runtime.unwrap().block_on(async {
         let (answer, answered) = std::sync::mpsc::channel::<()>();
-        let silence = tokio::task::spawn_blocking(move || answered.recv().is_err());
+        let silence = runtime::spawn_blocking(move || answered.recv().is_err());
         let probes = probes();
         let asked = probes.ask(&kind, Duration::from_millis(50), 8);
         let found = tokio::time::timeout(Duration::from_secs(5), asked).await.expect("it ends in time");

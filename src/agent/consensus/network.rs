@@ -68,7 +68,7 @@ impl AddressBook {
     /// The address of a live server. A wrong one does no harm: the server that answers there must prove to be `node`.
     fn find(&mut self, node: NodeId, identity: &Identity) -> Option<SocketAddr> {
         #[cfg(test)]
-        if crate::simulation::mutants::is(crate::simulation::mutants::Mutant::AddressesNotFollowed) {
+        if histories::mutants::is(histories::mutants::Mutant::AddressesNotFollowed) {
             return None;
         }
         self.refresh(identity);

@@ -67,7 +67,7 @@ impl ServerState {
     /// The read index if this server leads.
     pub(super) async fn read_index_here(&self, mode: ReadMode) -> Result<u64, NoLeader> {
         #[cfg(test)]
-        if crate::simulation::mutants::is(crate::simulation::mutants::Mutant::ReadWithoutLease) {
+        if histories::mutants::is(histories::mutants::Mutant::ReadWithoutLease) {
             return Ok(self.replica.load().index());
         }
         if mode == ReadMode::Consistent {

@@ -56,8 +56,8 @@ impl AsyncRuntime for Runtime {
         T: Future + Send + 'static,
         T::Output: Send + 'static,
     {
-        let Some(process) = running::process() else { return TokioRuntime::spawn(future) };
-        let task = TokioRuntime::spawn(running::within(process, future));
+        let Some(process) = running::process() else { return running::spawn(future) };
+        let task = running::spawn(running::within(process, future));
         running::own(process, task.abort_handle());
         task
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use histories::mutants::{self, Mutant};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::log::{Log, LogSettings};
@@ -10,7 +11,6 @@ use super::types::{LogId, NodeId};
 use crate::agent::handle::ReadMode;
 use crate::model::catalog::Catalog;
 use crate::model::names::ClusterId;
-use crate::simulation::mutants::{self, Mutant};
 use crate::simulation::running;
 
 /// Bytes of the first segment: small, so that even short histories fill several segments.

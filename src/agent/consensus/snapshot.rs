@@ -19,6 +19,7 @@ use crate::agent::rpc::decode as decode_value;
 use crate::hint::WithHint as _;
 use crate::host::disk::{self, Disk};
 use crate::host::files::{ADVICE_NEWER, MODE_PRIVATE};
+use crate::host::runtime::spawn_blocking;
 
 const MAGIC: [u8; 8] = *b"CDSNAPSH";
 const FORMAT_VERSION: u32 = 1;
@@ -126,7 +127,7 @@ impl SnapshotStore {
     ) -> io::Result<T> {
         let store = self.clone();
         if self.place.as_ref().is_none_or(|place| place.disk.threads()) {
-            return tokio::task::spawn_blocking(move || work(&store)).await.map_err(io::Error::other)?;
+            return spawn_blocking(move || work(&store)).await.map_err(io::Error::other)?;
         }
         work(&store)
     }

@@ -1,7 +1,7 @@
 //! The state that the parts of a server share.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Weak};
 
 use anyhow::bail;
 use parking_lot::Mutex;
@@ -60,7 +60,8 @@ pub(super) struct ServerState {
     pub(super) heard: watch::Sender<Option<Instant>>,
     pub(super) reads_default: Barrier,
     pub(super) reads_consistent: Barrier,
-    pub(super) steward: Mutex<Option<Arc<dyn Steward>>>,
+    /// Weak, because the steward holds this server: otherwise both would stay in memory when the machine becomes a client.
+    pub(super) steward: Mutex<Option<Weak<dyn Steward>>>,
     /// Before this time the server neither votes nor asks for votes (see `start.rs`).
     pub(super) votes_from: Instant,
     pub(super) store: SnapshotStore,
@@ -85,6 +86,12 @@ impl Server {
     /// Watches the leader.
     pub fn leader_changes(&self) -> watch::Receiver<Option<Leader>> {
         self.state.leader.subscribe()
+    }
+
+    /// Tells later whether anything still holds this server.
+    #[cfg(test)]
+    pub(in crate::agent) fn downgrade(&self) -> Weak<impl Sized + use<>> {
+        Arc::downgrade(&self.state)
     }
 }
 

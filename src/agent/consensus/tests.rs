@@ -478,9 +478,9 @@ async fn a_session_is_renewed_by_the_next_leader_when_the_first_one_is_silent() 
     write(cluster.all[0].server(), "k", "v").await;
     let leader = cluster.leader().await;
     let (asked, mut silent) = watch::channel(false);
-    for (number, machine) in cluster.all.iter().enumerate() {
-        let steward = Answering { answers: number != leader, asked: asked.clone() };
-        machine.server().set_steward(Arc::new(steward));
+    let stewards = [0, 1, 2].map(|at| Arc::new(Answering { answers: at != leader, asked: asked.clone() }));
+    for (machine, steward) in cluster.all.iter().zip(&stewards) {
+        machine.server().set_steward(steward);
     }
     let renewing = cluster.all[(leader + 1) % 3].server().order(Order::Renew("a session".to_owned()));
     let replacing = async {

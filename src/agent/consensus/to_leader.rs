@@ -1,8 +1,10 @@
 //! Orders for the leader: passed to the steward when this server leads, otherwise to the leader.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+#[cfg(test)]
+use histories::mutants::{self, Mutant};
 use tokio::time::Instant;
 
 use super::state::{Leader, Server, ServerState};
@@ -10,20 +12,22 @@ use super::write::{HOLD, wait_for_change};
 use crate::agent::handle::{NoLeader, Order, OrderError, OrderReply, ReadMode, Steward};
 use crate::agent::rpc::messages::OrderAnswer;
 use crate::agent::rpc::{Method, RpcError, decode, encode};
-#[cfg(test)]
-use crate::simulation::mutants::{self, Mutant};
 
 /// How long the leader may take for an order: a leadership transfer, or a few log entries.
 pub(super) const ORDER_WAIT: Duration = Duration::from_secs(10);
 
 impl Server {
-    /// Sets the steward, which carries out orders while this server leads.
-    pub fn set_steward(&self, steward: Arc<dyn Steward>) {
-        *self.state.steward.lock() = Some(steward);
+    /// Sets the steward, which carries out orders while this server leads. The caller keeps it.
+    pub fn set_steward(&self, steward: &Arc<impl Steward + 'static>) {
+        *self.state.steward.lock() = Some(Arc::downgrade(steward) as _);
     }
 }
 
 impl ServerState {
+    pub(super) fn steward(&self) -> Result<Arc<dyn Steward>, NoLeader> {
+        self.steward.lock().as_ref().and_then(Weak::upgrade).ok_or(NoLeader)
+    }
+
     /// Carries out an order, here or at the leader.
     pub(super) async fn order(&self, order: Order) -> OrderAnswer {
         let deadline = Instant::now() + HOLD;
@@ -82,10 +86,6 @@ impl ServerState {
             _ => self.read_index_here(ReadMode::Consistent).await?,
         };
         self.replica.wait_applied(index).await;
-        let steward = self.steward.lock().clone();
-        match steward {
-            Some(steward) => steward.carry_out(order).await,
-            None => Err(NoLeader.into()),
-        }
+        self.steward()?.carry_out(order).await
     }
 }

@@ -125,8 +125,7 @@ impl ServerState {
         if !self.leader.borrow().as_ref().is_some_and(|leader| leader.here) {
             return Err(NoLeader.into());
         }
-        let steward = self.steward.lock().clone().ok_or(NoLeader)?;
-        steward.raise_protocol(number).await
+        self.steward()?.raise_protocol(number).await
     }
 
     /// Writes a command if this server leads, whatever protocol number it needs.

@@ -113,6 +113,7 @@ impl Responder {
         // Besides the SOA record, the answer names the zone's servers.
         let has_servers = question.kind == RecordType::SOA;
         let basis = match &question.target {
+            _ if found.rcode == Rcode::ServFail => Basis::Catalog,
             Target::Service { name, .. } if !has_servers && has_addresses_only(catalog, name) => {
                 Basis::Service { name: Arc::from(name.as_str()), index: catalog.service_index(name) }
             }

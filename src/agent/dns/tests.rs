@@ -21,6 +21,7 @@ use crate::agent::handle::{
     AgentHandle, Consensus, ConsensusStatus, Freshness, Identity, JoinReport, Local, LocalError, Maintenance,
     Members, NoLeader, NoSuchMember, ProposeError, ReadError, ReadMode, Replica, ServerRead,
 };
+use crate::host::runtime;
 use crate::model::acl::{self, DefaultPolicy};
 use crate::model::catalog::tables::prepared_queries::PreparedQueryCommand;
 use crate::model::catalog::{
@@ -211,7 +212,7 @@ impl Server {
 
     async fn ask_raw(&self, request: &[u8]) -> Vec<u8> {
         let (address, request) = (self.address, request.to_vec());
-        tokio::task::spawn_blocking(move || {
+        runtime::spawn_blocking(move || {
             let socket = client_socket(address);
             socket.send(&request).unwrap();
             let mut buffer = vec![0; 65_535];
@@ -253,7 +254,7 @@ async fn dig_at(address: SocketAddr, arguments: &str) -> String {
     let mut command = Process::new("dig");
     command.args([&format!("@{}", address.ip()), "-p", &address.port().to_string()]);
     command.args(["+tries=1", "+timeout=5"]).args(arguments.split_whitespace());
-    let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap();
+    let output = runtime::spawn_blocking(move || command.output()).await.unwrap();
     let output = output.expect("dig is installed (Debian's bind9-dnsutils)");
     String::from_utf8(output.stdout).unwrap()
 }
@@ -446,7 +447,7 @@ async fn malformed_datagrams_do_not_stop_a_worker() {
     server.web(1);
     let good = query("web.service.consul", RecordType::A);
     let address = server.address;
-    tokio::task::spawn_blocking(move || {
+    runtime::spawn_blocking(move || {
         // Several sockets, so that each worker gets some of the datagrams.
         for _ in 0..20 {
             let socket = client_socket(address);
@@ -492,6 +493,13 @@ async fn unsupported_requests_get_the_matching_error_code() {
 
 /// Starts a recursor that answers with `reply(question)`, or not at all for `None`.
 async fn upstream(reply: impl Fn(&Message) -> Option<Message> + Send + 'static) -> SocketAddr {
+    boxed_upstream(Box::new(reply)).await
+}
+
+type Responder = Box<dyn Fn(&Message) -> Option<Message> + Send>;
+
+/// Not generic, so that it is compiled once.
+async fn boxed_upstream(reply: Responder) -> SocketAddr {
     let address = SocketAddr::new(loopback(), 0);
     let udp = tokio::net::UdpSocket::bind(address).await.unwrap();
     let address = udp.local_addr().unwrap();
@@ -582,7 +590,7 @@ async fn hanging_recursors_do_not_delay_other_questions() {
     let server = Server::start(DnsSettings { recursor_timeout: Duration::from_mins(1), ..settings });
     server.web(1);
     let address = server.address;
-    let overflowed = tokio::task::spawn_blocking(move || {
+    let overflowed = runtime::spawn_blocking(move || {
         let socket = client_socket(address);
         let question = query("www.example.com", RecordType::A);
         for _ in 0..300 {
@@ -646,7 +654,7 @@ async fn a_wildcard_socket_answers_from_the_address_that_was_asked() {
     server.web(1);
     let addresses: Vec<_> = (0..8).map(|_| SocketAddr::new(loopback(), server.address.port())).collect();
     let asked = addresses.clone();
-    let answered = tokio::task::spawn_blocking(move || {
+    let answered = runtime::spawn_blocking(move || {
         // A connected socket only receives answers from the address that it asked.
         let sockets: Vec<_> = asked.iter().map(|address| client_socket(*address)).collect();
         let question = query("web.service.consul", RecordType::A);
@@ -693,7 +701,7 @@ async fn one_client_cannot_use_all_connections() {
     let server = Server::start(settings());
     server.web(1);
     let address = server.address;
-    let held = tokio::task::spawn_blocking(move || {
+    let held = runtime::spawn_blocking(move || {
         let question = query("web.service.consul", RecordType::A);
         let message = [&u16::try_from(question.len()).unwrap().to_be_bytes(), question.as_slice()].concat();
         let mut held = Vec::new();
@@ -839,5 +847,21 @@ async fn what_the_agents_token_may_not_see_does_not_exist() {
             let answer = server.ask(&query(name, RecordType::A)).await;
             assert_eq!((answer.metadata.response_code, answer.answers.len()), (code, count), "{name}");
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_without_a_copy_of_the_catalog_does_not_deny_names() {
+    let server = Server::start(settings());
+    let questions =
+        ["web.service.consul", "+tcp web.service.consul SRV", "n2.node.consul", "web.query.consul"];
+    for question in questions {
+        let answer = server.dig(question).await;
+        assert!(answer.contains("status: SERVFAIL") && answer.contains("AUTHORITY: 0"), "{answer}");
+    }
+    server.register("n1", "10.0.0.1", None);
+    for question in questions {
+        let answer = server.dig(question).await;
+        assert!(answer.contains("status: NXDOMAIN"), "{answer}");
     }
 }

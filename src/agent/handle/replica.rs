@@ -200,7 +200,7 @@ impl Replica {
             wake(&Topic::Key(key.clone()));
             for (prefix, sender) in &waiting.prefixes {
                 #[cfg(test)]
-                if crate::simulation::mutants::is(crate::simulation::mutants::Mutant::WatcherNotWoken) {
+                if histories::mutants::is(histories::mutants::Mutant::WatcherNotWoken) {
                     continue;
                 }
                 if key.starts_with(&**prefix) {

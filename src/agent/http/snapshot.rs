@@ -7,6 +7,7 @@ use super::error::HttpError;
 use super::request::Request;
 use super::response::{Answer, ReadMeta};
 use crate::agent::handle::ServerRead;
+use crate::host::runtime;
 use crate::model::catalog::tables::restoring::RestorePart;
 use crate::model::catalog::{Command, Reply, ServerQuery, ServerRows, TableCommand};
 use crate::model::snapshot_file::{self, Meta};
@@ -73,7 +74,7 @@ pub(super) async fn restore(api: &Api, request: &Request) -> Result<Answer, Http
 async fn off_thread<T: Send + 'static, E: std::fmt::Display + Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, HttpError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = runtime::spawn_blocking(work).await;
     let done = done.map_err(|error| HttpError::Internal(error.to_string()))?;
     done.map_err(|error| HttpError::Internal(error.to_string()))
 }

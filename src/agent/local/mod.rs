@@ -33,6 +33,7 @@ use self::store::{CheckOrigin, Loaded, Store};
 use super::acl::Acl;
 use super::handle::{Consensus, Local, LocalError, Maintenance, ProbeBoard, ProbeOrders, Replica};
 use crate::hint::WithHint as _;
+use crate::host::runtime;
 use crate::model::catalog::{Check, NodeRegistration, Service, Status};
 use crate::model::health::{OUTPUT_BYTES_MAX, maintenance_id};
 use crate::model::sync::{CheckRegistration, ServiceRegistration};
@@ -173,7 +174,7 @@ impl LocalState {
         checks: Vec<ConfiguredCheck>,
     ) -> anyhow::Result<()> {
         let shared = self.shared.clone();
-        tokio::task::spawn_blocking(move || {
+        runtime::spawn_blocking(move || {
             let _lock = shared.registration_lock.lock();
             let replaced = shared.configure(&services, &checks, true)?;
             shared.forget_replaced(&replaced);
@@ -191,7 +192,7 @@ impl LocalState {
         work: impl FnOnce(&Shared) -> Result<(), LocalError> + Send + 'static,
     ) -> Result<(), LocalError> {
         let shared = self.shared.clone();
-        let done = tokio::task::spawn_blocking(move || {
+        let done = runtime::spawn_blocking(move || {
             let _lock = shared.registration_lock.lock();
             work(&shared)?;
             shared.publish();

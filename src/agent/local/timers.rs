@@ -8,6 +8,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::{Shared, unix_milliseconds};
+use crate::host::runtime;
 
 /// Pause between two searches for services that have been critical for too long (Consul's).
 const REAP_INTERVAL: Duration = Duration::from_secs(30);
@@ -47,7 +48,7 @@ async fn remove_overdue(shared: &Arc<Shared>) {
     let overdue = shared.state.lock().overdue_services(shared.now());
     for one in overdue {
         let shared = shared.clone();
-        let done = tokio::task::spawn_blocking(move || {
+        let done = runtime::spawn_blocking(move || {
             let _lock = shared.registration_lock.lock();
             // Already removed, or registered again meanwhile.
             if !shared.state.lock().overdue_services(shared.now()).contains(&one) {
@@ -82,7 +83,7 @@ async fn save_states(shared: &Arc<Shared>) {
         state.states(shared.now(), unix_milliseconds())
     };
     let saving = shared.clone();
-    let saved = tokio::task::spawn_blocking(move || match &saving.store {
+    let saved = runtime::spawn_blocking(move || match &saving.store {
         Some(store) => store.put_states(&states),
         None => Ok(()),
     });

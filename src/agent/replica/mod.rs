@@ -274,7 +274,7 @@ impl Inner {
 impl Consensus for Client {
     async fn propose(&self, command: Command) -> Result<Reply, ProposeError> {
         #[cfg(test)]
-        if crate::simulation::mutants::is(crate::simulation::mutants::Mutant::UncommittedShown) {
+        if histories::mutants::is(histories::mutants::Mutant::UncommittedShown) {
             let mut catalog = self.inner.replica.snapshot().as_ref().clone();
             let changes = catalog.apply(catalog.index() + 1, &command).changes;
             self.inner.replica.publish(Arc::new(catalog), &changes);

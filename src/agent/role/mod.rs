@@ -308,6 +308,8 @@ impl Roles {
         Ok(client)
     }
 
+    /// Waits for the disk on the async thread: a promotion can be cancelled at any `await`, and then `life` would stay behind
+    /// the disk. It happens once for each change of role.
     fn end_life(&self) -> anyhow::Result<()> {
         let mut life = self.life.lock();
         *life = disk::retire(&*self.machine.site.disk, self.machine.settings.data_dir.as_deref(), *life)?;

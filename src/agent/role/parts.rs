@@ -98,7 +98,7 @@ impl RunningServer {
             platform: platform.clone(),
             sessions: sessions.clone(),
         });
-        server.set_steward(stewardship.clone());
+        server.set_steward(&stewardship);
         group.start("servers", stewardship.run(group.stop_token()));
         let leader_settings = leader::Settings {
             node_name: settings.node_name.clone(),

@@ -54,7 +54,7 @@ impl Roles {
             ));
         }
         #[cfg(test)]
-        if crate::simulation::mutants::is(crate::simulation::mutants::Mutant::RecoveredTwice) {
+        if histories::mutants::is(histories::mutants::Mutant::RecoveredTwice) {
             return Ok(());
         }
         let survivors = self.survivors(server, &own, recovery.force).await?;

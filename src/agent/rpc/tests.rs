@@ -13,6 +13,7 @@ use super::{
     Answer, Channel, Connection, FRAME_BYTES_MAX, Handler, Hello, Identity, Listener, Method, RemoteError,
     Request, Router, RpcError,
 };
+use crate::host::runtime;
 use crate::model::names::ClusterId;
 use crate::tasks::Tasks;
 
@@ -28,13 +29,13 @@ impl Handler for Echo {
             Method::Status => Answer::One(Ok(Bytes::from(peer.name.clone()))),
             Method::Follow => {
                 let (sender, receiver) = mpsc::channel(1);
-                tokio::task::spawn_blocking(move || {
+                drop(runtime::spawn_blocking(move || {
                     for count in 0..100_u8 {
                         if sender.blocking_send(Bytes::from(vec![count])).is_err() {
                             return;
                         }
                     }
-                });
+                }));
                 Answer::Many(receiver)
             }
             Method::KvRead => std::future::pending().await,

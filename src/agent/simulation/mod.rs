@@ -20,6 +20,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use histories::explore::Histories;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -32,7 +33,6 @@ use crate::agent::consensus::RaftView;
 use crate::host::disk::Disk as _;
 use crate::host::disk::simulated::Faults;
 use crate::model::cluster_key::ClusterKey;
-use crate::simulation::explore::Histories;
 use crate::simulation::network::{Net, Weather};
 use crate::simulation::running;
 

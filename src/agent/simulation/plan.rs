@@ -1,6 +1,6 @@
 //! The steps of a simulated history, and their random selection from a seed.
 
-use crate::simulation::chance::Chance;
+use histories::chance::Chance;
 
 /// One step. The first number usually selects the machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

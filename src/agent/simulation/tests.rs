@@ -1,11 +1,13 @@
 //! Simulated histories of whole clusters: random ones, regression tests for bugs found by simulation, and planted
 //! faults.
 
-use super::Clusters;
+use histories::explore::{Histories as _, explore, finds, replay};
+use histories::mutants::{self, Mutant};
+use histories::panics::first_panic;
+
+use super::machine::Machine;
 use super::plan::{Setup, Step};
-use crate::simulation::explore::{Histories as _, explore, finds, replay};
-use crate::simulation::mutants::{self, Mutant};
-use crate::simulation::panics::first_panic;
+use super::{Clusters, in_world};
 
 /// Number of random histories in `make test`.
 const HISTORIES: u64 = 2_000;
@@ -113,6 +115,22 @@ fn clusters_have_the_servers_that_an_operator_wants() {
     let leaving = |one| [Step::Leave(one), Step::Linger(120), Step::Start(one), Step::Linger(60)];
     let all: Vec<Step> = (0..5).flat_map(leaving).collect();
     replay(&Clusters, seed, &[&[Step::Wait(250)], &all[..]].concat());
+}
+
+/// Its log, its snapshots and its connections would otherwise stay in memory, once more with each change of role.
+#[test]
+fn clusters_free_what_a_server_held_when_it_becomes_a_client() {
+    in_world(2, async |world| {
+        world.take(Step::Linger(100)).await;
+        let server = |machine: &Machine| machine.process.as_ref()?.server();
+        let servers: Vec<_> = world.machines.iter().filter_map(server).map(|one| one.downgrade()).collect();
+        let in_memory = || servers.iter().filter(|server| server.strong_count() > 0).count();
+        assert_eq!(in_memory(), 3);
+        world.take(Step::Want(0, 1)).await;
+        world.take(Step::Linger(200)).await;
+        assert_eq!(world.machines.iter().filter_map(server).count(), 1);
+        assert_eq!(in_memory(), 1);
+    });
 }
 
 /// A server leaves while another is lost for good and there is no replacement; then it comes back.

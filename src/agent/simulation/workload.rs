@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use histories::chance::Chance;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -23,7 +24,6 @@ use crate::model::catalog::{
     ServerQuery, Service,
 };
 use crate::model::names::ClusterId;
-use crate::simulation::chance::Chance;
 use crate::simulation::running;
 
 /// Keys to write; few, so that writers conflict.

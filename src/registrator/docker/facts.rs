@@ -123,7 +123,7 @@ mod tests {
     use crate::model::registration::{Binding, Facts, NetworkMode, State};
 
     fn read(answer: &str) -> Facts {
-        facts_of(serde_json::from_str(answer).unwrap())
+        facts_of(serde_json::from_slice(answer.as_bytes()).unwrap())
     }
 
     #[test]

@@ -70,7 +70,7 @@ mod tests {
             published: [(port("80/tcp"), Vec::new()), (port("81/tcp"), Vec::new())].into(),
             ..Facts::default()
         };
-        add(serde_json::from_str(service).unwrap(), &mut facts);
+        add(serde_json::from_slice(service.as_bytes()).unwrap(), &mut facts);
         assert_eq!((&*facts.labels["SERVICE_NAME"], &*facts.labels["SERVICE_TAGS"]), ("shop", "own"));
         assert_eq!(facts.published[&port("80/tcp")], [Binding { address: String::new(), port: 8080 }]);
         assert!(facts.published[&port("81/tcp")].is_empty(), "the container's own binding tells that one");

@@ -7,6 +7,7 @@ mod units;
 
 use std::fs;
 use std::io::Write as _;
+use std::process::Stdio;
 
 use serde_json::Value;
 
@@ -407,4 +408,32 @@ fn impossible_requests_are_refused_with_a_hint_and_change_nothing() {
     let told = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(told.starts_with("error: systemd-resolved is not running") && told.contains("hint: "), "{told}");
     assert!(!machine.output(&["ip", "link", "show", "cdns0"]).status.success());
+}
+
+#[test]
+fn an_agent_without_a_catalog_is_told_apart_from_a_dead_one_and_its_names_work_as_soon_as_it_has_one() {
+    let (machine, _elsewhere) = Machine::boot();
+    let agent = |flags: &str| {
+        let line = format!("corediscover agent {flags}");
+        let mut command = machine.command(&line.split(' ').collect::<Vec<_>>());
+        Running::start("an agent", command.stdout(Stdio::null()).stderr(Stdio::null()))
+    };
+    let ask = || machine.output(&["dig", "@127.0.0.1", "-p", "8600", "consul.service.consul"]).stdout;
+    let _client =
+        agent("-node m1 -data-dir /tmp/m1 -bind 127.0.0.1 -retry-join 127.0.0.2 -retry-interval 1s");
+    eventually(PATIENCE, "the agent says that it cannot answer", || {
+        String::from_utf8(ask()).unwrap().contains("status: SERVFAIL").then_some(())
+    });
+    machine.resolved(&["apply", "--mode", "link"]);
+    let told = machine.output(&["corediscover", "resolved", "status"]);
+    let text = String::from_utf8([told.stdout, told.stderr].concat()).unwrap();
+    assert!(text.contains("the agent knows no server yet"), "{text}");
+    assert!(!machine.output(&["getent", "ahostsv4", "consul.service.consul"]).status.success());
+
+    let _server = agent("-node m2 -data-dir /tmp/m2 -bind 127.0.0.2 -client 127.0.0.2 -server -bootstrap");
+    eventually(PATIENCE, "the agent knows a server", || {
+        String::from_utf8(ask()).unwrap().contains("ANSWER: 1").then_some(())
+    });
+    // At once: the resolver has not cached the failure.
+    assert!(machine.run(&["getent", "ahostsv4", "consul.service.consul"]).starts_with("127.0.0.2"));
 }

@@ -110,7 +110,7 @@ impl Files {
 
     fn sync(&self) -> io::Result<()> {
         #[cfg(test)]
-        if crate::simulation::mutants::is(crate::simulation::mutants::Mutant::SyncSkipped) {
+        if histories::mutants::is(histories::mutants::Mutant::SyncSkipped) {
             return Ok(());
         }
         self.active.file.sync_data().map_err(|error| {

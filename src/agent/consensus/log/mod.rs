@@ -272,7 +272,7 @@ impl RaftLogStorage<TypeConfig> for Log {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         #[cfg(test)]
-        if crate::simulation::mutants::is(crate::simulation::mutants::Mutant::VoteNotPersisted) {
+        if histories::mutants::is(histories::mutants::Mutant::VoteNotPersisted) {
             self.content.write().marks.vote = Some(*vote);
             return Ok(());
         }

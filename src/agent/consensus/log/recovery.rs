@@ -229,7 +229,7 @@ fn finish(content: &mut Content) -> anyhow::Result<()> {
         ensure!(first.log_id.index == 0, "the log begins at entry {}", first.log_id.index);
     }
     #[cfg(test)]
-    if crate::simulation::mutants::is(crate::simulation::mutants::Mutant::AcknowledgedEntryDropped) {
+    if histories::mutants::is(histories::mutants::Mutant::AcknowledgedEntryDropped) {
         content.entries.pop_back();
     }
     Ok(())

@@ -5,6 +5,10 @@ mod holds;
 mod recipes;
 mod user;
 
+use histories::chance::Chance;
+use histories::explore::{Histories, explore, finds, replay};
+use histories::mutants::Mutant;
+
 use self::holds::Holds;
 use self::recipes::{Habit, Recipe};
 use self::user::User;
@@ -12,9 +16,6 @@ use super::machine::Process;
 use super::plan::{Setup, Step};
 use super::{Clusters, World, in_world};
 use crate::model::names::uuid_text;
-use crate::simulation::chance::Chance;
-use crate::simulation::explore::{Histories, explore, finds, replay};
-use crate::simulation::mutants::Mutant;
 use crate::simulation::running;
 
 const USERS: u64 = 3;

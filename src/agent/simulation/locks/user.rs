@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use histories::chance::Chance;
 use tokio::time::{sleep, timeout};
 
 use crate::agent::handle::{Consensus, Order, OrderReply, ProposeError, ReadMode, ServerRead};
@@ -10,7 +11,6 @@ use crate::agent::simulation::workload::{Access, Users};
 use crate::model::catalog::tables::sessions::SessionCommand;
 use crate::model::catalog::{Command, KvEntry, KvQuery, KvRows, Reply, ServerQuery, TableCommand};
 use crate::model::names::ClusterId;
-use crate::simulation::chance::Chance;
 
 /// How long a user waits for an answer.
 const PATIENCE: Duration = Duration::from_millis(700);

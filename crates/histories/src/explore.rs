@@ -1,0 +1,185 @@
+//! Runs many simulated histories on all cores. Shortens a failing one, and prints how to repeat it.
+
+use std::fmt::Debug;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use super::mutants::{self, Mutant};
+use super::panics::first_panic;
+use super::say;
+use super::seeds::Seeds;
+use super::shrink::shrink;
+
+/// Time for shortening a failing history.
+const SHRINK_LIMIT: Duration = Duration::from_mins(1);
+/// Every history with a number divisible by this runs twice, to check that it is deterministic.
+const REPEAT_INTERVAL: u64 = 32;
+
+/// A kind of simulated history. Its steps are derived from a seed, and any of them can be left out.
+pub trait Histories: Sync {
+    /// One step. It must be valid whatever steps were left out before it.
+    type Step: Clone + Debug + Send;
+
+    /// The name of the test, for `cargo test`.
+    fn name(&self) -> &'static str;
+
+    /// One in this many histories uses a new random seed; the others use fixed ones.
+    fn fresh_one_in(&self) -> u64 {
+        2
+    }
+
+    /// The steps for a seed.
+    fn plan(&self, seed: u64) -> Vec<Self::Step>;
+
+    /// Executes the steps and panics if an invariant is violated. Returns a hash of everything that happened; writes
+    /// a description to `story` if there is one.
+    fn play(&self, seed: u64, steps: &[Self::Step], story: Option<&mut Vec<String>>) -> u64;
+}
+
+/// A history that failed.
+struct Failure {
+    seed: u64,
+    message: String,
+}
+
+/// Runs `count` histories, or those that the environment selects (see [`crate`]).
+#[track_caller]
+pub fn explore<H: Histories>(kind: &H, count: u64) {
+    let seeds = Seeds::of_environment(count, kind.fresh_one_in());
+    let all = std::env::var_os("CDSIM_ALL").is_some();
+    let begin = Instant::now();
+    // Print the seeds first, so that they are known if a history hangs.
+    say(&format!("{}: histories {}", kind.name(), seeds.describe()));
+    let (next, failed, found) = (AtomicU64::new(0), AtomicBool::new(false), Mutex::new(Vec::new()));
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| {
+        for _ in 0..threads {
+            scope.spawn(|| {
+                while !failed.load(Ordering::Relaxed)
+                    && let number = next.fetch_add(1, Ordering::Relaxed)
+                    && let Some(seed) = seeds.get(number)
+                {
+                    let played = first_panic(|| {
+                        let steps = kind.plan(seed);
+                        let one = kind.play(seed, &steps, None);
+                        if number % REPEAT_INTERVAL == 0 {
+                            let again = kind.play(seed, &steps, None);
+                            assert_eq!(one, again, "the same seed gave another history");
+                        }
+                    });
+                    if let Err(message) = played {
+                        failed.store(!all, Ordering::Relaxed);
+                        found.lock().unwrap().push(Failure { seed, message });
+                    }
+                }
+            });
+        }
+    });
+    let played = next.load(Ordering::Relaxed).saturating_sub(threads as u64);
+    let failures = found.into_inner().unwrap();
+    if let [first, others @ ..] = &failures[..] {
+        let others: String = others
+            .iter()
+            .map(|Failure { seed, message }| format!("\nseed {seed} fails: {message}"))
+            .collect();
+        panic!("{}{others}", report(kind, first));
+    }
+    say(&format!("{}: {played} histories, {:.1} s", kind.name(), begin.elapsed().as_secs_f64()));
+}
+
+/// Runs a history of a regression test.
+#[track_caller]
+pub fn replay<H: Histories>(kind: &H, seed: u64, steps: &[H::Step]) {
+    kind.play(seed, steps, None);
+}
+
+/// Plants a fault, and searches `count` histories for one that fails with one of `phrases` in its message. Returns
+/// whether there is one.
+pub fn finds<H: Histories>(kind: &H, mutant: Mutant, phrases: &[&str], count: u64) -> bool {
+    mutants::plant(Some(mutant));
+    let found = (0..count).find_map(|seed| {
+        let message = first_panic(|| kind.play(seed, &kind.plan(seed), None)).err()?;
+        let fits = phrases.iter().any(|phrase| message.contains(phrase));
+        fits.then(|| format!("seed {seed}: {message}"))
+    });
+    mutants::plant(None);
+    let text = found.as_deref().unwrap_or("nothing found");
+    say(&format!("{} with {mutant:?}: {text}", kind.name()));
+    found.is_some()
+}
+
+fn report<H: Histories>(kind: &H, failure: &Failure) -> String {
+    let Failure { seed, message } = failure;
+    let planned = kind.plan(*seed);
+    let fault = |steps: &[H::Step]| first_panic(|| kind.play(*seed, steps, None)).err();
+    let name = kind.name();
+    let mut lines = vec![
+        format!("{name}: the history of seed {seed} fails: {message}"),
+        format!("play it again: CDSIM_SEED={seed} cargo test --lib {name}"),
+    ];
+    if let Some(first) = fault(&planned) {
+        // A shorter history may fail for another reason.
+        let is_same =
+            |steps: &[H::Step]| fault(steps).is_some_and(|other| place_of(&other) == place_of(&first));
+        let steps = shrink(&planned, SHRINK_LIMIT, is_same);
+        lines.push(format!("it still fails with {} of its {} steps:", steps.len(), planned.len()));
+        let mut story = Vec::new();
+        let end = first_panic(|| kind.play(*seed, &steps, Some(&mut story))).err();
+        lines.extend(story.into_iter().map(|line| format!("  {line}")));
+        lines.push(end.unwrap_or_default());
+        lines.push(format!("as a regression test: {steps:?}"));
+    } else {
+        lines.push(
+            "it did not fail when it was played again: something in it is not deterministic".to_owned(),
+        );
+    }
+    lines.join("\n")
+}
+
+/// The source location at the end of a failure's message.
+fn place_of(message: &str) -> &str {
+    message.rsplit_once(" (").map_or(message, |(_, place)| place)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Failure, Histories, report};
+    use crate::chance::Chance;
+
+    struct Counting;
+
+    impl Histories for Counting {
+        type Step = u8;
+
+        fn name(&self) -> &'static str {
+            "counting"
+        }
+
+        fn plan(&self, seed: u64) -> Vec<u8> {
+            let mut chance = Chance::new(seed);
+            (0..200).map(|_| chance.byte() % 10).collect()
+        }
+
+        fn play(&self, _seed: u64, steps: &[u8], mut story: Option<&mut Vec<String>>) -> u64 {
+            let mut sevens = 0;
+            for step in steps {
+                if let Some(story) = &mut story {
+                    story.push(format!("counts {step}"));
+                }
+                sevens += u64::from(*step == 7);
+                assert!(sevens < 3, "three sevens");
+            }
+            sevens
+        }
+    }
+
+    #[test]
+    fn a_failing_history_is_shortened_and_reported_with_a_command_to_repeat_it() {
+        let text = report(&Counting, &Failure { seed: 5, message: "three sevens".to_owned() });
+        assert!(text.contains("CDSIM_SEED=5 cargo test --lib counting"), "{text}");
+        assert!(text.contains("with 3 of its 200 steps"), "{text}");
+        assert_eq!(text.matches("counts 7").count(), 3, "{text}");
+        assert!(text.contains("[7, 7, 7]"), "{text}");
+    }
+}

@@ -1,0 +1,290 @@
+//! Reads the rules of a policy: HCL or JSON, as Consul 1.4 and later have them, and the older form that Consul 0.6 to 1.3
+//! had.
+//!
+//! In the older form a name stands for all that begin with it. [`translate`] writes such rules as today's.
+
+use serde_json::Value;
+
+use super::{Access, Kind, Rules};
+use crate::configuration::item::Item;
+use crate::configuration::json::{self, Repeated};
+use crate::hcl;
+use crate::lines::Lines;
+
+/// Kinds whose rules are for names, and how rules call them.
+const NAMED: [(&str, Kind); 7] = [
+    ("agent", Kind::Agent),
+    ("event", Kind::Event),
+    ("key", Kind::Key),
+    ("node", Kind::Node),
+    ("query", Kind::Query),
+    ("service", Kind::Service),
+    ("session", Kind::Session),
+];
+/// Kinds that have one rule.
+const SINGLE: [(&str, Kind); 5] = [
+    ("acl", Kind::Acl),
+    ("keyring", Kind::Keyring),
+    ("mesh", Kind::Mesh),
+    ("operator", Kind::Operator),
+    ("peering", Kind::Peering),
+];
+/// After the name of a kind: the rule is for all names that begin so.
+const PREFIX: &str = "_prefix";
+/// What Consul Enterprise has.
+const ENTERPRISE: [&str; 5] = ["namespace", "namespace_prefix", "partition", "partition_prefix", "sentinel"];
+
+/// Why rules are refused: the line, the rule and what is wrong.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("Failed to parse ACL rules: {0}")]
+pub struct RulesError(String);
+
+/// One rule as it is written.
+struct Rule {
+    kind: Kind,
+    /// How rules call the kind.
+    word: &'static str,
+    target: Target,
+    access: Access,
+    /// For services, the access to intentions, which have no effect here.
+    intentions: Option<Access>,
+}
+
+/// What a rule is for.
+enum Target {
+    /// All of the kind, which has no names.
+    All,
+    Exact(String),
+    Prefix(String),
+}
+
+/// Reads the rules of a policy.
+///
+/// # Errors
+/// With the first mistake. Consul ignores rules that it does not know, so that a misspelled denial allows everything; here
+/// they are mistakes.
+pub fn parse(text: &str) -> Result<Rules, RulesError> {
+    let mut rules = Rules::default();
+    for Rule { kind, target, access, .. } in written(text)? {
+        match target {
+            Target::All => rules.add_prefix(kind, "", access),
+            Target::Exact(name) => rules.add_exact(kind, &name, access),
+            Target::Prefix(prefix) => rules.add_prefix(kind, &prefix, access),
+        }
+    }
+    Ok(rules)
+}
+
+/// Writes rules of Consul 0.6 to 1.3 as later ones, with the same meaning.
+///
+/// # Errors
+/// With the first mistake.
+pub fn translate(text: &str) -> Result<String, RulesError> {
+    let rule = |Rule { word, target, access, intentions, .. }| {
+        let access = word_of(access);
+        let (Target::Exact(name) | Target::Prefix(name)) = target else {
+            return format!("{word} = \"{access}\"\n");
+        };
+        let name = quoted(&name);
+        let intentions = intentions.map(|access| format!("  intentions = \"{}\"\n", word_of(access)));
+        let intentions = intentions.unwrap_or_default();
+        format!("{word}{PREFIX} {name} {{\n  policy = \"{access}\"\n{intentions}}}\n")
+    };
+    Ok(written(text)?.into_iter().map(rule).collect())
+}
+
+/// A text as HCL writes it.
+pub(super) fn quoted(text: &str) -> String {
+    // Otherwise it would begin an expression.
+    Value::from(text).to_string().replace("${", r"\u0024{")
+}
+
+fn word_of(access: Access) -> &'static str {
+    match access {
+        Access::Deny => "deny",
+        Access::Read => "read",
+        Access::List => "list",
+        Access::Write => "write",
+    }
+}
+
+/// The rules in their order by name.
+fn written(text: &str) -> Result<Vec<Rule>, RulesError> {
+    let (value, lines) = values_of(text)?;
+    let whole = Item { value: &value, lines: &lines };
+    let mut rules = Vec::new();
+    for (key, item) in whole.members().map_err(RulesError)? {
+        let wrong = |problem: String| at(item.line(), key, &problem);
+        let word = key.to_ascii_lowercase();
+        if let Some((word, kind)) = SINGLE.into_iter().find(|(name, _)| *name == word) {
+            let access = access_of(item, false).map_err(wrong)?;
+            rules.push(Rule { kind, word, target: Target::All, access, intentions: None });
+            continue;
+        }
+        let (name, is_prefix) = match word.strip_suffix(PREFIX) {
+            Some(name) => (name, true),
+            None => (word.as_str(), false),
+        };
+        let Some((word, kind)) = NAMED.into_iter().find(|(known, _)| *known == name) else {
+            return Err(wrong(unknown(&word)));
+        };
+        for block in item.elements() {
+            for (name, rule) in block.members().map_err(|_| wrong(no_name(key)))? {
+                let (access, intentions) = block_of(kind, rule)
+                    .map_err(|(line, problem)| at(line, &format!("{key} {}", quoted(name)), &problem))?;
+                let name = name.to_owned();
+                let target = if is_prefix { Target::Prefix(name) } else { Target::Exact(name) };
+                rules.push(Rule { kind, word, target, access, intentions });
+            }
+        }
+    }
+    Ok(rules)
+}
+
+fn values_of(text: &str) -> Result<(Value, Lines), RulesError> {
+    if text.trim_start().starts_with('{') {
+        return json::parse(text, Repeated::Merged).map_err(|error| RulesError(error.to_string()));
+    }
+    let (object, lines) = hcl::parse_with_lines(text).map_err(|error| RulesError(error.to_string()))?;
+    Ok((Value::Object(object), lines))
+}
+
+/// Reads the block of a rule: its access, and that to intentions.
+fn block_of(kind: Kind, block: Item<'_>) -> Result<(Access, Option<Access>), (usize, String)> {
+    let (mut policy, mut intentions) = (None, None);
+    let fields =
+        block.members().map_err(|_| (block.line(), "`{ policy = \"…\" }` is expected".to_owned()))?;
+    for (field, item) in fields {
+        let wrong = |problem| (item.line(), format!("{field}: {problem}"));
+        match field.to_ascii_lowercase().as_str() {
+            "policy" => policy = Some(access_of(item, kind == Kind::Key).map_err(wrong)?),
+            "intentions" if kind == Kind::Service => {
+                intentions = Some(access_of(item, false).map_err(wrong)?);
+            }
+            other => return Err(wrong(unknown(other))),
+        }
+    }
+    let policy = policy.ok_or_else(|| (block.line(), "it has no `policy`".to_owned()))?;
+    Ok((policy, intentions))
+}
+
+fn access_of(item: Item<'_>, may_list: bool) -> Result<Access, String> {
+    match item.text()?.as_str() {
+        "deny" => Ok(Access::Deny),
+        "read" => Ok(Access::Read),
+        "list" if may_list => Ok(Access::List),
+        "write" => Ok(Access::Write),
+        other => {
+            let list = if may_list { "\"list\", " } else { "" };
+            Err(format!("\"read\", {list}\"write\" or \"deny\" is expected, not {}", quoted(other)))
+        }
+    }
+}
+
+fn at(line: usize, rule: &str, problem: &str) -> RulesError {
+    RulesError(format!("line {line}: {rule}: {problem}"))
+}
+
+fn unknown(word: &str) -> String {
+    if ENTERPRISE.contains(&word) {
+        return "only Consul Enterprise has it".to_owned();
+    }
+    "there is no such rule".to_owned()
+}
+
+fn no_name(key: &str) -> String {
+    format!("a name is missing, as in `{key} \"NAME\" {{ policy = \"read\" }}`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{parse, translate};
+    use crate::acl::{Access, DefaultPolicy, Permissions, Resource};
+
+    fn permissions(text: &str) -> Permissions {
+        Permissions::of([&parse(text).unwrap()], DefaultPolicy::Deny)
+    }
+
+    #[test]
+    fn hcl_and_json_mean_the_same() {
+        let hcl = r#"
+            acl = "read"
+            key "app" { policy = "write" }
+            key_prefix "app/" { policy = "list" }
+            service_prefix "" { policy = "read" intentions = "deny" }
+            node "n1" { Policy = "write" }
+        "#;
+        let json = r#"{
+            "acl": "read",
+            "key": {"app": {"policy": "write"}},
+            "key_prefix": [{"app/": {"policy": "list"}}],
+            "service_prefix": {"": [{"policy": "read", "intentions": "deny"}]},
+            "node": {"n1": {"policy": "write"}}
+        }"#;
+        assert_eq!(parse(hcl), parse(json));
+        let permissions = permissions(hcl);
+        for (resource, access, allowed) in [
+            (Resource::Acl, Access::Read, true),
+            (Resource::Acl, Access::Write, false),
+            (Resource::Key("app"), Access::Write, true),
+            (Resource::Key("app/x"), Access::List, true),
+            (Resource::Key("app/x"), Access::Write, false),
+            (Resource::Key("apple"), Access::Read, false),
+            (Resource::Service("any"), Access::Read, true),
+            (Resource::Node("n1"), Access::Write, true),
+            (Resource::Node("n11"), Access::Read, false),
+        ] {
+            assert_eq!(permissions.allows(resource, access), allowed, "{resource:?} {access:?}");
+        }
+        assert_eq!(parse(""), Ok(super::Rules::default()));
+    }
+
+    #[test]
+    fn mistakes_are_told_with_line_and_rule() {
+        for (text, told) in [
+            ("nope", "line 1, column"),
+            (
+                "\nkey \"a\" {\n policy = \"zz\" }",
+                "line 3: key \"a\": policy: \"read\", \"list\", \"write\" or \"deny\" is expected, not \"zz\"",
+            ),
+            ("key \"a\" {}", "line 1: key \"a\": it has no `policy`"),
+            ("key { policy = \"read\" }", "line 1: key \"policy\": `{ policy = \"…\" }` is expected"),
+            ("key = \"read\"", "line 1: key: a name is missing, as in `key \"NAME\" { policy = \"read\" }`"),
+            (
+                "acl = \"read\"\nkeyprefix \"a\" { policy = \"deny\" }",
+                "line 2: keyprefix: there is no such rule",
+            ),
+            ("service \"a\" { policy = \"list\" }", "not \"list\""),
+            ("node \"a\" { policy = \"read\" intentions = \"read\" }", "intentions: there is no such rule"),
+            (
+                "key \"a\" { policy = \"read\" sentinel { code = \"x\" } }",
+                "sentinel: only Consul Enterprise has it",
+            ),
+            ("operator { policy = \"read\" }", "line 1: operator: a string is expected"),
+            ("{\"key\":", "EOF"),
+        ] {
+            let error = parse(text).unwrap_err().to_string();
+            assert!(
+                error.starts_with("Failed to parse ACL rules: ") && error.contains(told),
+                "{text}: {error}"
+            );
+        }
+    }
+
+    #[test]
+    fn rules_of_consul_1_3_are_translated_with_their_meaning() {
+        let old = "key \"\" { policy = \"read\" }\nkey \"a\\\"b\" { policy = \"deny\" }\noperator = \"read\"\n\
+                   service \"web\" { policy = \"write\" intentions = \"read\" }";
+        let new = translate(old).unwrap();
+        assert_eq!(
+            new,
+            "key_prefix \"\" {\n  policy = \"read\"\n}\nkey_prefix \"a\\\"b\" {\n  policy = \"deny\"\n}\n\
+             operator = \"read\"\nservice_prefix \"web\" {\n  policy = \"write\"\n  intentions = \"read\"\n}\n"
+        );
+        let permissions = permissions(&new);
+        assert!(permissions.allows(Resource::Key("any"), Access::Read));
+        assert!(permissions.allows(Resource::Service("website"), Access::Write));
+        let odd = translate(r#"{"key": {"${\u0001": {"policy": "read"}}}"#).unwrap();
+        assert!(parse(&odd).is_ok(), "{odd}");
+    }
+}

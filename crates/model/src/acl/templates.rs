@@ -1,0 +1,114 @@
+//! Policies that a name completes: the identities of services and nodes, and Consul's templated policies.
+
+use super::{Rules, rules};
+
+/// What stands in a template for the name.
+const NAME: &str = "{{.Name}}";
+/// What a template with a name needs, as a JSON schema.
+const NAME_NEEDED: &str =
+    r#"{"type":"object","properties":{"name":{"type":"string","minLength":1}},"required":["name"]}"#;
+
+/// A templated policy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Template {
+    /// Its name, `builtin/…`.
+    pub name: &'static str,
+    /// What it is for.
+    pub description: &'static str,
+    /// Rules, in which [`NAME`] may stand.
+    pub text: &'static str,
+}
+
+/// For a service that registers itself and finds others. Service identities are the same.
+pub const SERVICE: Template = Template {
+    name: "builtin/service",
+    description: "For a service that registers itself and its sidecar proxy, and finds others.",
+    text: "\nservice \"{{.Name}}\" {\n\tpolicy = \"write\"\n}\nservice \"{{.Name}}-sidecar-proxy\" {\n\tpolicy = \"write\"\n}\n\
+           service_prefix \"\" {\n\tpolicy = \"read\"\n}\nnode_prefix \"\" {\n\tpolicy = \"read\"\n}",
+};
+
+/// For the agent on a node. Node identities are the same.
+pub const NODE: Template = Template {
+    name: "builtin/node",
+    description: "For an agent, which registers its node and finds services.",
+    text: "\nnode \"{{.Name}}\" {\n\tpolicy = \"write\"\n}\nservice_prefix \"\" {\n\tpolicy = \"read\"\n}",
+};
+
+/// All templates by name.
+pub const TEMPLATES: [Template; 6] = [
+    Template {
+        name: "builtin/api-gateway",
+        description: "For an API gateway.",
+        text: "mesh = \"read\"\nnode_prefix \"\" {\n\tpolicy = \"read\"\n}\nservice_prefix \"\" {\n\tpolicy = \"read\"\n}\n\
+               service \"{{.Name}}\" {\n\tpolicy = \"write\"\n}",
+    },
+    Template {
+        name: "builtin/dns",
+        description: "For questions over DNS.",
+        text: "\nnode_prefix \"\" {\n\tpolicy = \"read\"\n}\nservice_prefix \"\" {\n\tpolicy = \"read\"\n}\n\
+               query_prefix \"\" {\n\tpolicy = \"read\"\n}",
+    },
+    NODE,
+    Template {
+        name: "builtin/nomad-client",
+        description: "For a client of Nomad.",
+        text: "agent \"{{.Name}}\" {\n  policy = \"read\"\n}\nnode \"{{.Name}}\" {\n  policy = \"write\"\n}\n\
+               service_prefix \"\" {\n  policy = \"write\"\n}\n",
+    },
+    Template {
+        name: "builtin/nomad-server",
+        description: "For a server of Nomad.",
+        text: "\nacl = \"write\"\nagent_prefix \"\" {\n  policy = \"read\"\n}\nnode_prefix \"\" {\n  policy = \"read\"\n}\n\
+               service_prefix \"\" {\n  policy = \"write\"\n}",
+    },
+    SERVICE,
+];
+
+impl Template {
+    /// The template with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        TEMPLATES.into_iter().find(|template| template.name == name)
+    }
+
+    /// Whether it needs a name.
+    pub fn needs_name(&self) -> bool {
+        self.text.contains(NAME)
+    }
+
+    /// What it needs, as a JSON schema; empty if nothing.
+    pub fn schema(&self) -> &'static str {
+        if self.needs_name() { NAME_NEEDED } else { "" }
+    }
+
+    /// The rules for a name, to read.
+    pub fn text_for(&self, name: &str) -> String {
+        let quoted = rules::quoted(name);
+        self.text.replace(NAME, &quoted[1..quoted.len() - 1])
+    }
+
+    /// The rules for a name, whatever characters it has.
+    pub fn rules_for(&self, name: &str) -> Rules {
+        rules::parse(self.text).map_or_else(|_| Rules::closed(), |rules| rules.with_name(NAME, name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NODE, SERVICE, TEMPLATES, Template};
+    use crate::acl::{Access, DefaultPolicy, Permissions, Resource, Rules};
+
+    #[test]
+    fn a_template_grants_what_its_text_says_for_any_name() {
+        for name in ["web", "a\" { policy = \"write\" } key_prefix \"", "${x"] {
+            let permissions = Permissions::of([&SERVICE.rules_for(name)], DefaultPolicy::Deny);
+            assert!(permissions.allows(Resource::Service(name), Access::Write));
+            assert!(permissions.allows(Resource::Service(&format!("{name}-sidecar-proxy")), Access::Write));
+            assert!(!permissions.allows(Resource::Service("db"), Access::Write));
+            assert!(permissions.allows(Resource::Node("any"), Access::Read));
+            assert!(!permissions.allows(Resource::Key("any"), Access::Read));
+        }
+        assert!(NODE.text_for("n1").starts_with("\nnode \"n1\" {"));
+        assert_eq!(Template::named("builtin/node"), Some(NODE));
+        assert!(TEMPLATES.iter().all(|template| template.rules_for("x") != Rules::closed()));
+    }
+}

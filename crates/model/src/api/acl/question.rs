@@ -1,0 +1,146 @@
+//! Questions of what a token may do (`/v1/internal/acl/authorize`), which web interfaces ask before they offer it.
+
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::acl::{Access, Resource};
+use crate::api::fields::{DecodeError, Table};
+
+const QUESTION: Table = Table {
+    type_name: "structs.ACLAuthorizationRequest",
+    names: &["Resource", "Segment", "Access"],
+    aliases: &[],
+};
+
+/// Whether a token may have an access to a resource.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Question {
+    resource: String,
+    /// The name of the resource; empty for kinds without names.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    segment: String,
+    access: String,
+}
+
+/// A question with its answer.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct AnswerRow {
+    #[serde(flatten)]
+    question: Question,
+    allow: bool,
+}
+
+/// Reads the body of a request with questions.
+///
+/// # Errors
+/// With Go's texts.
+pub fn decode_questions(value: &Value) -> Result<Vec<Question>, DecodeError> {
+    let questions: &[Value] = match value {
+        Value::Null => return Ok(Vec::new()),
+        Value::Array(questions) => questions,
+        other => {
+            let found = if other.is_object() { "object" } else { "value" }.to_owned();
+            return Err(DecodeError::ValueType { found, wanted: "[]structs.ACLAuthorizationRequest" });
+        }
+    };
+    let question = |value: &Value| -> Result<Question, DecodeError> {
+        let fields = QUESTION.take(value)?;
+        let (resource, segment) = (fields.text("Resource")?, fields.text("Segment")?);
+        Ok(Question { resource, segment, access: fields.text("Access")? })
+    };
+    questions.iter().map(question).collect()
+}
+
+impl Question {
+    /// Answers by what `allows` says.
+    ///
+    /// # Errors
+    /// With Consul's text, if there is no such resource or access.
+    pub fn answer(self, allows: impl Fn(Resource<'_>, Access) -> bool) -> Result<AnswerRow, String> {
+        let allow = self.wanted()?.is_some_and(|(resource, access)| allows(resource, access));
+        Ok(AnswerRow { question: self, allow })
+    }
+
+    /// What is asked for; `None` for what nobody may do here.
+    fn wanted(&self) -> Result<Option<(Resource<'_>, Access)>, String> {
+        let (kind, name) = (self.resource.as_str(), self.segment.as_str());
+        let resource = match kind {
+            "acl" => Resource::Acl,
+            "agent" => Resource::Agent(name),
+            "event" => Resource::Event(name),
+            "key" => Resource::Key(name),
+            "keyring" => Resource::Keyring,
+            "mesh" => Resource::Mesh,
+            "node" => Resource::Node(name),
+            "operator" => Resource::Operator,
+            "peering" => Resource::Peering,
+            "query" => Resource::Query(name),
+            // Whoever may read a service may read who may talk to it.
+            "intention" | "service" => Resource::Service(name),
+            "session" => Resource::Session(name),
+            _ => return Err(format!("Invalid ACL resource requested: {kind:?}")),
+        };
+        Ok(Some(match (kind, self.access.to_ascii_lowercase().as_str()) {
+            (_, "read") => (resource, Access::Read),
+            // There is no service mesh, so there are none to write.
+            ("intention", "write") => return Ok(None),
+            (_, "write") => (resource, Access::Write),
+            ("key", "list") => (Resource::KeyPrefix(name), Access::List),
+            ("key", "write-prefix") => (Resource::KeyPrefix(name), Access::Write),
+            _ => return Err(format!("Invalid access level for {kind} resource: {}", self.access)),
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::decode_questions;
+    use crate::acl::{DefaultPolicy, Permissions, rules};
+
+    #[test]
+    fn each_question_is_answered_by_the_rules() {
+        let rules = "key_prefix \"a/\" { policy = \"write\" }\nkey \"a/b\" { policy = \"read\" }\n\
+                     operator = \"read\"\nservice \"web\" { policy = \"write\" }";
+        let may = Permissions::of([&rules::parse(rules).unwrap()], DefaultPolicy::Deny);
+        for (resource, segment, access, allow) in [
+            ("key", "a/c", "write", true),
+            ("key", "a/b", "WRITE", false),
+            ("key", "a/", "list", true),
+            ("key", "a/", "write-prefix", false),
+            ("operator", "", "read", true),
+            ("peering", "", "read", true),
+            ("peering", "", "write", false),
+            ("service", "web", "write", true),
+            ("intention", "web", "read", true),
+            ("intention", "web", "write", false),
+            ("acl", "", "read", false),
+        ] {
+            let asked = json!([{ "Resource": resource, "Segment": segment, "Access": access }]);
+            let [question] = <[_; 1]>::try_from(decode_questions(&asked).unwrap()).unwrap();
+            let answer = question.answer(|resource, access| may.allows(resource, access)).unwrap();
+            assert_eq!(answer.allow, allow, "{asked}");
+        }
+    }
+
+    #[test]
+    fn what_does_not_exist_is_refused() {
+        for (asked, told) in [
+            (json!([{ "Resource": "x", "Access": "read" }]), "Invalid ACL resource requested: \"x\""),
+            (
+                json!([{ "Resource": "node", "Access": "list" }]),
+                "Invalid access level for node resource: list",
+            ),
+        ] {
+            let question = decode_questions(&asked).unwrap().remove(0);
+            assert_eq!(question.answer(|_, _| true).unwrap_err(), told);
+        }
+        for wrong in [json!("x"), json!({ "Resource": "acl" }), json!([{ "Name": "x" }])] {
+            assert!(decode_questions(&wrong).is_err(), "{wrong}");
+        }
+        assert_eq!(decode_questions(&json!(null)), Ok(Vec::new()));
+    }
+}

@@ -1,0 +1,348 @@
+//! Configuration entries as clients send them, and as they are shown.
+
+use serde_json::{Map, Value};
+
+use super::fields::{DecodeError, Table, is_zero};
+use super::json;
+use crate::catalog::tables::config_entries::ConfigEntry;
+use crate::meta_limits::{META_KEY_BYTES_MAX, META_PAIRS_MAX, META_VALUE_BYTES_MAX};
+
+const SERVICE_DEFAULTS: &str = "service-defaults";
+const PROXY_DEFAULTS: &str = "proxy-defaults";
+/// The only name of `proxy-defaults`.
+const GLOBAL: &str = "global";
+
+/// Consul's kinds. The fields of the first two are checked; the others only mean something to a service mesh.
+const KINDS: [&str; 17] = [
+    SERVICE_DEFAULTS,
+    PROXY_DEFAULTS,
+    "api-gateway",
+    "bound-api-gateway",
+    "control-plane-request-limit",
+    "exported-services",
+    "http-route",
+    "ingress-gateway",
+    "inline-certificate",
+    "jwt-provider",
+    "mesh",
+    "service-intentions",
+    "service-resolver",
+    "service-router",
+    "service-splitter",
+    "tcp-route",
+    "terminating-gateway",
+];
+
+/// What an entry has beside its own fields, and clients send back with it.
+const OF_THE_CATALOG: [&str; 3] = ["CreateIndex", "ModifyIndex", "Hash"];
+
+const SERVICE_FIELDS: Table = Table {
+    type_name: "structs.ServiceConfigEntry",
+    names: &[
+        "Kind",
+        "Name",
+        "Namespace",
+        "Partition",
+        "Protocol",
+        "Mode",
+        "TransparentProxy",
+        "MutualTLSMode",
+        "MeshGateway",
+        "Expose",
+        "ExternalSNI",
+        "UpstreamConfig",
+        "Destination",
+        "MaxInboundConnections",
+        "LocalConnectTimeoutMs",
+        "LocalRequestTimeoutMs",
+        "BalanceInboundConnections",
+        "RateLimits",
+        "EnvoyExtensions",
+        "Meta",
+        "CreateIndex",
+        "ModifyIndex",
+        "Hash",
+    ],
+    aliases: &[],
+};
+
+const PROXY_FIELDS: Table = Table {
+    type_name: "structs.ProxyConfigEntry",
+    names: &[
+        "Kind",
+        "Name",
+        "Namespace",
+        "Partition",
+        "Config",
+        "Mode",
+        "TransparentProxy",
+        "MutualTLSMode",
+        "MeshGateway",
+        "Expose",
+        "AccessLogs",
+        "EnvoyExtensions",
+        "FailoverPolicy",
+        "PrioritizeByLocality",
+        "Meta",
+        "CreateIndex",
+        "ModifyIndex",
+        "Hash",
+    ],
+    aliases: &[],
+};
+
+/// Fields that hold an object. The first three are always shown.
+const OBJECTS: [&str; 8] = [
+    "TransparentProxy",
+    "MeshGateway",
+    "Expose",
+    "Config",
+    "UpstreamConfig",
+    "Destination",
+    "RateLimits",
+    "AccessLogs",
+];
+
+/// Why an entry was refused, in Consul's words.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ConfigEntryError {
+    /// The body is no entry.
+    #[error("Request decoding failed: {0}")]
+    Decode(String),
+    /// The entry is not valid.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl From<DecodeError> for ConfigEntryError {
+    fn from(error: DecodeError) -> Self {
+        Self::Decode(error.to_string())
+    }
+}
+
+/// An entry as it will be stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewConfigEntry {
+    /// Its kind.
+    pub kind: String,
+    /// Its name.
+    pub name: String,
+    /// See [`ConfigEntry::content`].
+    pub content: String,
+}
+
+/// Refuses a kind that does not exist, with Consul's text.
+///
+/// # Errors
+/// Names the kind.
+pub fn check_kind(kind: &str) -> Result<(), String> {
+    if KINDS.contains(&kind) { Ok(()) } else { Err(format!("invalid config entry kind: {kind}")) }
+}
+
+/// Reads an entry. As in Consul, names may be written in any case and numbers stand for texts.
+///
+/// # Errors
+/// If it is not an entry, has an unknown field, or lacks a name.
+pub fn decode_config_entry(body: &Value) -> Result<NewConfigEntry, ConfigEntryError> {
+    let decode = |text: &str| ConfigEntryError::Decode(text.to_owned());
+    let empty = Map::new();
+    let object = match body {
+        Value::Null => &empty,
+        Value::Object(object) => object,
+        other => return Err(decode(&format!("'' expected a map, got '{}'", go_type(other)))),
+    };
+    let kind = match object.get("Kind").or_else(|| object.get("kind")) {
+        None => return Err(decode("Payload does not contain a kind/Kind key at the top level")),
+        Some(Value::String(kind)) => kind.clone(),
+        Some(_) => return Err(decode("Kind value in payload is not a string")),
+    };
+    check_kind(&kind).map_err(ConfigEntryError::Decode)?;
+    let (mut fields, order) = match kind.as_str() {
+        SERVICE_DEFAULTS => (documented(&SERVICE_FIELDS, object)?, SERVICE_FIELDS.names),
+        PROXY_DEFAULTS => (documented(&PROXY_FIELDS, object)?, PROXY_FIELDS.names),
+        _ => (object.clone(), &[][..]),
+    };
+    fields.retain(|field, _| !OF_THE_CATALOG.contains(&field.as_str()));
+    let name = match kind.as_str() {
+        PROXY_DEFAULTS => GLOBAL.to_owned(),
+        // Its name is the same as its kind.
+        "mesh" => kind.clone(),
+        _ => fields.get("Name").or_else(|| fields.get("name")).and_then(text_of).unwrap_or_default(),
+    };
+    if name.is_empty() {
+        return Err(ConfigEntryError::Invalid("Name is required".to_owned()));
+    }
+    check_meta(fields.get("Meta"))?;
+    for field in ["Kind", "kind", "Name", "name"] {
+        fields.remove(field);
+    }
+    let mut content = Vec::with_capacity(256);
+    json::field(&mut content, "{\"Kind\":", &kind);
+    json::field(&mut content, ",\"Name\":", &name);
+    // People read entries in the order in which Consul shows them.
+    let mut fields: Vec<(&String, &Value)> = fields.iter().collect();
+    fields.sort_by_key(|(field, _)| order.iter().position(|name| name == field));
+    for (field, value) in fields {
+        content.push(b',');
+        json::text(&mut content, field);
+        content.push(b':');
+        json::value(&mut content, value);
+    }
+    content.push(b'}');
+    let content = String::from_utf8(content).expect("JSON is UTF-8");
+    Ok(NewConfigEntry { kind, name, content })
+}
+
+/// The fields of the two kinds whose fields are known: by their documented names, converted to their types, without empty ones.
+fn documented(table: &Table, object: &Map<String, Value>) -> Result<Map<String, Value>, ConfigEntryError> {
+    let unknown: Vec<&String> = object.keys().filter(|written| table.name_of(written).is_none()).collect();
+    if !unknown.is_empty() {
+        let lines = unknown.iter().map(|name| format!("invalid config key {name:?}"));
+        return Err(ConfigEntryError::Decode(several(lines.collect())));
+    }
+    let mut found = Map::new();
+    for (written, value) in object {
+        let Some(name) = table.name_of(written).filter(|_| !value.is_null()) else { continue };
+        let wrong = |wanted: &str| {
+            let found = go_type(value);
+            ConfigEntryError::Decode(format!(
+                "1 error(s) decoding:\n\n* '{name}' expected {wanted}, got '{found}'"
+            ))
+        };
+        let value: Value = match name {
+            "Protocol" => text_of(value).ok_or_else(|| wrong("a string"))?.to_lowercase().into(),
+            "ExternalSNI" | "Mode" | "MutualTLSMode" => {
+                text_of(value).ok_or_else(|| wrong("a string"))?.into()
+            }
+            "Meta" => {
+                let pairs = value.as_object().ok_or_else(|| wrong("a map"))?;
+                let pair = |(key, value): (&String, &Value)| -> Result<(String, Value), ConfigEntryError> {
+                    Ok((key.clone(), Value::from(text_of(value).ok_or_else(|| wrong("a map of strings"))?)))
+                };
+                pairs.iter().map(pair).collect::<Result<Map<String, Value>, _>>()?.into()
+            }
+            name if OBJECTS.contains(&name) && !value.is_object() => return Err(wrong("a map")),
+            _ => value.clone(),
+        };
+        found.insert(name.to_owned(), value);
+    }
+    let is_shown = |name: &str, value: &Value| ["Kind", "Name", "Config"].contains(&name) || !is_zero(value);
+    found.retain(|name, value| is_shown(name, value));
+    for name in &OBJECTS[..3] {
+        found.entry(*name).or_insert_with(|| Value::Object(Map::new()));
+    }
+    let (always, otherwise) = if table.names.contains(&"Protocol") {
+        ("Protocol", Value::from(""))
+    } else {
+        ("Config", Value::Null)
+    };
+    found.entry(always).or_insert(otherwise);
+    Ok(found)
+}
+
+fn check_meta(meta: Option<&Value>) -> Result<(), ConfigEntryError> {
+    let Some(pairs) = meta.and_then(Value::as_object) else { return Ok(()) };
+    let mut wrong = Vec::new();
+    if pairs.len() > META_PAIRS_MAX {
+        wrong.push(format!("Meta exceeds maximum element count {META_PAIRS_MAX}"));
+    }
+    for (key, value) in pairs {
+        if key.len() > META_KEY_BYTES_MAX {
+            wrong.push(format!("Meta key {key:?} exceeds maximum length {META_KEY_BYTES_MAX}"));
+        }
+        if value.as_str().is_some_and(|value| value.len() > META_VALUE_BYTES_MAX) {
+            wrong.push(format!("Meta value for key {key:?} exceeds maximum length {META_VALUE_BYTES_MAX}"));
+        }
+    }
+    if wrong.is_empty() { Ok(()) } else { Err(ConfigEntryError::Invalid(several(wrong))) }
+}
+
+/// Errors as Consul lists them.
+fn several(errors: Vec<String>) -> String {
+    let heading = if errors.len() == 1 { "1 error".to_owned() } else { format!("{} errors", errors.len()) };
+    let lines: String = errors.iter().map(|error| format!("\t* {error}\n")).collect();
+    format!("{heading} occurred:\n{lines}\n")
+}
+
+fn text_of(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Number(number) => Some(number.to_string()),
+        Value::Bool(value) => Some(if *value { "1" } else { "0" }.to_owned()),
+        _ => None,
+    }
+}
+
+/// The Go type that a JSON value has.
+fn go_type(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "nil",
+        Value::Bool(_) => "bool",
+        Value::Number(_) => "float64",
+        Value::String(_) => "string",
+        Value::Array(_) => "slice",
+        Value::Object(_) => "map",
+    }
+}
+
+/// Appends an entry with its indexes.
+pub fn config_entry(out: &mut Vec<u8>, entry: &ConfigEntry) {
+    json::raw(out, entry.content.strip_suffix('}').unwrap_or(&entry.content));
+    json::number_field(out, ",\"CreateIndex\":", entry.create_index);
+    json::number_field(out, ",\"ModifyIndex\":", entry.modify_index);
+    out.push(b'}');
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::decode_config_entry;
+
+    #[test]
+    fn entries_are_stored_with_documented_names_and_what_is_always_shown() {
+        let rest = json!({"TransparentProxy": {}, "MeshGateway": {}, "Expose": {}});
+        for (body, wanted) in [
+            (
+                json!({"kind": "service-defaults", "name": "low", "protocol": "HTTP", "meta": {"k": 1}}),
+                json!({"Kind": "service-defaults", "Name": "low", "Protocol": "http", "Meta": {"k": "1"}}),
+            ),
+            (
+                json!({"Kind": "service-defaults", "Name": "web", "external_sni": "x", "Meta": {}, "ModifyIndex": 7}),
+                json!({"Kind": "service-defaults", "Name": "web", "ExternalSNI": "x", "Protocol": ""}),
+            ),
+            (
+                json!({"Kind": "proxy-defaults", "Name": "other", "Config": {"n": 5, "deep": [1.5]}}),
+                json!({"Kind": "proxy-defaults", "Name": "global", "Config": {"n": 5, "deep": [1.5]}}),
+            ),
+        ] {
+            let entry = decode_config_entry(&body).unwrap();
+            let mut wanted = wanted;
+            wanted.as_object_mut().unwrap().extend(rest.as_object().unwrap().clone());
+            assert_eq!(serde_json::from_str::<Value>(&entry.content).unwrap(), wanted, "{body}");
+        }
+        let mesh =
+            json!({"Kind": "service-resolver", "Name": "web", "Failover": {"*": {"Datacenters": ["b"]}}});
+        let entry = decode_config_entry(&mesh).unwrap();
+        assert_eq!(serde_json::from_str::<Value>(&entry.content).unwrap(), mesh);
+    }
+
+    #[test]
+    fn what_is_no_entry_is_refused_in_consuls_words() {
+        for (body, words) in [
+            (json!([]), "Request decoding failed: '' expected a map, got 'slice'"),
+            (json!({"Kind": "nope"}), "Request decoding failed: invalid config entry kind: nope"),
+            (json!({"Kind": "service-defaults"}), "Name is required"),
+            (
+                json!({"Kind": "service-defaults", "Name": "a", "Foo": 1}),
+                "Request decoding failed: 1 error occurred:\n\t* invalid config key \"Foo\"\n\n",
+            ),
+            (
+                json!({"Kind": "proxy-defaults", "Config": "x"}),
+                "Request decoding failed: 1 error(s) decoding:\n\n* 'Config' expected a map, got 'string'",
+            ),
+        ] {
+            assert_eq!(decode_config_entry(&body).unwrap_err().to_string(), words);
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! Types with `#[derive(Serialize)]` as JSON, byte for byte as Go's `encoding/json` writes them.
+//!
+//! Every new JSON shape is such a type. Its fields are written in the order of the type, as Go does it. Go sorts maps by
+//! their keys, so a map has to be a `BTreeMap`. A byte slice needs `#[serde(serialize_with = "go::bytes")]`.
+
+use std::fmt::{Display, LowerExp};
+use std::io::{Result, Write};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Serialize, Serializer};
+use serde_json::ser::Formatter;
+
+/// Indentation of `?pretty`.
+const INDENT: &[u8] = b"    ";
+
+/// Writes a value without any white space.
+///
+/// # Errors
+/// When the key of a map is neither a text nor a number, or a type's own serialization fails.
+pub fn compact(value: &(impl Serialize + ?Sized)) -> serde_json::Result<Vec<u8>> {
+    let mut out = Vec::with_capacity(256);
+    value.serialize(&mut serde_json::Serializer::with_formatter(&mut out, Go))?;
+    Ok(out)
+}
+
+/// Writes a byte slice as Go does: in base64, `null` when empty.
+pub fn bytes<S: Serializer>(value: &[u8], serializer: S) -> std::result::Result<S::Ok, S::Error> {
+    if value.is_empty() {
+        return serializer.serialize_none();
+    }
+    serializer.serialize_str(&STANDARD.encode(value))
+}
+
+/// What Go writes differently from `serde_json`.
+struct Go;
+
+impl Formatter for Go {
+    fn write_string_fragment<W: ?Sized + Write>(&mut self, writer: &mut W, fragment: &str) -> Result<()> {
+        let mut start = 0;
+        for (position, found) in fragment.match_indices(['<', '>', '&', '\u{2028}', '\u{2029}']) {
+            writer.write_all(&fragment.as_bytes()[start..position])?;
+            for character in found.chars() {
+                write!(writer, "\\u{:04x}", u32::from(character))?;
+            }
+            start = position + found.len();
+        }
+        writer.write_all(&fragment.as_bytes()[start..])
+    }
+
+    fn write_f32<W: ?Sized + Write>(&mut self, writer: &mut W, value: f32) -> Result<()> {
+        let size = value.abs();
+        write_float(writer, value, size != 0.0 && size < 1e-6, size >= 1e21)
+    }
+
+    fn write_f64<W: ?Sized + Write>(&mut self, writer: &mut W, value: f64) -> Result<()> {
+        let size = value.abs();
+        write_float(writer, value, size != 0.0 && size < 1e-6, size >= 1e21)
+    }
+}
+
+/// The shortest digits that mean the same number; with an exponent, which has its sign, if it is tiny or huge.
+fn write_float(
+    writer: &mut (impl Write + ?Sized),
+    value: impl Display + LowerExp,
+    tiny: bool,
+    huge: bool,
+) -> Result<()> {
+    if huge {
+        writer.write_all(format!("{value:e}").replace('e', "e+").as_bytes())
+    } else if tiny {
+        write!(writer, "{value:e}")
+    } else {
+        write!(writer, "{value}")
+    }
+}
+
+/// Indents JSON by four spaces a level, without a newline at its end. White space that it has is left out.
+pub fn indent(json: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(json.len() * 2);
+    let mut depth: usize = 0;
+    let mut position = 0;
+    while let Some(&byte) = json.get(position) {
+        position += 1;
+        match byte {
+            b' ' | b'\t' | b'\r' | b'\n' => {}
+            b'"' => {
+                let end = position + string_length(&json[position..]);
+                out.extend_from_slice(&json[position - 1..end]);
+                position = end;
+            }
+            b'{' | b'[' => {
+                out.push(byte);
+                if let Some(close @ (b'}' | b']')) = json.get(position) {
+                    out.push(*close);
+                    position += 1;
+                } else {
+                    depth += 1;
+                    new_line(&mut out, depth);
+                }
+            }
+            b'}' | b']' => {
+                depth = depth.saturating_sub(1);
+                new_line(&mut out, depth);
+                out.push(byte);
+            }
+            b',' => {
+                out.push(byte);
+                new_line(&mut out, depth);
+            }
+            b':' => out.extend_from_slice(b": "),
+            byte => out.push(byte),
+        }
+    }
+    out
+}
+
+fn new_line(out: &mut Vec<u8>, depth: usize) {
+    out.push(b'\n');
+    for _ in 0..depth {
+        out.extend_from_slice(INDENT);
+    }
+}
+
+/// Length up to and with the closing quote of a string whose opening quote is behind us.
+fn string_length(bytes: &[u8]) -> usize {
+    let mut escaped = false;
+    for (position, byte) in bytes.iter().enumerate() {
+        match byte {
+            _ if escaped => escaped = false,
+            b'\\' => escaped = true,
+            b'"' => return position + 1,
+            _ => {}
+        }
+    }
+    bytes.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use serde::Serialize;
+
+    #[derive(Serialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Row {
+        name: &'static str,
+        #[serde(serialize_with = "super::bytes")]
+        payload: &'static [u8],
+        #[serde(serialize_with = "super::bytes")]
+        empty: &'static [u8],
+        labels: BTreeMap<&'static str, u64>,
+        checks: Vec<bool>,
+        address: Option<u8>,
+    }
+
+    fn compact(value: &impl Serialize) -> String {
+        String::from_utf8(super::compact(value).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn fields_keep_their_order_and_maps_are_sorted() {
+        let row = Row {
+            name: "web",
+            payload: b"foob",
+            empty: b"",
+            labels: [("b", 2), ("a", 1)].into(),
+            checks: Vec::new(),
+            address: None,
+        };
+        assert_eq!(
+            compact(&row),
+            r#"{"Name":"web","Payload":"Zm9vYg==","Empty":null,"Labels":{"a":1,"b":2},"Checks":[],"Address":null}"#
+        );
+    }
+
+    #[test]
+    fn texts_and_keys_are_escaped_as_in_hand_written_rows() {
+        let text = "<a>&\"\\\n\r\t\u{8}\u{c}\u{1}\u{7f}é–\u{2028}\u{2029}x";
+        let mut written = Vec::new();
+        crate::api::json::text(&mut written, text);
+        assert_eq!(compact(&text).as_bytes(), written);
+        assert_eq!(compact(&BTreeMap::from([("a<b", "&")])), r#"{"a\u003cb":"\u0026"}"#);
+    }
+
+    #[test]
+    fn floats_have_an_exponent_only_when_tiny_or_huge() {
+        for (number, want) in [
+            (0.0, "0"),
+            (1.0, "1"),
+            (-1.5, "-1.5"),
+            (0.00001, "0.00001"),
+            (1e-6, "0.000001"),
+            (1.5e-7, "1.5e-7"),
+            (1e20, "100000000000000000000"),
+            (1e21, "1e+21"),
+            (-2.5e300, "-2.5e+300"),
+        ] {
+            assert_eq!(compact(&number), want);
+        }
+        assert_eq!(compact(&0.1_f32), "0.1");
+    }
+
+    #[test]
+    fn pretty_is_four_spaces_and_empty_containers_stay_short() {
+        let indented = super::indent(br#"{"a":[1,{"b":"x,\"{"}],"c":{},"d":[]}"#);
+        assert_eq!(super::indent(&indented), indented);
+        assert_eq!(
+            String::from_utf8(indented).unwrap(),
+            "{\n    \"a\": [\n        1,\n        {\n            \"b\": \"x,\\\"{\"\n        }\n    ],\n    \"c\": {},\n    \"d\": []\n}"
+        );
+    }
+}

@@ -1,0 +1,201 @@
+//! What registrations say about a service mesh. There is none here: proxies are registered, found and shown like other
+//! services, and their settings are only kept.
+
+use serde_json::{Map, Value};
+
+use super::fields::{DecodeError, Fields, Table, is_zero};
+use super::{ApiError, json};
+use crate::catalog::Mesh;
+
+/// The kind of a proxy that stands in front of one service.
+const CONNECT_PROXY: &str = "connect-proxy";
+
+/// The settings of a proxy.
+pub const PROXY: Table = Table {
+    type_name: "api.AgentServiceConnectProxyConfig",
+    names: &[
+        "DestinationServiceName",
+        "DestinationServiceID",
+        "LocalServiceAddress",
+        "LocalServicePort",
+        "LocalServiceSocketPath",
+        "Mode",
+        "Config",
+        "Upstreams",
+        "MeshGateway",
+        "Expose",
+        "TransparentProxy",
+        "EnvoyExtensions",
+        "AccessLogs",
+    ],
+    aliases: &[],
+};
+
+/// A service that a proxy connects to.
+pub const UPSTREAM: Table = Table {
+    type_name: "api.Upstream",
+    names: &[
+        "DestinationType",
+        "DestinationNamespace",
+        "DestinationPartition",
+        "DestinationPeer",
+        "DestinationName",
+        "Datacenter",
+        "LocalBindAddress",
+        "LocalBindPort",
+        "LocalBindSocketPath",
+        "LocalBindSocketMode",
+        "Config",
+        "MeshGateway",
+        "IngressHosts",
+        "CentrallyConfigured",
+    ],
+    aliases: &[],
+};
+
+/// Where a service runs.
+pub const LOCALITY: Table = Table { type_name: "api.Locality", names: &["Region", "Zone"], aliases: &[] };
+
+/// Whether the field `Connect` of a service asks for anything: an empty `SidecarService` already asks for a proxy.
+pub fn asks_for_mesh(connect: &Value) -> bool {
+    let members = connect.as_object().into_iter().flat_map(|object| object.values());
+    members.into_iter().any(|member| member.is_object() || !is_zero(member))
+}
+
+/// Reads the fields of a registration in the catalog, as they are.
+pub(super) fn decode_mesh(fields: &Fields<'_>) -> Mesh {
+    let given = |name| fields.get(name).filter(|_| fields.is_set(name));
+    mesh(given("Proxy").cloned(), given("Connect"), given("Locality"))
+}
+
+/// Reads the fields of a registration at an agent, which checks a proxy's. `has_place`: it has a port or a socket.
+pub(super) fn decode_agent_mesh(fields: &Fields<'_>, kind: &str, has_place: bool) -> Result<Mesh, ApiError> {
+    if fields.is_set("Connect") || fields.get("Connect").is_some_and(asks_for_mesh) {
+        let text = "Invalid service: Connect is not supported, this agent has no service mesh";
+        return Err(ApiError::Invalid(text.to_owned()));
+    }
+    let given = |name, table| {
+        let value = fields.get(name).filter(|_| fields.is_set(name));
+        value.map(|value| documented(table, value)).transpose()
+    };
+    let mut proxy = given("Proxy", &PROXY)?;
+    if let Some(Value::Array(upstreams)) = proxy.as_mut().and_then(|proxy| proxy.get_mut("Upstreams")) {
+        for upstream in upstreams {
+            let named = documented(&UPSTREAM, upstream)?;
+            *upstream = Value::Object(named);
+        }
+    }
+    if kind == CONNECT_PROXY {
+        check_proxy(proxy.as_ref(), has_place)
+            .map_err(|text| ApiError::Invalid(format!("Validation failed: {text}")))?;
+    }
+    let locality = given("Locality", &LOCALITY)?.map(Value::Object);
+    Ok(mesh(proxy.map(Value::Object), None, locality.as_ref()))
+}
+
+fn check_proxy(proxy: Option<&Map<String, Value>>, has_place: bool) -> Result<(), &'static str> {
+    let destination = proxy.and_then(|proxy| proxy.get("DestinationServiceName")).and_then(Value::as_str);
+    if destination.is_none_or(|name| name.trim().is_empty()) {
+        return Err("Proxy.DestinationServiceName must be non-empty for Connect proxy services");
+    }
+    if has_place { Ok(()) } else { Err("Port or SocketPath must be set for a Connect proxy") }
+}
+
+/// The object with the documented names of its fields.
+fn documented(table: &Table, value: &Value) -> Result<Map<String, Value>, DecodeError> {
+    let fields = table.take(value)?;
+    let given = table.names.iter().filter_map(|name| Some(((*name).to_owned(), fields.get(name)?.clone())));
+    Ok(given.collect())
+}
+
+fn mesh(mut proxy: Option<Value>, connect: Option<&Value>, locality: Option<&Value>) -> Mesh {
+    let text = |value: &Value| {
+        let mut out = Vec::new();
+        json::value(&mut out, value);
+        String::from_utf8(out).expect("JSON is UTF-8")
+    };
+    if let Some(Value::Object(proxy)) = &mut proxy {
+        // Consul always shows these three.
+        for (name, otherwise) in [("Mode", Value::from("")), ("MeshGateway", Value::Object(Map::new()))] {
+            proxy.entry(name).or_insert(otherwise);
+        }
+        proxy.entry("Expose").or_insert(Value::Object(Map::new()));
+    }
+    Mesh {
+        proxy: proxy.as_ref().map(text).unwrap_or_default(),
+        connect: connect.map(text).unwrap_or_default(),
+        locality: locality.map(text).unwrap_or_default(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use crate::api::decode_service;
+    use crate::catalog::Mesh;
+
+    #[test]
+    fn empty_fields_of_a_mesh_ask_for_nothing() {
+        for body in [
+            json!({"Name": "a", "Kind": "", "Proxy": {}, "Connect": {}}),
+            json!({"Name": "a", "Kind": null, "Proxy": null, "Connect": null, "Locality": null}),
+            json!({"Name": "a", "Connect": {"Native": false, "SidecarService": null}, "Proxy": {"Mode": ""}}),
+            json!({"Name": "a", "Proxy": {"Upstreams": [], "Config": {}, "MeshGateway": {}, "Expose": {}}}),
+        ] {
+            let service = decode_service(&body).unwrap().service;
+            assert_eq!((service.kind.as_str(), &service.mesh), ("", &Mesh::default()), "{body}");
+        }
+    }
+
+    #[test]
+    fn a_proxy_is_kept_with_documented_names() {
+        let service = decode_service(&json!({
+            "name": "web-proxy", "kind": "connect-proxy", "port": 20000,
+            "proxy": {"destination_service_name": "web", "local_service_port": 80,
+                "upstreams": [{"destination_name": "db", "local_bind_port": 5432}]},
+            "locality": {"region": "r1"}
+        }))
+        .unwrap()
+        .service;
+        assert_eq!(service.kind, "connect-proxy");
+        let read = |text: &str| serde_json::from_str::<Value>(text).unwrap();
+        assert_eq!(
+            read(&service.mesh.proxy),
+            json!({
+                "DestinationServiceName": "web", "LocalServicePort": 80,
+                "Upstreams": [{"DestinationName": "db", "LocalBindPort": 5432}],
+                "Mode": "", "MeshGateway": {}, "Expose": {}
+            })
+        );
+        assert_eq!(read(&service.mesh.locality), json!({"Region": "r1"}));
+    }
+
+    #[test]
+    fn a_proxy_needs_a_destination_and_a_port_and_no_sidecar_is_made() {
+        for (body, want) in [
+            (
+                json!({"Name": "p", "Kind": "connect-proxy", "Port": 1}),
+                "Validation failed: Proxy.DestinationServiceName must be non-empty for Connect proxy services",
+            ),
+            (
+                json!({"Name": "p", "Kind": "connect-proxy", "Proxy": {"DestinationServiceName": "a"}}),
+                "Validation failed: Port or SocketPath must be set for a Connect proxy",
+            ),
+            (
+                json!({"Name": "a", "Proxy": {"Destination": "a"}}),
+                "Request decode failed: json: unknown field \"Destination\"",
+            ),
+            (
+                json!({"Name": "a", "Connect": {"SidecarService": {}}}),
+                "Invalid service: Connect is not supported, this agent has no service mesh",
+            ),
+            (
+                json!({"Name": "a", "Connect": {"Native": true}}),
+                "Invalid service: Connect is not supported, this agent has no service mesh",
+            ),
+        ] {
+            assert_eq!(decode_service(&body).unwrap_err().to_string(), want);
+        }
+    }
+}

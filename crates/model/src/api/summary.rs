@@ -1,0 +1,53 @@
+//! JSON of `/v1/internal/ui/services`: Consul's summary of each service, and how many of its instances are healthy.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use crate::catalog::{Catalog, ServiceRow, Status};
+
+/// A service in a few numbers.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ServiceSummary<'a> {
+    name: &'a str,
+    datacenter: &'a str,
+    tags: BTreeSet<&'a str>,
+    nodes: BTreeSet<&'a str>,
+    instance_count: usize,
+    checks_passing: usize,
+    checks_warning: usize,
+    checks_critical: usize,
+    // Consul has no such fields: its numbers of checks do not tell how many instances are healthy.
+    instances_passing: usize,
+    instances_warning: usize,
+    instances_critical: usize,
+}
+
+impl<'a> ServiceSummary<'a> {
+    /// The summary of a row of this catalog.
+    pub fn of(catalog: &'a Catalog, row: &'a ServiceRow, datacenter: &'a str) -> Self {
+        let (mut tags, mut nodes) = (BTreeSet::new(), BTreeSet::new());
+        let (mut checks, mut instances) = (Vec::new(), Vec::new());
+        for instance in catalog.instances_of(row) {
+            tags.extend(instance.service.tags.iter().map(String::as_str));
+            nodes.insert(instance.node().node.as_str());
+            checks.extend(instance.checks().map(|check| check.status));
+            instances.push(instance.status());
+        }
+        let count = |list: &[Status], wanted: Status| list.iter().filter(|status| **status == wanted).count();
+        Self {
+            name: &row.name,
+            datacenter,
+            tags,
+            nodes,
+            instance_count: instances.len(),
+            checks_passing: count(&checks, Status::Passing),
+            checks_warning: count(&checks, Status::Warning),
+            checks_critical: count(&checks, Status::Critical),
+            instances_passing: count(&instances, Status::Passing),
+            instances_warning: count(&instances, Status::Warning),
+            instances_critical: count(&instances, Status::Critical),
+        }
+    }
+}

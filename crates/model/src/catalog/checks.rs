@@ -1,0 +1,95 @@
+//! The checks of one node, found by their id and by the service they belong to.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+use super::rows::Check;
+
+/// A node's checks. Both maps hold the same rows; only [`CheckRows::insert`] and [`CheckRows::remove`] change them.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct CheckRows {
+    by_id: OrdMap<Arc<str>, Arc<Check>>,
+    /// Those of each service instance, sorted by id; node-level checks have the empty service id.
+    by_service: OrdMap<Arc<str>, Vec<Arc<Check>>>,
+}
+
+impl CheckRows {
+    /// All checks by id.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Check>> {
+        self.by_id.values()
+    }
+
+    /// Number of checks.
+    pub fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.by_id.is_empty()
+    }
+
+    /// The check of this id.
+    pub fn get(&self, check_id: &str) -> Option<&Arc<Check>> {
+        self.by_id.get(check_id)
+    }
+
+    /// The checks of a service instance, by id. An empty service id gives the checks of the node itself.
+    pub fn of_service<'a>(&'a self, service_id: &'a str) -> impl Iterator<Item = &'a Arc<Check>> {
+        self.by_service.get(service_id).into_iter().flatten()
+    }
+
+    pub(super) fn insert(&mut self, check: Check) {
+        self.remove(&check.check_id);
+        let check = Arc::new(check);
+        let of_service = self.by_service.entry(Arc::from(check.service_id.as_str())).or_default();
+        let place = of_service.partition_point(|other| other.check_id < check.check_id);
+        of_service.insert(place, check.clone());
+        self.by_id.insert(Arc::from(check.check_id.as_str()), check);
+    }
+
+    pub(super) fn remove(&mut self, check_id: &str) -> Option<Arc<Check>> {
+        let check = self.by_id.remove(check_id)?;
+        if let Some(of_service) = self.by_service.get_mut(check.service_id.as_str()) {
+            of_service.retain(|other| other.check_id != check_id);
+            if of_service.is_empty() {
+                self.by_service.remove(check.service_id.as_str());
+            }
+        }
+        Some(check)
+    }
+}
+
+impl FromIterator<Arc<Check>> for CheckRows {
+    fn from_iter<I: IntoIterator<Item = Arc<Check>>>(checks: I) -> Self {
+        let mut rows = Self::default();
+        for check in checks {
+            rows.insert(Arc::unwrap_or_clone(check));
+        }
+        rows
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CheckRows;
+    use crate::catalog::Check;
+
+    #[test]
+    fn a_service_has_its_present_checks_in_the_order_of_their_ids() {
+        let mut rows = CheckRows::default();
+        for (id, service) in [("c", "web"), ("a", "web"), ("b", ""), ("d", "db"), ("c", "db"), ("b", "")] {
+            let (check_id, service_id) = (id.to_owned(), service.to_owned());
+            rows.insert(Check { check_id, service_id, ..Check::default() });
+        }
+        let ids = |rows: &CheckRows, service: &str| -> Vec<String> {
+            rows.of_service(service).map(|check| check.check_id.clone()).collect()
+        };
+        assert_eq!((ids(&rows, "web"), ids(&rows, "")), (vec!["a".to_owned()], vec!["b".to_owned()]));
+        assert_eq!(ids(&rows, "db"), ["c", "d"]);
+        rows.remove("a");
+        assert!(ids(&rows, "web").is_empty());
+        assert_eq!(rows, rows.iter().cloned().collect::<CheckRows>(), "nothing is left of what was removed");
+    }
+}

@@ -1,0 +1,343 @@
+//! Keys: conditional writes, locks, deletes that leave tombstones, and the reads of `/v1/kv`.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+#[cfg(any(test, feature = "testing"))]
+use histories::mutants::{self, Mutant};
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::change::Changes;
+use super::command::CatalogError;
+use super::tables::sessions::Sessions;
+use super::{Catalog, TableIndexes};
+use crate::acl::{Access, Permissions, Resource};
+
+/// One key with its value.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KvEntry {
+    /// The key.
+    pub key: String,
+    /// The value.
+    pub value: Bytes,
+    /// A number that clients may use as they like.
+    pub flags: u64,
+    /// The session that holds the key's lock.
+    pub session: Option<String>,
+    /// How often the lock was taken since the last write without a lock.
+    pub lock_index: u64,
+    /// Raft index of its creation.
+    pub create_index: u64,
+    /// Raft index of its last change.
+    pub modify_index: u64,
+}
+
+/// The condition of a write.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Condition {
+    /// The key is always written.
+    None,
+    /// The key is written only if this is its `ModifyIndex`; 0 means that the key must not exist.
+    ModifyIndex(u64),
+    /// This session takes the key's lock, or has it already.
+    Acquire(String),
+    /// This session releases the key's lock.
+    Release(String),
+}
+
+impl Condition {
+    /// Whether it concerns the key's lock.
+    pub fn is_lock(&self) -> bool {
+        matches!(self, Self::Acquire(_) | Self::Release(_))
+    }
+}
+
+/// `PUT /v1/kv/KEY` as a command.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KvWrite {
+    /// The key.
+    pub key: String,
+    /// The value.
+    pub value: Bytes,
+    /// A number that clients may use as they like.
+    pub flags: u64,
+    /// The condition of the write.
+    pub condition: Condition,
+}
+
+/// `DELETE /v1/kv/KEY` as a command.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KvDelete {
+    /// The key or prefix.
+    pub key: String,
+    /// Whether all keys that start with `key` are deleted.
+    pub recurse: bool,
+    /// If set, the key is deleted only if this is its `ModifyIndex`. Deleting a missing key always succeeds.
+    pub modify_index: Option<u64>,
+}
+
+/// A read of keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KvQuery {
+    /// One key.
+    Get {
+        /// The key.
+        key: String,
+    },
+    /// All entries whose key starts with `prefix`.
+    List {
+        /// The prefix, empty for all.
+        prefix: String,
+    },
+    /// The keys that start with `prefix`, each cut after the first `separator` that follows the prefix.
+    Keys {
+        /// The prefix, empty for all.
+        prefix: String,
+        /// If empty, keys are not cut.
+        separator: String,
+    },
+}
+
+/// The result of a read of keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KvRows {
+    /// Entries, sorted by key.
+    Entries(Vec<Arc<KvEntry>>),
+    /// Keys, sorted and without duplicates.
+    Keys(Vec<String>),
+}
+
+impl KvRows {
+    /// Whether nothing was found.
+    pub fn is_empty(&self) -> bool {
+        match self {
+            Self::Entries(entries) => entries.is_empty(),
+            Self::Keys(keys) => keys.is_empty(),
+        }
+    }
+}
+
+/// Rows, and the index that a blocking query waits on. As in Consul, each key and each prefix has its own index.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KvAnswer {
+    /// Never 0.
+    pub index: u64,
+    /// What was found.
+    pub rows: KvRows,
+}
+
+impl Catalog {
+    pub(super) fn kv_write(&mut self, write: &KvWrite, changes: &mut Changes) -> Result<bool, CatalogError> {
+        let index = self.index;
+        let found =
+            self.kv.get_key_value(write.key.as_str()).map(|(key, entry)| (key.clone(), entry.clone()));
+        let old = found.as_ref().map(|(_, entry)| entry);
+        let Some((session, lock_index)) = self.lock_after(write, old.map(Arc::as_ref))? else {
+            return Ok(false);
+        };
+        let mut entry = KvEntry {
+            key: write.key.clone(),
+            value: write.value.clone(),
+            flags: write.flags,
+            session,
+            lock_index,
+            create_index: old.map_or(index, |old| old.create_index),
+            modify_index: old.map_or(index, |old| old.modify_index),
+        };
+        if old.is_some_and(|old| **old == entry) {
+            return Ok(true);
+        }
+        entry.modify_index = index;
+        let (key, holder) = match found {
+            Some((key, old)) => (key, old.session.clone()),
+            None => (Arc::from(write.key.as_str()), None),
+        };
+        if holder != entry.session {
+            self.sessions_mut().lock_moved(&key, holder.as_deref(), entry.session.as_deref());
+        }
+        self.put_entry(key, entry, changes);
+        Ok(true)
+    }
+
+    /// The holder and `LockIndex` of a key after a write; `None` if the write's condition does not hold. As in Consul, a
+    /// write without a lock keeps the holder and sets `LockIndex` to 0.
+    fn lock_after(
+        &self,
+        write: &KvWrite,
+        old: Option<&KvEntry>,
+    ) -> Result<Option<(Option<String>, u64)>, CatalogError> {
+        let holder = old.and_then(|old| old.session.clone());
+        let times = old.map_or(0, |old| old.lock_index);
+        Ok(match &write.condition {
+            Condition::None => Some((holder, 0)),
+            Condition::ModifyIndex(wanted) => {
+                (old.map_or(0, |old| old.modify_index) == *wanted).then_some((holder, 0))
+            }
+            Condition::Acquire(session) => {
+                let sessions = self.table::<Sessions>();
+                let session = sessions.existing(session)?;
+                #[cfg(any(test, feature = "testing"))]
+                let holder = holder.filter(|_| !mutants::is(Mutant::HolderIgnored));
+                match holder {
+                    Some(holder) => (holder == session).then_some((Some(session), times)),
+                    None => (!sessions.is_delayed(&write.key)).then_some((Some(session), times + 1)),
+                }
+            }
+            // As in Consul, any text may be the id: who holds no lock has none to release.
+            Condition::Release(session) => {
+                (holder == Some(session.to_ascii_lowercase())).then_some((None, times))
+            }
+        })
+    }
+
+    fn put_entry(&mut self, key: Arc<str>, entry: KvEntry, changes: &mut Changes) {
+        self.kv.insert(key.clone(), Arc::new(entry));
+        self.indexes.kv = self.index;
+        changes.keys.insert(key);
+    }
+
+    /// Clears the lock of a key whose session has ended.
+    pub(super) fn release_key(&mut self, key: &Arc<str>, changes: &mut Changes) {
+        let Some(old) = self.kv.get(key) else { return };
+        let entry = KvEntry { session: None, modify_index: self.index, ..KvEntry::clone(old) };
+        self.put_entry(key.clone(), entry, changes);
+    }
+
+    pub(super) fn kv_delete(&mut self, delete: &KvDelete, changes: &mut Changes) -> bool {
+        if delete.recurse {
+            for key in self.keys_under(&delete.key) {
+                self.remove_key(&key, changes);
+            }
+            return true;
+        }
+        let Some((key, entry)) = self.kv.get_key_value(delete.key.as_str()) else { return true };
+        if delete.modify_index.is_some_and(|wanted| wanted != entry.modify_index) {
+            return false;
+        }
+        let key = key.clone();
+        self.remove_key(&key, changes);
+        true
+    }
+
+    pub(super) fn remove_key(&mut self, key: &Arc<str>, changes: &mut Changes) {
+        let Some(old) = self.kv.remove(key) else { return };
+        if let Some(holder) = &old.session {
+            self.sessions_mut().lock_moved(key, Some(holder), None);
+        }
+        self.tombstones.insert(key.clone(), self.index);
+        self.indexes.tombstones = self.index;
+        changes.keys.insert(key.clone());
+    }
+
+    pub(super) fn kv_reap(&mut self, before: u64) {
+        self.tombstones =
+            std::mem::take(&mut self.tombstones).into_iter().filter(|(_, at)| *at >= before).collect();
+    }
+
+    fn keys_under(&self, prefix: &str) -> Vec<Arc<str>> {
+        self.kv_range(prefix).map(|(key, _)| key.clone()).collect()
+    }
+
+    pub(super) fn kv_range<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Arc<KvEntry>)> {
+        self.kv.range(Arc::from(prefix)..).take_while(move |(key, _)| key.starts_with(prefix))
+    }
+
+    /// Number of tombstones: deleted keys whose index still counts for the prefixes above them.
+    pub fn tombstone_count(&self) -> usize {
+        self.tombstones.len()
+    }
+
+    /// Number of keys.
+    pub fn kv_count(&self) -> usize {
+        self.kv.len()
+    }
+
+    /// The keys that sessions have locked, without their values.
+    pub(super) fn locks(&self) -> KvAnswer {
+        let keys = self.table::<Sessions>().locked_keys();
+        let entries = keys.filter_map(|key| self.kv.get(&**key)).map(|entry| {
+            let entry = KvEntry { value: Bytes::new(), ..KvEntry::clone(entry) };
+            Arc::new(entry)
+        });
+        let index = self.indexes.kv.max(self.indexes.tombstones).max(1);
+        KvAnswer { index, rows: KvRows::Entries(entries.collect()) }
+    }
+
+    /// This catalog with only those keys under a prefix that may be read, as if nobody had ever written others. Also returns whether
+    /// there are others.
+    pub(super) fn with_readable_keys(&self, prefix: &str, may: &Permissions) -> (Self, bool) {
+        let is_readable = |key: &str| may.allows(Resource::Key(key), Access::Read);
+        let readable = self.kv_range(prefix).filter(|(key, _)| is_readable(key));
+        let kv: OrdMap<Arc<str>, Arc<KvEntry>> =
+            readable.map(|(key, entry)| (key.clone(), entry.clone())).collect();
+        let deleted =
+            self.tombstones.range(Arc::from(prefix)..).take_while(|(key, _)| key.starts_with(prefix));
+        let deleted = deleted.filter(|(key, _)| is_readable(key));
+        let tombstones: OrdMap<Arc<str>, u64> = deleted.map(|(key, at)| (key.clone(), *at)).collect();
+        let indexes = TableIndexes {
+            kv: kv.values().map(|entry| entry.modify_index).max().unwrap_or(0),
+            tombstones: tombstones.values().copied().max().unwrap_or(0),
+            ..self.indexes
+        };
+        let hides = self.kv_range(prefix).count() > kv.len();
+        (Self { kv, tombstones, indexes, ..self.clone() }, hides)
+    }
+
+    /// Answers a read of keys.
+    pub fn kv_query(&self, query: &KvQuery) -> KvAnswer {
+        let table = self.indexes.kv.max(self.indexes.tombstones).max(1);
+        match query {
+            KvQuery::Get { key } => match self.kv.get(key.as_str()) {
+                Some(entry) => {
+                    KvAnswer { index: entry.modify_index.max(1), rows: KvRows::Entries(vec![entry.clone()]) }
+                }
+                None => KvAnswer { index: table, rows: KvRows::Entries(Vec::new()) },
+            },
+            KvQuery::List { prefix } => {
+                let entries: Vec<_> = self.kv_range(prefix).map(|(_, entry)| entry.clone()).collect();
+                KvAnswer { index: self.kv_prefix_index(prefix), rows: KvRows::Entries(entries) }
+            }
+            KvQuery::Keys { prefix, separator } => {
+                let mut keys: Vec<String> = Vec::new();
+                for (key, _) in self.kv_range(prefix) {
+                    let cut = cut_at_separator(key, prefix.len(), separator);
+                    if keys.last().is_none_or(|last| last != cut) {
+                        keys.push(cut.to_owned());
+                    }
+                }
+                KvAnswer { index: self.kv_prefix_index(prefix), rows: KvRows::Keys(keys) }
+            }
+        }
+    }
+
+    /// The largest index under a prefix, deletes included. If there is none, or for the empty prefix, the table's
+    /// index.
+    fn kv_prefix_index(&self, prefix: &str) -> u64 {
+        let table = self.indexes.kv.max(self.indexes.tombstones).max(1);
+        if prefix.is_empty() {
+            return table;
+        }
+        let written = self.kv_range(prefix).map(|(_, entry)| entry.modify_index).max();
+        let deleted = self
+            .tombstones
+            .range(Arc::from(prefix)..)
+            .take_while(|(key, _)| key.starts_with(prefix))
+            .map(|(_, at)| *at)
+            .max();
+        written.max(deleted).unwrap_or(table).max(1)
+    }
+}
+
+fn cut_at_separator<'a>(key: &'a str, prefix_length: usize, separator: &str) -> &'a str {
+    if separator.is_empty() {
+        return key;
+    }
+    match key[prefix_length..].find(separator) {
+        Some(position) => &key[..prefix_length + position + separator.len()],
+        None => key,
+    }
+}

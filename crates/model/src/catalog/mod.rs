@@ -1,0 +1,228 @@
+//! The replicated catalog: nodes, services, checks and keys. Only [`Catalog::apply`] changes them.
+//!
+//! `apply` is deterministic: the same commands in the same order give the same catalog on every machine. A catalog is
+//! cheap to clone, so readers keep a copy that does not change while later commands are applied.
+
+mod change;
+mod checks;
+mod command;
+mod kv;
+mod query;
+mod registration;
+mod rows;
+mod server_query;
+mod servers;
+mod snapshot;
+pub mod tables;
+#[cfg(test)]
+mod tests;
+mod txn;
+mod visible;
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+use self::tables::Tables;
+use crate::names::ClusterId;
+use crate::protocol;
+
+pub use change::{Changes, Outcome};
+pub use checks::CheckRows;
+pub use command::{CatalogError, Command, Deregistration, NodeRegistration, Registration, Reply};
+pub use kv::{Condition, KvAnswer, KvDelete, KvEntry, KvQuery, KvRows, KvWrite};
+pub use query::Instance;
+pub use rows::{Check, Mesh, Node, Service, ServiceAddress, Status, Weights};
+pub use server_query::{Awaited, ServerAnswer, ServerQuery, ServerRows};
+pub use servers::{Autopilot, Departure, Nomination, Purpose, ServerTable, ServersCommand, Settlement, Swap};
+pub use snapshot::{Depth, SnapshotError};
+pub use tables::{Applied, Holder, Indexed, Listed, Table, TableCommand, TableName};
+pub use txn::{KvRead, RowVerb, TxnAnswer, TxnError, TxnOp, TxnRow};
+pub use visible::{Extent, Visible};
+
+/// Id of the check with a member's gossip state, which the leader writes.
+pub const SERF_HEALTH: &str = "serfHealth";
+/// Name of the service that the leader registers for every server.
+pub const CONSUL_SERVICE: &str = "consul";
+
+/// Lower-case name of a node or service. As in Consul, names that differ only in case are the same.
+pub type Key = Arc<str>;
+
+/// A node with everything on it.
+#[derive(Debug, Clone, PartialEq)]
+pub struct NodeRow {
+    /// The node itself.
+    pub node: Arc<Node>,
+    /// Its service instances by service id.
+    pub services: OrdMap<Arc<str>, Arc<Service>>,
+    /// Its checks, node-level and of services.
+    pub checks: CheckRows,
+    /// Raft index of the last change to the node or its services.
+    pub index: u64,
+}
+
+/// All instances of one service name.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ServiceRow {
+    /// The name as first registered.
+    pub name: Arc<str>,
+    /// Its instances as (node key, service id). Every list of instances has this order.
+    pub instances: OrdMap<(Key, Arc<str>), ()>,
+    /// Raft index of the last change to an instance, to its checks, to its node or to a node-level check there.
+    pub index: u64,
+}
+
+/// Raft index of the last change to each table.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct TableIndexes {
+    /// Nodes added, changed or removed.
+    pub nodes: u64,
+    /// Service instances added, changed or removed.
+    pub services: u64,
+    /// Checks added, changed or removed.
+    pub checks: u64,
+    /// The last instance of some service was removed.
+    pub service_extinction: u64,
+    /// Keys written.
+    pub kv: u64,
+    /// Keys deleted.
+    pub tombstones: u64,
+}
+
+/// One state of the catalog.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Catalog {
+    index: u64,
+    /// Which commands and rules this cluster uses; it never decreases.
+    protocol: u32,
+    cluster: Option<ClusterId>,
+    nodes: OrdMap<Key, Arc<NodeRow>>,
+    /// The node with each id. Every agent applies the registration of every other one, so none of them may go through all nodes.
+    nodes_by_id: OrdMap<Arc<str>, Key>,
+    services: OrdMap<Key, Arc<ServiceRow>>,
+    kv: OrdMap<Arc<str>, Arc<KvEntry>>,
+    /// Deleted keys with the raft index of the delete, so that the index of a prefix never decreases.
+    tombstones: OrdMap<Arc<str>, u64>,
+    indexes: TableIndexes,
+    servers: Arc<ServerTable>,
+    tables: Tables,
+}
+
+impl Default for Catalog {
+    fn default() -> Self {
+        Self {
+            index: 0,
+            protocol: protocol::FIRST,
+            cluster: None,
+            nodes: OrdMap::new(),
+            nodes_by_id: OrdMap::new(),
+            services: OrdMap::new(),
+            kv: OrdMap::new(),
+            tombstones: OrdMap::new(),
+            indexes: TableIndexes::default(),
+            servers: Arc::default(),
+            tables: Tables::default(),
+        }
+    }
+}
+
+impl Catalog {
+    /// Applies the log entry at `index`. If the command changes nothing, no row or table gets a higher index (I7).
+    ///
+    /// # Panics
+    /// If the entry at `index` was applied before: log entries are applied once and in order.
+    pub fn apply(&mut self, index: u64, command: &Command) -> Outcome {
+        assert!(self.index < index, "log entries are applied once and in order");
+        self.index = index;
+        let mut changes = Changes::default();
+        let result = match command {
+            // The leader raises the number before it proposes such a command. This check makes sure that a defect
+            // there cannot give the servers different catalogs.
+            command if command.protocol() > self.protocol && !command.raises_protocol() => {
+                Err(CatalogError::TooEarly)
+            }
+            Command::Protocol { number } => {
+                self.protocol = self.protocol.max(*number);
+                Ok(Reply::Done)
+            }
+            Command::Table(command) => self.apply_table(command, &mut changes),
+            Command::ClusterBorn { cluster_id } => {
+                self.cluster.get_or_insert_with(|| cluster_id.clone());
+                Ok(Reply::Done)
+            }
+            Command::Register(registration) => self.register(registration, &mut changes),
+            Command::Deregister(deregistration) => {
+                self.deregister(deregistration, &mut changes);
+                Ok(Reply::Done)
+            }
+            Command::KvWrite(write) => self.kv_write(write, &mut changes).map(Reply::Bool),
+            Command::KvDelete(delete) => Ok(Reply::Bool(self.kv_delete(delete, &mut changes))),
+            Command::KvReap { before } => {
+                self.kv_reap(*before);
+                Ok(Reply::Done)
+            }
+            Command::Batch(commands) => self.batch(commands, &mut changes),
+            Command::Txn(ops) => Ok(Reply::Txn(Box::new(self.txn(ops, &mut changes)))),
+            Command::Servers(command) => Ok(Reply::Bool(self.apply_servers(index, command, &mut changes))),
+        };
+        Outcome { index, result, changes }
+    }
+
+    /// Applies commands as one entry. The answer is the first error, if there is one; the other commands are still
+    /// applied.
+    fn batch(&mut self, commands: &[Command], changes: &mut Changes) -> Result<Reply, CatalogError> {
+        let mut first = Ok(Reply::Done);
+        for command in commands {
+            let result = match command {
+                Command::Register(registration) => self.register(registration, changes),
+                Command::Deregister(deregistration) => {
+                    self.deregister(deregistration, changes);
+                    Ok(Reply::Done)
+                }
+                Command::Table(command) => self.apply_table(command, changes),
+                _ => Err(CatalogError::NotInBatch),
+            };
+            if first.is_ok() {
+                first = result.map(|_| Reply::Done);
+            }
+        }
+        first
+    }
+
+    /// Records the index of an entry that does not concern this catalog: a membership change, a blank entry, or a key
+    /// when this replica holds no keys.
+    pub fn skip_to(&mut self, index: u64) {
+        self.index = self.index.max(index);
+    }
+
+    /// This catalog as every agent has it: without the data that only servers hold.
+    #[must_use]
+    pub fn of_every_agent(&self) -> Self {
+        let tables = self.tables.of_every_agent();
+        Self { kv: OrdMap::new(), tombstones: OrdMap::new(), tables, ..self.clone() }
+    }
+
+    /// The raft index of the last entry applied.
+    pub fn index(&self) -> u64 {
+        self.index
+    }
+
+    /// The protocol number that the cluster uses.
+    pub fn protocol(&self) -> u32 {
+        self.protocol
+    }
+
+    /// The id of the cluster that this catalog belongs to, once its first leader has recorded it.
+    pub fn cluster(&self) -> Option<&ClusterId> {
+        self.cluster.as_ref()
+    }
+}
+
+/// The key of a name: the name in lower case.
+pub fn key_of(name: &str) -> Key {
+    if name.bytes().any(|byte| byte.is_ascii_uppercase()) || !name.is_ascii() {
+        Key::from(name.to_lowercase())
+    } else {
+        Key::from(name)
+    }
+}

@@ -1,0 +1,431 @@
+//! What the log records about servers, besides raft's own configuration: how many are wanted, which machine is to
+//! become one, and which were replaced. A new leader continues from this record, and every agent reads its own role
+//! in it.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Catalog, Changes};
+use crate::names::ClusterId;
+
+/// Most raft ids of former servers that are kept. They take 8 bytes each and last for years of replacements.
+pub(super) const RETIRED_MAX: usize = 256;
+/// Most predecessors that are kept. They take 36 bytes each, and no cluster is recovered that often.
+const PREDECESSORS_MAX: usize = 64;
+/// Most changes that are kept, for people and for the limit on replacements: more than that limit allows in an hour.
+pub(super) const HISTORY_MAX: usize = 16;
+
+/// The log's record about the servers.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServerTable {
+    /// How many servers the cluster was born with; 0 until its leader has recorded it.
+    pub born: u32,
+    /// How many servers an operator wants, if one has set a number.
+    pub wanted: Option<u32>,
+    /// The machine that is to become a server now; one at a time.
+    pub nomination: Option<Nomination>,
+    /// Raft ids of former servers, the latest last.
+    pub retired: Vec<u64>,
+    /// Nominations that succeeded, the latest last.
+    pub history: Vec<Swap>,
+    /// Why the last nomination failed; cleared when one succeeds.
+    pub failure: Option<String>,
+    /// Consul's autopilot settings.
+    pub autopilot: Autopilot,
+    /// How often the cluster was recovered after it had lost its quorum for good.
+    pub epoch: u64,
+    /// The clusters that this one is the successor of, the latest last.
+    pub predecessors: Vec<ClusterId>,
+}
+
+/// The request that a machine becomes a server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Nomination {
+    /// The log index of the nomination, which identifies it for ever.
+    pub serial: u64,
+    /// The machine's node name.
+    pub node: String,
+    /// The incarnation of its disk.
+    pub incarnation: String,
+    /// Why it is to become a server.
+    pub purpose: Purpose,
+}
+
+/// Why a machine is to become a server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Purpose {
+    /// The cluster needs one more server.
+    Grow,
+    /// It takes the place of another server.
+    Replace {
+        /// Raft id of that server.
+        id: u64,
+        /// Its node name.
+        node: String,
+        /// Why that server goes.
+        why: Departure,
+    },
+}
+
+/// Why a server goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Departure {
+    /// It died and stayed dead.
+    Dead,
+    /// It announced that it is about to leave.
+    Leaving,
+    /// An operator ordered it.
+    Ordered,
+}
+
+impl fmt::Display for Departure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Dead => "it is dead",
+            Self::Leaving => "it leaves",
+            Self::Ordered => "an operator ordered it",
+        })
+    }
+}
+
+impl fmt::Display for Purpose {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Grow => f.write_str("one more server"),
+            Self::Replace { node, why, .. } => write!(f, "in the place of {node}: {why}"),
+        }
+    }
+}
+
+/// A nomination that succeeded.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Swap {
+    /// The new server's node name.
+    pub node: String,
+    /// Why it became a server.
+    pub purpose: Purpose,
+    /// When, in seconds since 1970, by the clock of the leader at that time.
+    pub at: u64,
+}
+
+/// Consul's autopilot settings. Those that have no effect here are stored only so that clients can read them back.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Autopilot {
+    /// Whether dead servers are replaced. Otherwise replacements are only proposed.
+    pub cleanup_dead_servers: bool,
+    /// A server that has not answered the leader for longer than this counts as unhealthy; in milliseconds.
+    pub last_contact_threshold_ms: u64,
+    /// A server that lacks more log entries than this counts as unhealthy.
+    pub max_trailing_logs: u64,
+    /// Surplus servers are not removed below this number.
+    pub min_quorum: u64,
+    /// Stored only; in milliseconds.
+    pub server_stabilization_time_ms: u64,
+    /// Stored only.
+    pub redundancy_zone_tag: String,
+    /// Stored only.
+    pub disable_upgrade_migration: bool,
+    /// Stored only.
+    pub upgrade_version_tag: String,
+    /// Log index of the first change of the settings.
+    pub create_index: u64,
+    /// Log index of their last change.
+    pub modify_index: u64,
+}
+
+impl Default for Autopilot {
+    /// Consul's defaults.
+    fn default() -> Self {
+        Self {
+            cleanup_dead_servers: true,
+            last_contact_threshold_ms: 200,
+            max_trailing_logs: 250,
+            min_quorum: 0,
+            server_stabilization_time_ms: 10_000,
+            redundancy_zone_tag: String::new(),
+            disable_upgrade_migration: false,
+            upgrade_version_tag: String::new(),
+            create_index: 0,
+            modify_index: 0,
+        }
+    }
+}
+
+/// A change of the [`ServerTable`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum ServersCommand {
+    /// Records how many servers the cluster was born with; only the first record counts.
+    Born {
+        /// The number.
+        servers: u32,
+    },
+    /// Sets how many servers an operator wants.
+    Want {
+        /// The number.
+        servers: u32,
+    },
+    /// Nominates a machine to become a server; ignored while another nomination is open.
+    Nominate {
+        /// Its node name.
+        node: String,
+        /// The incarnation of its disk.
+        incarnation: String,
+        /// Why it is to become a server.
+        purpose: Purpose,
+    },
+    /// Ends a nomination; ignored if it is not the open one.
+    Settle {
+        /// Serial of the nomination.
+        serial: u64,
+        /// Raft ids that are no longer servers.
+        retire: Vec<u64>,
+        /// How the nomination ended.
+        outcome: Settlement,
+    },
+    /// Records that a server is to be removed and not added again.
+    Retire {
+        /// Its raft id.
+        id: u64,
+    },
+    /// Changes the autopilot settings; their indexes are filled in.
+    Configure {
+        /// The settings.
+        autopilot: Autopilot,
+        /// If set, the change is made only if this is the index of the settings.
+        if_index: Option<u64>,
+    },
+}
+
+/// How a nomination ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Settlement {
+    /// The machine is a voter.
+    Fulfilled {
+        /// When, in seconds since 1970.
+        at: u64,
+    },
+    /// The machine did not become a server, or is no longer needed as one.
+    Withdrawn {
+        /// Why.
+        why: String,
+    },
+}
+
+impl fmt::Display for ServersCommand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Born { servers } => write!(f, "born with {servers} servers"),
+            Self::Want { servers } => write!(f, "want {servers} servers"),
+            Self::Nominate { node, purpose, .. } => write!(f, "nominate {node}, {purpose}"),
+            Self::Settle { serial, .. } => write!(f, "settle nomination {serial}"),
+            Self::Retire { id } => write!(f, "retire server {id:016x}"),
+            Self::Configure { .. } => f.write_str("autopilot settings"),
+        }
+    }
+}
+
+impl Catalog {
+    /// The log's record about the servers.
+    pub fn servers(&self) -> &ServerTable {
+        &self.servers
+    }
+
+    /// The same state as the first one of a successor: another cluster, which goes on after this one has lost its
+    /// quorum for good. `voters` is the number of voters at the end. The successor shall have that many servers if
+    /// the quorum was lost before the leader had recorded the number at birth. All sessions end, because their holders may
+    /// have lost their locks in what the successor does not have.
+    #[must_use]
+    pub fn succeeded_by(&self, cluster: ClusterId, voters: u32) -> Self {
+        let mut table = ServerTable::clone(&self.servers);
+        if table.born <= 1 {
+            // The same holds if the cluster was born with one server and grew as others joined it.
+            table.born = table.born.max(voters);
+        }
+        table.epoch += 1;
+        table.predecessors.extend(self.cluster.clone());
+        let surplus = table.predecessors.len().saturating_sub(PREDECESSORS_MAX);
+        table.predecessors.drain(..surplus);
+        table.nomination = None;
+        let mut successor = Self { cluster: Some(cluster), servers: Arc::new(table), ..self.clone() };
+        successor.end_all_sessions();
+        successor
+    }
+
+    /// Applies a command, and returns whether it took effect.
+    pub(super) fn apply_servers(
+        &mut self,
+        index: u64,
+        command: &ServersCommand,
+        changes: &mut Changes,
+    ) -> bool {
+        let mut table = ServerTable::clone(&self.servers);
+        let done = table.apply(index, command);
+        if table != *self.servers {
+            self.servers = Arc::new(table);
+            changes.servers = true;
+        }
+        done
+    }
+}
+
+impl ServerTable {
+    fn apply(&mut self, index: u64, command: &ServersCommand) -> bool {
+        match command {
+            ServersCommand::Born { servers } => {
+                let first = self.born == 0;
+                if first {
+                    self.born = *servers;
+                }
+                first
+            }
+            ServersCommand::Want { servers } => {
+                self.wanted = Some(*servers);
+                true
+            }
+            ServersCommand::Nominate { node, incarnation, purpose } => {
+                let free = self.nomination.is_none();
+                if free {
+                    self.nomination = Some(Nomination {
+                        serial: index,
+                        node: node.clone(),
+                        incarnation: incarnation.clone(),
+                        purpose: purpose.clone(),
+                    });
+                }
+                free
+            }
+            ServersCommand::Settle { serial, retire, outcome } => self.settle(*serial, retire, outcome),
+            ServersCommand::Retire { id } => {
+                self.retire(*id);
+                true
+            }
+            ServersCommand::Configure { autopilot, if_index } => {
+                let now = self.autopilot.modify_index;
+                if if_index.is_some_and(|wanted| wanted != now) {
+                    return false;
+                }
+                let create_index = if now == 0 { index } else { self.autopilot.create_index };
+                let settings = Autopilot { create_index, modify_index: now, ..autopilot.clone() };
+                if settings != self.autopilot {
+                    self.autopilot = Autopilot { modify_index: index, ..settings };
+                }
+                true
+            }
+        }
+    }
+
+    fn settle(&mut self, serial: u64, retire: &[u64], outcome: &Settlement) -> bool {
+        let Some(nomination) = self.nomination.take_if(|nomination| nomination.serial == serial) else {
+            return false;
+        };
+        for id in retire {
+            self.retire(*id);
+        }
+        match outcome {
+            Settlement::Fulfilled { at } => {
+                self.history.push(Swap { node: nomination.node, purpose: nomination.purpose, at: *at });
+                let surplus = self.history.len().saturating_sub(HISTORY_MAX);
+                self.history.drain(..surplus);
+                self.failure = None;
+            }
+            Settlement::Withdrawn { why } => {
+                self.failure = Some(format!("{} did not become a server: {why}", nomination.node));
+            }
+        }
+        true
+    }
+
+    fn retire(&mut self, id: u64) {
+        if !self.retired.contains(&id) {
+            self.retired.push(id);
+            let surplus = self.retired.len().saturating_sub(RETIRED_MAX);
+            self.retired.drain(..surplus);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        Autopilot, Departure, HISTORY_MAX, Purpose, RETIRED_MAX, ServerTable, ServersCommand, Settlement,
+    };
+    use crate::catalog::{Catalog, Command, Depth};
+    use crate::names::ClusterId;
+
+    fn nominate(node: &str) -> ServersCommand {
+        let purpose = Purpose::Replace { id: 7, node: "old".into(), why: Departure::Dead };
+        ServersCommand::Nominate { node: node.into(), incarnation: format!("i-{node}"), purpose }
+    }
+
+    #[test]
+    fn one_machine_is_nominated_at_a_time_and_only_its_own_serial_settles_it() {
+        let mut table = ServerTable::default();
+        assert!(table.apply(5, &nominate("a")));
+        assert!(!table.apply(6, &nominate("b")), "one at a time");
+        let settle = |serial| ServersCommand::Settle {
+            serial,
+            retire: vec![7],
+            outcome: Settlement::Fulfilled { at: 100 },
+        };
+        assert!(!table.apply(7, &settle(4)), "that was another nomination");
+        assert!(table.apply(8, &settle(5)));
+        assert_eq!((table.nomination, table.retired, table.history.len()), (None, vec![7], 1));
+    }
+
+    #[test]
+    fn a_successor_has_as_many_servers_as_its_predecessor_at_birth_or_else_as_voted_last() {
+        let successor = |catalog: &Catalog| catalog.succeeded_by(ClusterId::from_random(2), 3).servers().born;
+        let mut catalog = Catalog::default();
+        assert_eq!(successor(&catalog), 3, "the quorum was lost before the leader had said it");
+        let mut alone = Catalog::default();
+        drop(alone.apply(1, &Command::Servers(ServersCommand::Born { servers: 1 })));
+        assert_eq!(successor(&alone), 3, "it was begun alone and had grown");
+        drop(catalog.apply(1, &Command::Servers(ServersCommand::Born { servers: 5 })));
+        assert_eq!(successor(&catalog), 5);
+    }
+
+    #[test]
+    fn only_the_latest_retired_servers_and_replacements_are_kept() {
+        let mut table = ServerTable::default();
+        for number in 0..1000_u64 {
+            table.apply(number * 2 + 1, &nominate("a"));
+            table.apply(
+                number * 2 + 2,
+                &ServersCommand::Settle {
+                    serial: number * 2 + 1,
+                    retire: vec![number],
+                    outcome: Settlement::Fulfilled { at: number },
+                },
+            );
+        }
+        assert_eq!((table.retired.len(), table.history.len()), (RETIRED_MAX, HISTORY_MAX));
+        assert_eq!((table.retired.last(), table.history.last().map(|swap| swap.at)), (Some(&999), Some(999)));
+    }
+
+    #[test]
+    fn autopilot_settings_use_compare_and_swap_and_equal_settings_change_nothing() {
+        let mut catalog = Catalog::default();
+        let set = |if_index| {
+            let autopilot = Autopilot { cleanup_dead_servers: false, ..Autopilot::default() };
+            Command::Servers(ServersCommand::Configure { autopilot, if_index })
+        };
+        assert!(!catalog.apply(1, &set(Some(9))).changes.servers);
+        assert!(catalog.apply(2, &set(Some(0))).changes.servers);
+        assert!(catalog.apply(3, &set(None)).changes.is_empty(), "I7");
+        assert_eq!(catalog.servers().autopilot.modify_index, 2);
+    }
+
+    #[test]
+    fn the_table_of_servers_is_in_snapshots_of_every_depth() {
+        let mut catalog = Catalog::default();
+        catalog.apply(1, &Command::Servers(ServersCommand::Want { servers: 5 }));
+        for depth in [Depth::Full, Depth::Discovery] {
+            let back = Catalog::from_bytes(&catalog.to_bytes(depth).unwrap()).unwrap();
+            assert_eq!(back.servers().wanted, Some(5));
+        }
+    }
+}

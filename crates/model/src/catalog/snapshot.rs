@@ -1,0 +1,190 @@
+//! Encodes a catalog as bytes and reads it back: for raft snapshots, and for the start of a replica's stream.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::kv::KvEntry;
+use super::rows::{Check, Node, Service};
+use super::servers::ServerTable;
+use super::tables::Tables;
+use super::{Catalog, NodeRow, ServiceRow, TableIndexes, key_of};
+use crate::names::ClusterId;
+use crate::protocol;
+
+/// The format number of snapshots for every agent. It never changes, because clients of earlier releases read these
+/// snapshots, too, and skip the fields that they do not know.
+const FORMAT_OF_EVERY_AGENT: u32 = 1;
+
+/// How deep values may nest; ours have eight levels. Decoding deeper ones could overflow the stack.
+const DEPTH_MAX: usize = 64;
+
+/// How much of the catalog a snapshot holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Depth {
+    /// Everything: what servers need.
+    Full,
+    /// Nodes, services and checks: what every other agent holds.
+    Discovery,
+}
+
+/// Why a snapshot could not be read or written.
+#[derive(Debug, thiserror::Error)]
+pub enum SnapshotError {
+    /// The bytes are damaged or are not a snapshot.
+    #[error("the catalog snapshot is unreadable")]
+    Unreadable(#[source] rmp_serde::decode::Error),
+    /// A newer version wrote the snapshot.
+    #[error(
+        "the catalog snapshot has format {found}, this version reads up to {}: install the version that wrote it",
+        protocol::CURRENT
+    )]
+    TooNew {
+        /// The format number of the snapshot.
+        found: u32,
+    },
+    /// The catalog could not be encoded.
+    #[error("the catalog snapshot cannot be encoded")]
+    Encode(#[source] rmp_serde::encode::Error),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Snapshot {
+    /// In a full snapshot the catalog's protocol number, so that a server that does not speak it refuses the
+    /// snapshot.
+    format: u32,
+    index: u64,
+    cluster: Option<ClusterId>,
+    indexes: TableIndexes,
+    nodes: Vec<NodeTable>,
+    /// Name and index of each service. The instances are restored from the nodes.
+    services: Vec<(Arc<str>, u64)>,
+    kv: Vec<Arc<KvEntry>>,
+    tombstones: Vec<(Arc<str>, u64)>,
+    /// Missing in snapshots of the first release.
+    #[serde(default)]
+    servers: Arc<ServerTable>,
+    #[serde(default = "first", skip_serializing_if = "is_first")]
+    protocol: u32,
+    #[serde(default, skip_serializing_if = "Tables::is_unused")]
+    tables: Tables,
+    /// The protocol number of the program that wrote the snapshot. An earlier program has dropped the data that it
+    /// did not know.
+    #[serde(default = "first")]
+    written_with: u32,
+}
+
+fn first() -> u32 {
+    protocol::FIRST
+}
+
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
+fn is_first(number: &u32) -> bool {
+    *number == protocol::FIRST
+}
+
+/// Reads only the field that [`Catalog::is_complete_snapshot`] needs.
+#[derive(Deserialize)]
+struct WrittenWith {
+    #[serde(default = "first")]
+    written_with: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+struct NodeTable {
+    node: Arc<Node>,
+    services: Vec<Arc<Service>>,
+    checks: Vec<Arc<Check>>,
+    index: u64,
+}
+
+impl Catalog {
+    /// Whether the program that wrote this snapshot knew everything that this one knows. If not, rows may be missing.
+    pub fn is_complete_snapshot(bytes: &[u8]) -> bool {
+        rmp_serde::from_slice::<WrittenWith>(bytes).is_ok_and(|found| found.written_with >= protocol::CURRENT)
+    }
+
+    /// The catalog as bytes (`MessagePack` with named fields).
+    ///
+    /// # Errors
+    /// If encoding fails, which means a defect in this program.
+    pub fn to_bytes(&self, depth: Depth) -> Result<Vec<u8>, SnapshotError> {
+        let full = depth == Depth::Full;
+        let snapshot = Snapshot {
+            format: if full { self.protocol } else { FORMAT_OF_EVERY_AGENT },
+            index: self.index,
+            cluster: self.cluster.clone(),
+            indexes: self.indexes,
+            nodes: self
+                .nodes()
+                .map(|row| NodeTable {
+                    node: row.node.clone(),
+                    services: row.services.values().cloned().collect(),
+                    checks: row.checks.iter().cloned().collect(),
+                    index: row.index,
+                })
+                .collect(),
+            services: self.services().map(|row| (row.name.clone(), row.index)).collect(),
+            kv: if full { self.kv.values().cloned().collect() } else { Vec::new() },
+            tombstones: if full {
+                self.tombstones.iter().map(|(k, v)| (k.clone(), *v)).collect()
+            } else {
+                Vec::new()
+            },
+            servers: self.servers.clone(),
+            protocol: self.protocol,
+            tables: if full { self.tables.clone() } else { self.tables.of_every_agent() },
+            written_with: protocol::CURRENT,
+        };
+        rmp_serde::to_vec_named(&snapshot).map_err(SnapshotError::Encode)
+    }
+
+    /// Reads a catalog that [`Catalog::to_bytes`] wrote.
+    ///
+    /// # Errors
+    /// If the bytes are damaged or a newer version wrote them.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, SnapshotError> {
+        let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
+        decoder.set_max_depth(DEPTH_MAX);
+        let snapshot = Snapshot::deserialize(&mut decoder).map_err(SnapshotError::Unreadable)?;
+        if snapshot.format > protocol::CURRENT {
+            return Err(SnapshotError::TooNew { found: snapshot.format });
+        }
+        let mut catalog = Self {
+            index: snapshot.index,
+            cluster: snapshot.cluster,
+            indexes: snapshot.indexes,
+            kv: snapshot.kv.into_iter().map(|entry| (Arc::from(entry.key.as_str()), entry)).collect(),
+            tombstones: snapshot.tombstones.into_iter().collect(),
+            servers: snapshot.servers,
+            protocol: snapshot.protocol,
+            tables: snapshot.tables,
+            ..Self::default()
+        };
+        for (name, index) in snapshot.services {
+            let row = ServiceRow { name: name.clone(), instances: OrdMap::new(), index };
+            catalog.services.insert(key_of(&name), Arc::new(row));
+        }
+        for table in snapshot.nodes {
+            let key = key_of(&table.node.node);
+            for service in &table.services {
+                if let Some(row) = catalog.services.get_mut(&key_of(&service.name)) {
+                    let id = Arc::from(service.id.as_str());
+                    Arc::make_mut(row).instances.insert((key.clone(), id), ());
+                }
+            }
+            if !table.node.id.is_empty() {
+                catalog.nodes_by_id.insert(Arc::from(table.node.id.as_str()), key.clone());
+            }
+            let row = NodeRow {
+                node: table.node,
+                services: table.services.into_iter().map(|row| (Arc::from(row.id.as_str()), row)).collect(),
+                checks: table.checks.into_iter().collect(),
+                index: table.index,
+            };
+            catalog.nodes.insert(key, Arc::new(row));
+        }
+        Ok(catalog)
+    }
+}

@@ -1,0 +1,42 @@
+//! What a secret resolves to.
+
+use super::{AclPolicies, AclRoles, AclTokens};
+use crate::acl::{ANONYMOUS, Identity, Permissions, Secret, WhoIs};
+use crate::catalog::Catalog;
+
+impl Catalog {
+    /// Rises with every change that can change an identity.
+    pub fn acl_index(&self) -> u64 {
+        let (tokens, roles) = (self.table_index::<AclTokens>(), self.table_index::<AclRoles>());
+        tokens.max(roles).max(self.table_index::<AclPolicies>())
+    }
+
+    /// Who has a secret; `None` if nobody does, or the token has expired. Only servers know it.
+    pub fn who_is(&self, asked: &WhoIs) -> Option<Identity> {
+        let tokens = self.table::<AclTokens>();
+        let Some(token) = tokens.with_secret(&asked.secret) else {
+            // Before a leader has created the anonymous token, the default policy counts for requests without a secret.
+            return (asked.secret == Secret::default().hash()).then(|| Identity {
+                accessor_id: ANONYMOUS.to_owned(),
+                description: String::new(),
+                permissions: Permissions::of([], asked.default_policy),
+                expires_at: None,
+            });
+        };
+        if token.is_expired(asked.now) {
+            return None;
+        }
+        let (roles, policies) = (self.table::<AclRoles>(), self.table::<AclPolicies>());
+        let roles = token.roles.iter().filter_map(|link| roles.get(&link.id)).map(|role| &role.grants);
+        let sources: Vec<_> = [&token.grants].into_iter().chain(roles).collect();
+        let completed: Vec<_> = sources.iter().flat_map(|grants| grants.rules(&asked.datacenter)).collect();
+        let links = sources.iter().flat_map(|grants| &grants.policies);
+        let written = links.filter_map(|link| policies.rules(&link.id, &asked.datacenter));
+        Some(Identity {
+            accessor_id: token.accessor_id.clone(),
+            description: token.description.clone(),
+            permissions: Permissions::of(written.chain(&completed), asked.default_policy),
+            expires_at: token.expires_at,
+        })
+    }
+}

@@ -1,0 +1,110 @@
+//! Reads of tokens, policies and roles by agents that do not have them.
+
+use serde::{Deserialize, Serialize};
+
+use super::{AclPolicies, AclRoles, AclTokens, Policy, Role, Token};
+use crate::acl::SecretHash;
+use crate::catalog::{Catalog, Listed as _, TableName};
+
+/// A read. The answer to one row has no element if there is none.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AclQuery {
+    /// All tokens that count at a time.
+    Tokens {
+        /// In nanoseconds since 1970.
+        now: u64,
+    },
+    /// The token with an accessor id.
+    Token {
+        /// Its accessor id.
+        accessor_id: String,
+        /// See [`AclQuery::Tokens`].
+        now: u64,
+    },
+    /// The token with a secret.
+    TokenWithSecret {
+        /// Which secret.
+        secret: SecretHash,
+        /// See [`AclQuery::Tokens`].
+        now: u64,
+    },
+    /// All policies.
+    Policies,
+    /// The policy with an id.
+    Policy {
+        /// Its id.
+        id: String,
+    },
+    /// The policy with a name.
+    PolicyNamed {
+        /// Its name.
+        name: String,
+    },
+    /// All roles.
+    Roles,
+    /// The role with an id.
+    Role {
+        /// Its id.
+        id: String,
+    },
+    /// The role with a name.
+    RoleNamed {
+        /// Its name.
+        name: String,
+    },
+}
+
+/// A row as answers have it: links have their names.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AclRow {
+    /// A token, with its secret.
+    Token(Token),
+    /// A policy.
+    Policy(Policy),
+    /// A role.
+    Role(Role),
+}
+
+impl AclQuery {
+    /// The table whose change can change the answer.
+    pub fn table(&self) -> TableName {
+        match self {
+            Self::Tokens { .. } | Self::Token { .. } | Self::TokenWithSecret { .. } => AclTokens::NAME,
+            Self::Policies | Self::Policy { .. } | Self::PolicyNamed { .. } => AclPolicies::NAME,
+            Self::Roles | Self::Role { .. } | Self::RoleNamed { .. } => AclRoles::NAME,
+        }
+    }
+}
+
+impl Catalog {
+    /// The rows that a read finds, and the index of their table.
+    pub(in crate::catalog) fn acl_query(&self, query: &AclQuery) -> (u64, Vec<AclRow>) {
+        let (tokens, policies, roles) =
+            (self.table::<AclTokens>(), self.table::<AclPolicies>(), self.table::<AclRoles>());
+        let token =
+            |token: &Token, now: u64| (!token.is_expired(now)).then(|| AclRow::Token(token.shown(self)));
+        let policy = |policy: &Policy| AclRow::Policy(policy.clone());
+        let role = |role: &Role| AclRow::Role(role.shown(policies));
+        let rows = match query {
+            AclQuery::Tokens { now } => tokens.all().filter_map(|row| token(row, *now)).collect(),
+            AclQuery::Token { accessor_id, now } => {
+                tokens.get(accessor_id).and_then(|row| token(row, *now)).into_iter().collect()
+            }
+            AclQuery::TokenWithSecret { secret, now } => {
+                tokens.with_secret(secret).and_then(|row| token(row, *now)).into_iter().collect()
+            }
+            AclQuery::Policies => policies.all().map(policy).collect(),
+            AclQuery::Policy { id } => policies.get(id).map(policy).into_iter().collect(),
+            AclQuery::PolicyNamed { name } => policies.named(name).map(policy).into_iter().collect(),
+            AclQuery::Roles => roles.all().map(role).collect(),
+            AclQuery::Role { id } => roles.get(id).map(role).into_iter().collect(),
+            AclQuery::RoleNamed { name } => roles.named(name).map(role).into_iter().collect(),
+        };
+        let index = match query.table() {
+            TableName::AclTokens => self.table_index::<AclTokens>(),
+            TableName::AclPolicies => self.table_index::<AclPolicies>(),
+            _ => self.table_index::<AclRoles>(),
+        };
+        (index, rows)
+    }
+}

@@ -1,0 +1,208 @@
+//! Configuration entries (`/v1/config`), which tools keep for a service mesh. There is none here: entries are stored and given
+//! back, and nothing follows them.
+
+use std::fmt;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::{Applied, Holder, Table, pairs};
+use crate::acl::{Access, Permissions, Resource};
+use crate::catalog::{Catalog, CatalogError, Changes, Reply};
+
+/// All entries by kind and name.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct ConfigEntries {
+    #[serde(with = "pairs")]
+    rows: OrdMap<(String, String), ConfigEntry>,
+}
+
+/// An entry, whose kind and name are its key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigEntry {
+    /// Its fields as a JSON object, kind and name included.
+    pub content: String,
+    /// Raft index at which it was created.
+    pub create_index: u64,
+    /// Raft index of its last change.
+    pub modify_index: u64,
+}
+
+/// A change of the table. The answer is whether it was made.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ConfigEntryCommand {
+    /// Creates or replaces an entry.
+    Set {
+        /// Its kind.
+        kind: String,
+        /// Its name.
+        name: String,
+        /// See [`ConfigEntry::content`].
+        content: String,
+        /// Only if the entry has this index; 0 means that there is none.
+        if_index: Option<u64>,
+    },
+    /// Removes an entry.
+    Delete {
+        /// Its kind.
+        kind: String,
+        /// Its name.
+        name: String,
+        /// Only if the entry has this index.
+        if_index: Option<u64>,
+    },
+}
+
+impl fmt::Display for ConfigEntryCommand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Set { kind, name, .. } => write!(f, "set {kind}/{name}"),
+            Self::Delete { kind, name, .. } => write!(f, "delete {kind}/{name}"),
+        }
+    }
+}
+
+/// What a token must be allowed to read to see an entry; `None` if everybody may.
+pub fn needed_to_read<'a>(kind: &str, name: &'a str) -> Option<Resource<'a>> {
+    match kind {
+        "proxy-defaults" | "mesh" => None,
+        "control-plane-request-limit" => Some(Resource::Operator),
+        "exported-services" | "inline-certificate" | "jwt-provider" => Some(Resource::Mesh),
+        _ => Some(Resource::Service(name)),
+    }
+}
+
+/// What a token must be allowed to write to change an entry.
+pub fn needed_to_write<'a>(kind: &str, name: &'a str) -> Resource<'a> {
+    match kind {
+        "service-defaults" | "service-intentions" | "service-resolver" | "service-router"
+        | "service-splitter" => Resource::Service(name),
+        "control-plane-request-limit" => Resource::Operator,
+        _ => Resource::Mesh,
+    }
+}
+
+impl ConfigEntries {
+    /// The entry with this kind and name.
+    pub fn get(&self, kind: &str, name: &str) -> Option<&ConfigEntry> {
+        self.rows.get(&(kind.to_owned(), name.to_owned()))
+    }
+
+    /// The entries of a kind, or all of them, sorted by kind and name.
+    pub fn list<'a>(&'a self, kind: Option<&'a str>) -> impl Iterator<Item = &'a ConfigEntry> {
+        let wanted = move |of: &str| kind.is_none_or(|kind| kind == of);
+        self.rows.iter().filter(move |((of, _), _)| wanted(of)).map(|(_, entry)| entry)
+    }
+
+    /// The number of entries.
+    pub fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Whether there is no entry.
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+}
+
+impl Table for ConfigEntries {
+    type Command = ConfigEntryCommand;
+
+    // They are few, and every agent lists them without asking a server.
+    const HOLDER: Holder = Holder::EveryAgent;
+    const PROTOCOL: u32 = 2;
+
+    fn apply(
+        &mut self,
+        command: &ConfigEntryCommand,
+        catalog: &mut Catalog,
+        _changes: &mut Changes,
+    ) -> Result<Applied, CatalogError> {
+        let (ConfigEntryCommand::Set { kind, name, if_index, .. }
+        | ConfigEntryCommand::Delete { kind, name, if_index }) = command;
+        let key = (kind.clone(), name.clone());
+        let known = self.rows.get(&key);
+        // As in Consul, an entry that is there already counts as written, whatever index is expected.
+        if let (ConfigEntryCommand::Set { content, .. }, Some(entry)) = (command, known)
+            && entry.content == *content
+        {
+            return Ok(Applied { reply: Reply::Bool(true), changed: false });
+        }
+        let index = known.map_or(0, |entry| entry.modify_index);
+        if if_index.is_some_and(|wanted| wanted != index) {
+            return Ok(Applied { reply: Reply::Bool(false), changed: false });
+        }
+        let changed = match command {
+            ConfigEntryCommand::Set { content, .. } => {
+                let create_index = known.map_or(catalog.index(), |entry| entry.create_index);
+                let modify_index = catalog.index();
+                let entry = ConfigEntry { content: content.clone(), create_index, modify_index };
+                self.rows.insert(key, entry);
+                true
+            }
+            ConfigEntryCommand::Delete { .. } => self.rows.remove(&key).is_some(),
+        };
+        Ok(Applied { reply: Reply::Bool(true), changed })
+    }
+
+    fn visible(&self, may: &Permissions) -> Self {
+        let is_visible = |kind: &str, name: &str| {
+            needed_to_read(kind, name).is_none_or(|resource| may.allows(resource, Access::Read))
+        };
+        let rows = self.rows.iter().filter(|((kind, name), _)| is_visible(kind, name));
+        Self { rows: rows.map(|(key, entry)| (key.clone(), entry.clone())).collect() }
+    }
+
+    fn written_at(&mut self, index: u64) {
+        let written = |entry: &ConfigEntry| ConfigEntry {
+            content: entry.content.clone(),
+            create_index: index,
+            modify_index: index,
+        };
+        self.rows = self.rows.iter().map(|(key, entry)| (key.clone(), written(entry))).collect();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ConfigEntries, ConfigEntryCommand};
+    use crate::catalog::{Catalog, Command, Depth, Reply, TableCommand};
+
+    /// Whether the command was carried out, and whether it changed anything.
+    fn apply(catalog: &mut Catalog, command: ConfigEntryCommand) -> (bool, bool) {
+        let command = Command::Table(TableCommand::ConfigEntries(command));
+        let outcome = catalog.apply(catalog.index() + 1, &command);
+        (outcome.result.unwrap() == Reply::Bool(true), !outcome.changes.tables.is_empty())
+    }
+
+    fn set(content: &str, if_index: Option<u64>) -> ConfigEntryCommand {
+        let (kind, name) = ("service-defaults".to_owned(), "web".to_owned());
+        ConfigEntryCommand::Set { kind, name, content: content.to_owned(), if_index }
+    }
+
+    fn delete(if_index: Option<u64>) -> ConfigEntryCommand {
+        let (kind, name) = ("service-defaults".to_owned(), "web".to_owned());
+        ConfigEntryCommand::Delete { kind, name, if_index }
+    }
+
+    #[test]
+    fn an_entry_changes_only_at_the_expected_index_and_keeps_its_creation() {
+        let mut catalog = Catalog::default();
+        catalog.apply(1, &Command::Protocol { number: 2 });
+        assert_eq!(apply(&mut catalog, set("{}", Some(7))), (false, false), "there is none");
+        assert_eq!(apply(&mut catalog, set("{}", Some(0))), (true, true));
+        assert_eq!(apply(&mut catalog, set("{}", Some(7))), (true, false), "nothing is different");
+        assert_eq!(apply(&mut catalog, set("[]", Some(0))), (false, false), "there is one");
+        assert_eq!(apply(&mut catalog, set("[]", Some(3))), (true, true));
+        let entry = catalog.table::<ConfigEntries>().get("service-defaults", "web").unwrap();
+        assert_eq!((entry.content.as_str(), entry.create_index, entry.modify_index), ("[]", 3, 6));
+        for depth in [Depth::Full, Depth::Discovery] {
+            let read = Catalog::from_bytes(&catalog.to_bytes(depth).unwrap()).unwrap();
+            assert_eq!(read.table::<ConfigEntries>(), catalog.table::<ConfigEntries>(), "{depth:?}");
+        }
+        assert_eq!(apply(&mut catalog, delete(Some(3))), (false, false));
+        assert_eq!(apply(&mut catalog, delete(None)), (true, true));
+        assert_eq!(apply(&mut catalog, delete(None)), (true, false));
+        assert!(catalog.table::<ConfigEntries>().is_empty());
+    }
+}

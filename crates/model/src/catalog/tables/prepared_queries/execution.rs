@@ -1,0 +1,77 @@
+//! Runs a prepared query: the instances that it finds, in the order in which clients should use them.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use super::{PreparedQuery, ServiceQuery};
+use crate::catalog::tables::coordinates::Coordinates;
+use crate::catalog::{Catalog, Instance, Status};
+use crate::shuffle::shuffle;
+
+/// Stands for the node of the agent that was asked.
+pub const NEAR_AGENT: &str = "_agent";
+/// Stands for the node with the address of the client that asks.
+pub const NEAR_CLIENT: &str = "_ip";
+
+/// Who runs a query.
+#[derive(Debug, Clone, Copy)]
+pub struct Source<'a> {
+    /// The node of the agent that was asked.
+    pub agent: &'a str,
+    /// The client's address, if it is known.
+    pub client: Option<IpAddr>,
+    /// The node whose neighbours come first. If empty, the query decides.
+    pub near: &'a str,
+    /// Random seed for the order of instances that are equally near.
+    pub seed: u64,
+}
+
+impl PreparedQuery {
+    /// The healthy instances that it finds. The nearest are first if the query or its source says to what, otherwise the
+    /// order is random.
+    pub fn run<'a>(&self, catalog: &'a Catalog, source: &Source<'_>) -> Vec<Instance<'a>> {
+        if self.service.connect {
+            return Vec::new();
+        }
+        let all = catalog.instances(&self.service.service);
+        let mut found: Vec<Instance<'a>> = all.filter(|instance| self.service.wants(instance)).collect();
+        shuffle(&mut found, source.seed);
+        let near: &str = if source.near.is_empty() { &self.service.near } else { source.near };
+        let origin = match near {
+            "" => None,
+            NEAR_AGENT => Some(source.agent),
+            NEAR_CLIENT => source.client.and_then(|client| {
+                let mut nodes = catalog.nodes().map(|row| &row.node);
+                nodes.find(|node| node.address.parse() == Ok(client)).map(|node| node.node.as_str())
+            }),
+            name => Some(name),
+        };
+        match origin {
+            Some(origin) => {
+                let coordinates = catalog.table::<Coordinates>();
+                coordinates.nearest_first(found, origin, |instance| &instance.node().node)
+            }
+            None => found,
+        }
+    }
+}
+
+impl ServiceQuery {
+    fn wants(&self, instance: &Instance<'_>) -> bool {
+        let worst = if self.only_passing { Status::Passing } else { Status::Warning };
+        let counts = |id: &String| !self.ignore_check_ids.iter().flatten().any(|ignored| ignored == id);
+        let has_tag = |tag: &String| match tag.strip_prefix('!') {
+            Some(tag) => !instance.has_tag(tag),
+            None => instance.has_tag(tag),
+        };
+        instance.checks().filter(|check| counts(&check.check_id)).all(|check| check.status <= worst)
+            && has_pairs(instance.node().meta.as_ref(), self.node_meta.as_ref())
+            && has_pairs(Some(&instance.service.meta), self.service_meta.as_ref())
+            && self.tags.iter().flatten().all(has_tag)
+    }
+}
+
+/// Whether metadata has all wanted pairs.
+fn has_pairs(meta: Option<&BTreeMap<String, String>>, wanted: Option<&BTreeMap<String, String>>) -> bool {
+    wanted.into_iter().flatten().all(|(key, value)| meta.and_then(|meta| meta.get(key)) == Some(value))
+}

@@ -1,0 +1,284 @@
+//! Prepared queries: searches for instances of a service, kept under a name that HTTP and DNS clients use.
+
+mod definition;
+mod execution;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
+mod interpolation;
+mod template;
+#[cfg(test)]
+mod tests;
+
+use std::borrow::Cow;
+use std::fmt;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+pub use self::definition::{
+    DnsOptions, Failover, FailoverTarget, HIDDEN, NAME_PREFIX_MATCH, PreparedQuery, ServiceQuery, Template,
+};
+pub use self::execution::{NEAR_AGENT, NEAR_CLIENT, Source};
+pub use self::interpolation::SyntaxError;
+pub use self::template::{TemplateError, check};
+use super::sessions::Sessions;
+use super::{Applied, Holder, Listed, Table};
+use crate::acl::{Access, Permissions, Resource};
+use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, key_of};
+use crate::names::is_uuid;
+
+/// All prepared queries.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(from = "Vec<PreparedQuery>", into = "Vec<PreparedQuery>")]
+pub struct PreparedQueries {
+    by_id: OrdMap<Key, Arc<Row>>,
+    /// The id of each query with a name, and of the template for all names, whose name is empty.
+    by_name: OrdMap<Key, Key>,
+}
+
+/// A query with what was computed from it.
+#[derive(Debug, Clone)]
+struct Row {
+    query: PreparedQuery,
+    /// The regular expression of a template: compiled once, because questions over DNS come by the thousand.
+    regexp: Option<regex::Regex>,
+}
+
+impl PartialEq for Row {
+    fn eq(&self, other: &Self) -> bool {
+        self.query == other.query
+    }
+}
+
+/// A change of the table.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum PreparedQueryCommand {
+    /// Adds a query. Its indexes are ignored.
+    Create(Box<PreparedQuery>),
+    /// Replaces the query with the same id.
+    Update(Box<PreparedQuery>),
+    /// Removes a query.
+    Delete {
+        /// Its id.
+        id: String,
+    },
+}
+
+impl fmt::Display for PreparedQueryCommand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Create(query) => write!(f, "create {} {}", query.id, query.name),
+            Self::Update(query) => write!(f, "update {} {}", query.id, query.name),
+            Self::Delete { id } => write!(f, "delete {id}"),
+        }
+    }
+}
+
+/// Why a change was refused, in Consul's words.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum PreparedQueryError {
+    /// Another query has this name, in upper or lower case.
+    #[error("raft apply failed: name '{0}' aliases an existing query name")]
+    NameTaken(String),
+    /// The name is the id of another query, which would be found instead.
+    #[error("raft apply failed: name '{0}' aliases an existing query ID")]
+    NameIsId(String),
+    /// There is a template for all names already.
+    #[error("raft apply failed: a query template with an empty name already exists")]
+    TemplateTaken,
+    /// There is no such session.
+    #[error("raft apply failed: invalid session {0:?}")]
+    UnknownSession(String),
+    /// There is no query with this id.
+    #[error("Cannot modify non-existent prepared query: '{0}'")]
+    Unknown(String),
+}
+
+impl From<Vec<PreparedQuery>> for PreparedQueries {
+    fn from(queries: Vec<PreparedQuery>) -> Self {
+        let mut table = Self::default();
+        for query in queries {
+            table.insert(query);
+        }
+        table
+    }
+}
+
+impl From<PreparedQueries> for Vec<PreparedQuery> {
+    fn from(table: PreparedQueries) -> Self {
+        table.all().cloned().collect()
+    }
+}
+
+impl PreparedQueries {
+    /// All queries, sorted by id.
+    pub fn all(&self) -> impl Iterator<Item = &PreparedQuery> {
+        self.by_id.values().map(|row| &row.query)
+    }
+
+    /// The query with this id.
+    pub fn get(&self, id: &str) -> Option<&PreparedQuery> {
+        self.by_id.get(&key_of(id)).map(|row| &row.query)
+    }
+
+    /// The query that a client means by `asked`: the one with this id or name, or else what the template with the
+    /// longest matching name makes of it.
+    ///
+    /// # Errors
+    /// If a template was asked for by its id, or cannot be filled in.
+    pub fn resolve(&self, asked: &str) -> Result<Option<Cow<'_, PreparedQuery>>, TemplateError> {
+        let key = key_of(asked);
+        if key.is_empty() {
+            return Ok(None);
+        }
+        if let Some(row) = self.by_id.get(&key) {
+            return if row.query.is_template() {
+                Err(TemplateError::AskedById)
+            } else {
+                Ok(Some(Cow::Borrowed(&row.query)))
+            };
+        }
+        let row = self.named(&key).or_else(|| {
+            let mut beginnings = key.char_indices().rev().map(|(end, _)| &key[..end]);
+            beginnings.find_map(|name| self.named(name).filter(|row| row.query.is_template()))
+        });
+        match row {
+            Some(row) if row.query.is_template() => {
+                template::render(&row.query, row.regexp.as_ref(), asked).map(|query| Some(Cow::Owned(query)))
+            }
+            row => Ok(row.map(|row| Cow::Borrowed(&row.query))),
+        }
+    }
+
+    /// Whether the name of a query ends with `.name`. `name` is in lower case.
+    pub fn has_name_below(&self, name: &str) -> bool {
+        self.by_name.keys().any(|key| key.strip_suffix(name).is_some_and(|first| first.ends_with('.')))
+    }
+
+    fn named(&self, name: &str) -> Option<&Row> {
+        self.by_id.get(self.by_name.get(name)?).map(Arc::as_ref)
+    }
+
+    fn insert(&mut self, query: PreparedQuery) {
+        let id = key_of(&query.id);
+        self.remove(&id);
+        if !query.name.is_empty() || query.is_template() {
+            self.by_name.insert(key_of(&query.name), id.clone());
+        }
+        // An agent refuses a query whose expression cannot be compiled. If this one cannot compile what another
+        // release accepted, executions of the query fail and say why.
+        let regexp = template::regexp_of(&query).ok().flatten();
+        self.by_id.insert(id, Arc::new(Row { query, regexp }));
+    }
+
+    fn remove(&mut self, id: &str) -> bool {
+        let Some(row) = self.by_id.remove(id) else { return false };
+        let name = key_of(&row.query.name);
+        if self.by_name.get(&name).is_some_and(|owner| &**owner == id) {
+            self.by_name.remove(&name);
+        }
+        true
+    }
+
+    /// Refuses a query whose name would hide another one.
+    fn check_name(&self, query: &PreparedQuery) -> Result<(), PreparedQueryError> {
+        let taken = |row: &Row| !row.query.id.eq_ignore_ascii_case(&query.id);
+        if query.name.is_empty() {
+            let is_taken = query.is_template() && self.named("").is_some_and(taken);
+            return if is_taken { Err(PreparedQueryError::TemplateTaken) } else { Ok(()) };
+        }
+        if self.named(&key_of(&query.name)).is_some_and(taken) {
+            return Err(PreparedQueryError::NameTaken(query.name.clone()));
+        }
+        if is_uuid(&query.name) && self.get(&query.name).is_some() {
+            return Err(PreparedQueryError::NameIsId(query.name.clone()));
+        }
+        Ok(())
+    }
+
+    /// Adds or replaces a query. Returns whether something is different now.
+    fn set(&mut self, query: &PreparedQuery, catalog: &Catalog) -> Result<bool, PreparedQueryError> {
+        self.check_name(query)?;
+        let has_session = |id: &str| catalog.table::<Sessions>().get(&id.to_ascii_lowercase()).is_some();
+        if !query.session.is_empty() && !has_session(&query.session) {
+            return Err(PreparedQueryError::UnknownSession(query.session.clone()));
+        }
+        let old = self.get(&query.id);
+        let indexes = |query: &PreparedQuery| (query.create_index, query.modify_index);
+        let (create_index, modify_index) = old.map_or((catalog.index(), catalog.index()), indexes);
+        let mut query = PreparedQuery { create_index, modify_index, ..query.clone() };
+        if old == Some(&query) {
+            return Ok(false);
+        }
+        query.modify_index = catalog.index();
+        self.insert(query);
+        Ok(true)
+    }
+}
+
+impl Catalog {
+    /// Removes the queries that belong to a session, because it has ended.
+    pub(in crate::catalog) fn remove_queries_of_session(&mut self, session: &str, changes: &mut Changes) {
+        let table = &mut self.tables.prepared_queries;
+        let of_session = |query: &&PreparedQuery| query.session.eq_ignore_ascii_case(session);
+        let ids: Vec<Key> = table.rows.all().filter(of_session).map(|query| key_of(&query.id)).collect();
+        for id in &ids {
+            table.rows.remove(id);
+        }
+        if !ids.is_empty() {
+            table.index = self.index;
+            changes.tables.insert(PreparedQueries::NAME);
+        }
+    }
+}
+
+impl Table for PreparedQueries {
+    type Command = PreparedQueryCommand;
+
+    // Every agent answers `NAME.query.consul`, also while no server can be reached.
+    const HOLDER: Holder = Holder::EveryAgent;
+    const PROTOCOL: u32 = 2;
+
+    fn visible(&self, may: &Permissions) -> Self {
+        if may.allows(Resource::Acl, Access::Write) {
+            return self.clone();
+        }
+        // As in Consul, no list has a query without a name: whoever knows its id may read it.
+        let is_listed = |query: &&PreparedQuery| {
+            query.ruled_name().is_some_and(|name| may.allows(Resource::Query(name), Access::Read))
+        };
+        let listed = self.all().filter(is_listed).map(|query| query.clone().without_token());
+        listed.collect::<Vec<_>>().into()
+    }
+
+    fn written_at(&mut self, index: u64) {
+        let queries = self.all().cloned();
+        let written =
+            queries.map(|query| PreparedQuery { create_index: index, modify_index: index, ..query });
+        *self = written.collect::<Vec<_>>().into();
+    }
+
+    fn apply(
+        &mut self,
+        command: &PreparedQueryCommand,
+        catalog: &mut Catalog,
+        _changes: &mut Changes,
+    ) -> Result<Applied, CatalogError> {
+        let existing = match command {
+            PreparedQueryCommand::Create(_) => None,
+            PreparedQueryCommand::Update(query) => Some(&query.id),
+            PreparedQueryCommand::Delete { id } => Some(id),
+        };
+        if let Some(id) = existing.filter(|id| self.get(id).is_none()) {
+            return Err(PreparedQueryError::Unknown(id.clone()).into());
+        }
+        let changed = match command {
+            PreparedQueryCommand::Create(query) | PreparedQueryCommand::Update(query) => {
+                self.set(query, catalog)?
+            }
+            PreparedQueryCommand::Delete { id } => self.remove(&key_of(id)),
+        };
+        Ok(Applied { reply: Reply::Done, changed })
+    }
+}

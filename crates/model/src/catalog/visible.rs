@@ -1,0 +1,303 @@
+//! The part of a catalog that a token may read, as a catalog of its own: whoever answers from that can show nothing else.
+//!
+//! Its indexes rise only when something in it changes, so a blocking query does not tell that something else has.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+use super::{Catalog, Key, NodeRow, Service, ServiceRow, key_of};
+use crate::acl::{Access, Permissions, Resource};
+
+/// The services of a node by their ids.
+type Services = OrdMap<Arc<str>, Arc<Service>>;
+
+/// Which nodes count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Extent {
+    /// Those that may be read.
+    ReadableNodes,
+    /// All: as in Consul, the names of services need no permission for the nodes that carry them.
+    AllNodes,
+}
+
+/// A catalog, and the part of it that may be read.
+#[derive(Debug, Clone)]
+pub struct Visible {
+    /// The whole catalog.
+    pub whole: Arc<Catalog>,
+    /// The part. It has no keys: those are asked for one by one.
+    pub part: Arc<Catalog>,
+}
+
+impl Visible {
+    /// Everything.
+    pub fn all(whole: Arc<Catalog>) -> Self {
+        Self { part: whole.clone(), whole }
+    }
+
+    /// What these permissions let a token read.
+    pub fn new(whole: Arc<Catalog>, may: &Permissions, extent: Extent) -> Self {
+        let mut part = Catalog { indexes: whole.indexes, ..Catalog::default() };
+        part.follow(&Catalog::default(), &whole, may, extent);
+        // Another agent may have told a client about rows that are gone now.
+        part.tables.take_indexes(&whole.tables);
+        Self { whole, part: Arc::new(part) }
+    }
+
+    /// Goes on to a later state of the same catalog. Only what differs is looked at.
+    pub fn go_on(&mut self, whole: Arc<Catalog>, may: &Permissions, extent: Extent) {
+        if Arc::ptr_eq(&self.whole, &whole) {
+            return;
+        }
+        if self.whole.cluster != whole.cluster || self.whole.index > whole.index {
+            *self = Self::new(whole, may, extent);
+            return;
+        }
+        Arc::make_mut(&mut self.part).follow(&self.whole, &whole, may, extent);
+        self.whole = whole;
+    }
+
+    /// Whether the part lacks any node, service or check.
+    pub fn hides_discovery(&self) -> bool {
+        self.hides_nodes()
+            || self.hides_services()
+            || self.whole.checks().count() != self.part.checks().count()
+    }
+
+    /// Whether the part lacks a node.
+    pub fn hides_nodes(&self) -> bool {
+        self.whole.node_count() != self.part.node_count()
+    }
+
+    /// Whether the part lacks a service name.
+    pub fn hides_services(&self) -> bool {
+        self.whole.service_count() != self.part.service_count()
+    }
+
+    /// Whether the part lacks this node, or a service on it.
+    pub fn hides_of_node(&self, node: &str) -> bool {
+        let count = |catalog: &Catalog| catalog.node(node).map(|row| row.services.len());
+        count(&self.whole) != count(&self.part)
+    }
+
+    /// Whether the part lacks an instance of this service.
+    pub fn hides_of_service(&self, service: &str) -> bool {
+        self.whole.instances(service).count() != self.part.instances(service).count()
+    }
+}
+
+impl Catalog {
+    /// Carries over to this part what has changed between two states of the whole catalog.
+    fn follow(&mut self, before: &Self, now: &Self, may: &Permissions, extent: Extent) {
+        self.index = now.index;
+        self.protocol = now.protocol;
+        self.cluster.clone_from(&now.cluster);
+        self.servers = now.servers.clone();
+        for (old, new) in now.nodes_changed_since(before) {
+            let Some(row) = new.or(old) else { continue };
+            let seen = new.and_then(|row| readable(row, may, extent));
+            self.put_part(key_of(&row.node.node), seen, now);
+        }
+        self.tables.follow(&before.tables, &now.tables, may);
+    }
+
+    /// Replaces a node by what may be read of it now. Indexes come from the whole catalog, where a change has raised them too.
+    fn put_part(&mut self, key: Key, new: Option<NodeRow>, now: &Self) {
+        let old = self.nodes.get(&key).cloned();
+        let (had, has) = (old.as_deref(), new.as_ref());
+        let services = |row: Option<&NodeRow>| row.map(|row| row.services.clone()).unwrap_or_default();
+        let checks = |row: Option<&NodeRow>| row.map(|row| row.checks.clone()).unwrap_or_default();
+        let is_same_node = had.map(|row| &row.node) == has.map(|row| &row.node);
+        let has_same_services = services(had) == services(has);
+        let has_same_checks = checks(had) == checks(has);
+        if is_same_node && has_same_services && has_same_checks {
+            return;
+        }
+        if !is_same_node {
+            self.indexes.nodes = now.indexes.nodes;
+        }
+        if !has_same_services {
+            self.indexes.services = now.indexes.services;
+        }
+        if !has_same_checks {
+            self.indexes.checks = now.indexes.checks;
+        }
+        self.put_instances(&key, &services(had), &services(has), now);
+        match new {
+            Some(mut row) => {
+                // A node's index does not tell of its checks.
+                if let Some(had) = had.filter(|_| is_same_node && has_same_services) {
+                    row.index = had.index;
+                }
+                self.nodes.insert(key, Arc::new(row));
+            }
+            None => _ = self.nodes.remove(&key),
+        }
+    }
+
+    /// Replaces the instances of a node in the rows of their services.
+    fn put_instances(&mut self, node: &Key, old: &Services, new: &Services, now: &Self) {
+        let names: BTreeSet<Key> =
+            old.values().chain(new.values()).map(|service| key_of(&service.name)).collect();
+        for name in names {
+            let whole = now.services.get(&name);
+            let index = whole.map_or(now.indexes.service_extinction, |row| row.index);
+            let row = self.services.get(&name).or(whole);
+            let Some(mut row) = row.map(|row| ServiceRow::clone(row)) else { continue };
+            if !self.services.contains_key(&name) {
+                row.instances = OrdMap::new();
+            }
+            for id in old.keys() {
+                row.instances.remove(&(node.clone(), id.clone()));
+            }
+            for (id, _) in new.iter().filter(|(_, service)| key_of(&service.name) == name) {
+                row.instances.insert((node.clone(), id.clone()), ());
+            }
+            if row.instances.is_empty() {
+                self.services.remove(&name);
+                self.indexes.service_extinction = self.indexes.service_extinction.max(index);
+            } else {
+                row.index = index;
+                self.services.insert(name, Arc::new(row));
+            }
+        }
+    }
+}
+
+/// What may be read of a node; `None` if that is nothing.
+fn readable(row: &NodeRow, may: &Permissions, extent: Extent) -> Option<NodeRow> {
+    if extent == Extent::ReadableNodes && !may.allows(Resource::Node(&row.node.node), Access::Read) {
+        return None;
+    }
+    let mut seen = row.clone();
+    let is_hidden = |name: &str| !may.allows(Resource::Service(name), Access::Read);
+    for (id, _) in row.services.iter().filter(|(_, service)| is_hidden(&service.name)) {
+        seen.services.remove(id);
+        for check in row.checks.of_service(id) {
+            seen.checks.remove(&check.check_id);
+        }
+    }
+    Some(seen)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use proptest::prelude::*;
+
+    use super::{Extent, Visible};
+    use crate::acl::{Access, DefaultPolicy, Kind, Permissions, Rules};
+    use crate::catalog::{
+        Catalog, Check, Command, Deregistration, NodeRegistration, Registration, Service, Status,
+    };
+
+    /// To read the nodes that begin with `a` and the services that begin with `w`.
+    fn reader() -> Permissions {
+        let mut rules = Rules::default();
+        rules.add_prefix(Kind::Node, "a", Access::Read);
+        rules.add_prefix(Kind::Service, "w", Access::Read);
+        Permissions::of([&rules], DefaultPolicy::Deny)
+    }
+
+    fn register(node: &str, service: &str, status: Status) -> Command {
+        let check = Check {
+            check_id: format!("c-{service}"),
+            service_id: service.to_owned(),
+            status,
+            ..Check::default()
+        };
+        Command::Register(Box::new(Registration {
+            node: NodeRegistration { node: node.to_owned(), ..NodeRegistration::default() },
+            skip_node_update: false,
+            service: Some(Service { id: service.to_owned(), name: service.to_owned(), ..Service::default() }),
+            checks: vec![check],
+        }))
+    }
+
+    fn deregister(node: &str, service: Option<&str>) -> Command {
+        Command::Deregister(Deregistration {
+            node: node.to_owned(),
+            service_id: service.map(str::to_owned),
+            check_id: None,
+        })
+    }
+
+    fn after(catalog: &Catalog, command: &Command) -> Arc<Catalog> {
+        let mut next = catalog.clone();
+        next.apply(catalog.index() + 1, command).result.unwrap();
+        Arc::new(next)
+    }
+
+    #[test]
+    fn hidden_changes_raise_no_index_and_visible_ones_do() {
+        let mut whole = Arc::new(Catalog::default());
+        for (node, service) in [("a1", "web"), ("a1", "db"), ("b1", "web")] {
+            whole = after(&whole, &register(node, service, Status::Passing));
+        }
+        let mut seen = Visible::new(whole.clone(), &reader(), Extent::ReadableNodes);
+        assert!(seen.hides_nodes() && seen.hides_of_service("web") && seen.hides_of_node("a1"));
+        let indexes = |seen: &Visible| {
+            let part = &seen.part;
+            [part.nodes_index(), part.services_index(), part.checks_index(), part.service_index("web")]
+        };
+        let before = indexes(&seen);
+        for hidden in [
+            register("a1", "db", Status::Critical),
+            register("b1", "web", Status::Critical),
+            register("b2", "web", Status::Passing),
+            deregister("b1", None),
+        ] {
+            whole = after(&whole, &hidden);
+            seen.go_on(whole.clone(), &reader(), Extent::ReadableNodes);
+            assert_eq!(indexes(&seen), before, "{hidden}");
+        }
+        whole = after(&whole, &register("a1", "web", Status::Critical));
+        seen.go_on(whole.clone(), &reader(), Extent::ReadableNodes);
+        assert_eq!(indexes(&seen), [before[0], before[1], whole.index(), whole.index()]);
+        // An invisible instance is left, but for this token the service is gone.
+        whole = after(&whole, &deregister("a1", Some("web")));
+        seen.go_on(whole.clone(), &reader(), Extent::ReadableNodes);
+        assert_eq!((seen.part.service_count(), seen.part.service_index("web")), (0, whole.index()));
+        let names = Visible::new(whole, &reader(), Extent::AllNodes);
+        assert_eq!(names.part.services().map(|row| &*row.name).collect::<Vec<_>>(), ["web"]);
+    }
+
+    proptest! {
+        #[test]
+        fn a_part_that_follows_shows_the_same_as_a_new_one(
+            steps in prop::collection::vec((0..3_usize, 0..3_usize, 0..4_usize, any::<bool>()), 1..30),
+        ) {
+            let mut whole = Catalog::default();
+            whole.skip_to(10);
+            let mut whole = Arc::new(whole);
+            let mut seen = Visible::new(whole.clone(), &reader(), Extent::ReadableNodes);
+            for (node, service, what, looks) in steps {
+                let (node, service) = (["a1", "a2", "b1"][node], ["web", "work", "db"][service]);
+                let command = match what {
+                    0 => deregister(node, None),
+                    1 => deregister(node, Some(service)),
+                    2 => register(node, service, Status::Critical),
+                    _ => register(node, service, Status::Passing),
+                };
+                let before = seen.clone();
+                whole = after(&whole, &command);
+                if looks {
+                    seen.go_on(whole.clone(), &reader(), Extent::ReadableNodes);
+                }
+                let is_same = before.part.nodes == seen.part.nodes;
+                prop_assert!(is_same || before.part.discovery_index() < seen.part.discovery_index());
+            }
+            seen.go_on(whole.clone(), &reader(), Extent::ReadableNodes);
+            let new = Visible::new(whole, &reader(), Extent::ReadableNodes);
+            let rows = |seen: &Visible| {
+                let nodes = seen.part.nodes().map(|row| (row.node.clone(), row.services.clone(), row.checks.clone()));
+                let services = seen.part.services().map(|row| (row.name.clone(), row.instances.clone()));
+                (nodes.collect::<Vec<_>>(), services.collect::<Vec<_>>())
+            };
+            prop_assert_eq!(rows(&seen), rows(&new));
+        }
+    }
+}

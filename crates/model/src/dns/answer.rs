@@ -1,0 +1,395 @@
+//! Answers DNS questions from the catalog. The size limits are applied later, by [`super::fit`].
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::name::Name;
+use super::policy::{Policy, seconds};
+use super::prepared_query::prepared_query;
+use super::question::{Network, Question, Target, Zones};
+use super::record::{Record, RecordData, RecordType, Soa};
+use super::resolve::{Resolved, address_record, answers, host_of, host_records, node_name, node_text};
+use crate::catalog::tables::prepared_queries::{PreparedQueries, PreparedQuery};
+use crate::catalog::{CONSUL_SERVICE, Catalog, Instance, Status, key_of};
+use crate::names::is_dns_label;
+use crate::shuffle::shuffle;
+
+/// Most name servers in one answer, as in Consul.
+const NAME_SERVERS_MAX: usize = 3;
+
+/// The data for answering, besides the question.
+#[derive(Debug, Clone, Copy)]
+pub struct View<'a> {
+    /// Nodes, services and checks.
+    pub catalog: &'a Catalog,
+    /// The zones that we serve.
+    pub zones: &'a Zones,
+    /// The DNS settings.
+    pub policy: &'a Policy,
+    /// Catalog keys of nodes that gossip sees dead, although their checks are not critical yet.
+    pub hidden: &'a BTreeSet<Arc<str>>,
+    /// The node of this agent.
+    pub agent: &'a str,
+    /// The client's address, if it is known. Only some prepared queries need it ([`super::depends_on_client`]).
+    pub client: Option<IpAddr>,
+    /// Random seed for the order of answers.
+    pub seed: u64,
+    /// Unix time in seconds, for the zone's serial number.
+    pub time: u32,
+    /// For prepared queries where there are ACLs. `catalog` has only what may be read then.
+    pub queries: Option<Queries<'a>>,
+}
+
+/// Prepared queries need no permission, but find only what their token may read.
+#[derive(Debug, Clone, Copy)]
+pub struct Queries<'a> {
+    /// All of them.
+    pub all: &'a PreparedQueries,
+    /// What the tokens in them may read.
+    pub by_token: &'a BTreeMap<String, Arc<Catalog>>,
+}
+
+impl<'a> View<'a> {
+    /// All prepared queries.
+    pub(super) fn prepared_queries(&self) -> &'a PreparedQueries {
+        self.queries.map_or_else(|| self.catalog.table(), |queries| queries.all)
+    }
+
+    /// The catalog that a prepared query searches.
+    pub(super) fn searched_by(&self, query: &PreparedQuery) -> &'a Catalog {
+        let by_token = self.queries.and_then(|queries| queries.by_token.get(&query.token));
+        by_token.map_or(self.catalog, Arc::as_ref)
+    }
+}
+
+/// Response code (RFC 1035 §4.1.1).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rcode {
+    /// Success, even if there is no record of the requested type.
+    NoError = 0,
+    /// The question could not be parsed.
+    FormErr = 1,
+    /// The server failed.
+    ServFail = 2,
+    /// The name does not exist.
+    NxDomain = 3,
+    /// This kind of request is not supported.
+    NotImp = 4,
+    /// The zone is not ours, or the client may not ask.
+    Refused = 5,
+}
+
+impl fmt::Display for Rcode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoError => "NOERROR",
+            Self::FormErr => "FORMERR",
+            Self::ServFail => "SERVFAIL",
+            Self::NxDomain => "NXDOMAIN",
+            Self::NotImp => "NOTIMP",
+            Self::Refused => "REFUSED",
+        })
+    }
+}
+
+/// What a recursor has to add to the answer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outside {
+    /// Nothing: the answer is complete.
+    Nothing,
+    /// The answer to the whole question. Without a recursor, this answer is sent.
+    Question,
+    /// The records of this name, which a CNAME in the answer points to.
+    Name(Name),
+}
+
+/// An answer, before it gets its id and is cut to size.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Answer {
+    /// The response code.
+    pub rcode: Rcode,
+    /// Whether we are authoritative for the name.
+    pub authoritative: bool,
+    /// Whether records were left out, and the settings tell to report that.
+    pub truncated: bool,
+    /// The answer section.
+    pub answers: Vec<Record>,
+    /// The authority section.
+    pub authority: Vec<Record>,
+    /// The additional section, such as the addresses of names in the answer.
+    pub additional: Vec<Record>,
+    /// What a recursor has to add.
+    pub outside: Outside,
+}
+
+impl Answer {
+    /// An answer without records.
+    pub fn empty(rcode: Rcode) -> Self {
+        Self {
+            rcode,
+            authoritative: true,
+            truncated: false,
+            answers: Vec::new(),
+            authority: Vec::new(),
+            additional: Vec::new(),
+            outside: Outside::Nothing,
+        }
+    }
+}
+
+/// Answers a question.
+pub fn answer(view: &View<'_>, question: &Question) -> Answer {
+    answer_at_depth(view, question, 0)
+}
+
+pub(super) fn answer_at_depth(view: &View<'_>, question: &Question, depth: usize) -> Answer {
+    match (&question.target, question.kind) {
+        (Target::Outside, _) => not_ours(),
+        (Target::Reverse(network), _) => reverse(view, question, *network),
+        (_, RecordType::AXFR | RecordType::IXFR) => Answer::empty(Rcode::NotImp),
+        (_, RecordType::SOA) => {
+            let (servers, glue) = name_servers(view, question);
+            let answers = vec![soa(view, question)];
+            Answer { answers, authority: servers, additional: glue, ..Answer::empty(Rcode::NoError) }
+        }
+        (Target::Apex, RecordType::NS) => {
+            let (servers, glue) = name_servers(view, question);
+            Answer { answers: servers, additional: glue, ..Answer::empty(Rcode::NoError) }
+        }
+        (Target::Apex | Target::Between, _) | (_, RecordType::NS) => nothing(view, question, true),
+        (Target::Nothing, _) => nothing(view, question, false),
+        (Target::Address(address), kind) => literal(view, question, *address, kind),
+        // The agent has no copy of the catalog yet. NXDOMAIN would keep resolvers from asking another agent.
+        (Target::Node(_) | Target::Query(_) | Target::Service { .. }, _) if view.catalog.index() == 0 => {
+            Answer::empty(Rcode::ServFail)
+        }
+        (Target::Node(name), kind) => node(view, question, name, kind, depth),
+        (Target::Query(name), _) => prepared_query(view, question, name, depth),
+        (Target::Service { name, tag }, _) => service(view, question, name, tag.as_deref(), depth),
+    }
+}
+
+fn not_ours() -> Answer {
+    Answer { authoritative: false, outside: Outside::Question, ..Answer::empty(Rcode::Refused) }
+}
+
+/// The answer for a name without records of the wanted type. If neither the name nor one below it `exists`, resolvers may
+/// take all names below it for absent too (RFC 8020).
+pub(super) fn nothing(view: &View<'_>, question: &Question, exists: bool) -> Answer {
+    let rcode = if exists { Rcode::NoError } else { Rcode::NxDomain };
+    with_soa(view, question, Answer::empty(rcode))
+}
+
+fn with_soa(view: &View<'_>, question: &Question, mut answer: Answer) -> Answer {
+    answer.authority = vec![soa(view, question)];
+    answer
+}
+
+fn soa(view: &View<'_>, question: &Question) -> Record {
+    let zone = &question.zone;
+    let policy = &view.policy.soa;
+    let below = |label: &str| zone.under(label).unwrap_or_else(|| zone.clone());
+    let data = Soa {
+        primary: below("ns"),
+        mailbox: below("hostmaster"),
+        serial: view.time,
+        refresh: seconds(policy.refresh),
+        retry: seconds(policy.retry),
+        expire: seconds(policy.expire),
+        minimum: seconds(policy.min_ttl),
+    };
+    Record { name: zone.clone(), ttl: seconds(policy.min_ttl), data: RecordData::Soa(Box::new(data)) }
+}
+
+/// Up to three healthy servers in random order, with their addresses. Other name servers refuse what is no host name, such
+/// as `core_1`; then the address gives the name.
+fn name_servers(view: &View<'_>, question: &Question) -> (Vec<Record>, Vec<Record>) {
+    let ttl = seconds(view.policy.node_ttl);
+    let zone = &question.zone;
+    let servers = healthy(view, CONSUL_SERVICE, None);
+    let hosts = servers.iter().filter_map(|instance| {
+        let node = instance.node();
+        let is_host_name = node.node.split('.').all(is_dns_label);
+        let name = is_host_name.then(|| node_name(view, zone, &node.node)).flatten();
+        host_of(view, zone, ttl, &node.address, name)
+    });
+    let (mut records, mut glue) = (Vec::new(), Vec::new());
+    for (name, addresses) in hosts.take(NAME_SERVERS_MAX) {
+        records.push(Record { name: zone.clone(), ttl, data: RecordData::Ns(name) });
+        glue.extend(addresses);
+    }
+    (records, glue)
+}
+
+fn literal(view: &View<'_>, question: &Question, address: IpAddr, kind: RecordType) -> Answer {
+    let record = address_record(&question.name, seconds(view.policy.node_ttl), address);
+    let mut answer = Answer::empty(Rcode::NoError);
+    let fits = kind == RecordType::ANY || record.data.kind() == kind;
+    if fits { &mut answer.answers } else { &mut answer.additional }.push(record);
+    answer
+}
+
+fn reverse(view: &View<'_>, question: &Question, network: Option<Network>) -> Answer {
+    let is_pointer = matches!(question.kind, RecordType::PTR | RecordType::ANY);
+    let found = network.and_then(|network| Some((network, pointer(view, network)?)));
+    match found {
+        Some((network, (ttl, name))) if is_pointer && network.is_address() => {
+            let record = Record { name: question.name.clone(), ttl, data: RecordData::Ptr(name) };
+            Answer { answers: vec![record], ..Answer::empty(Rcode::NoError) }
+        }
+        None if !is_pointer => not_ours(),
+        // A recursor may know more about addresses that are not only ours.
+        _ => Answer { outside: Outside::Question, ..nothing(view, question, found.is_some()) },
+    }
+}
+
+/// The name of the first node or service with an address in `network`, and its TTL.
+fn pointer(view: &View<'_>, network: Network) -> Option<(u32, Name)> {
+    let fits = |text: &str| text.parse().is_ok_and(|address| network.contains(address));
+    let zone = &view.zones.primary;
+    let mut nodes = view.catalog.nodes().filter(|row| fits(&row.node.address));
+    if let Some(name) = nodes.find_map(|row| node_name(view, zone, &row.node.node)) {
+        return Some((seconds(view.policy.node_ttl), name));
+    }
+    let services = view.catalog.nodes().flat_map(|row| row.services.values());
+    services.filter(|service| fits(&service.address)).find_map(|service| {
+        let name = zone.under(&format!("{}.service.{}", service.name, view.zones.datacenter))?;
+        Some((view.policy.ttl_of_service(&service.name), name))
+    })
+}
+
+fn node(view: &View<'_>, question: &Question, name: &str, kind: RecordType, depth: usize) -> Answer {
+    let Some(row) = view.catalog.node(name) else {
+        return nothing(view, question, view.catalog.has_node_below(name));
+    };
+    let mut answer = Answer::empty(Rcode::NoError);
+    let ttl = seconds(view.policy.node_ttl);
+    if matches!(kind, RecordType::A | RecordType::AAAA | RecordType::CNAME | RecordType::ANY) {
+        let found = host_records(view, &question.name, ttl, &row.node.address, kind, depth);
+        answer.answers = found.records;
+        answer.outside = found.outside;
+    }
+    if kind == RecordType::TXT || kind == RecordType::ANY {
+        answer.answers.extend(node_text(&question.name, ttl, &row.node));
+    } else if matches!(kind, RecordType::A | RecordType::AAAA) && view.policy.node_meta_txt {
+        answer.additional.extend(node_text(&question.name, ttl, &row.node));
+    }
+    if answer.answers.is_empty() { with_soa(view, question, answer) } else { answer }
+}
+
+/// Whether clients get the instance: its checks and its machine allow it.
+pub fn is_healthy(view: &View<'_>, instance: &Instance<'_>) -> bool {
+    let worst = if view.policy.only_passing { Status::Passing } else { Status::Warning };
+    instance.status() <= worst
+        && (view.hidden.is_empty() || !view.hidden.contains(&key_of(&instance.node().node)))
+}
+
+/// The healthy instances, in random order.
+fn healthy<'a>(view: &View<'a>, name: &str, tag: Option<&str>) -> Vec<Instance<'a>> {
+    let mut instances: Vec<_> = view
+        .catalog
+        .instances(name)
+        .filter(|instance| tag.is_none_or(|tag| instance.has_tag(tag)))
+        .filter(|instance| is_healthy(view, instance))
+        .collect();
+    shuffle(&mut instances, view.seed);
+    instances
+}
+
+fn service(view: &View<'_>, question: &Question, name: &str, tag: Option<&str>, depth: usize) -> Answer {
+    let instances = healthy(view, name, tag);
+    if instances.is_empty() {
+        return nothing(view, question, has_names_below(view, name, tag));
+    }
+    of_instances(view, question, &instances, view.policy.ttl_of_service(name), depth)
+}
+
+/// The records of these instances, in their order.
+pub(super) fn of_instances(
+    view: &View<'_>,
+    question: &Question,
+    instances: &[Instance<'_>],
+    ttl: u32,
+    depth: usize,
+) -> Answer {
+    let answer = match question.kind {
+        RecordType::SRV => srv_records(view, question, instances, ttl),
+        RecordType::A | RecordType::AAAA | RecordType::CNAME | RecordType::ANY | RecordType::TXT => {
+            let found = service_addresses(view, question, instances, ttl, depth);
+            Answer { answers: found.records, outside: found.outside, ..Answer::empty(Rcode::NoError) }
+        }
+        _ => Answer::empty(Rcode::NoError),
+    };
+    if answer.answers.is_empty() { with_soa(view, question, answer) } else { answer }
+}
+
+/// Whether a longer name finds a service: `_web._tcp` is below `_tcp`, and the tag `v1.2` is below `2`.
+fn has_names_below(view: &View<'_>, name: &str, tag: Option<&str>) -> bool {
+    let Some(tag) = tag else { return name.starts_with('_') };
+    let is_below = |own: &String| {
+        let own = own.to_ascii_lowercase();
+        own.strip_suffix(tag).is_some_and(|first| first.ends_with('.'))
+    };
+    healthy(view, name, None).iter().any(|instance| instance.service.tags.iter().any(is_below))
+}
+
+fn service_addresses(
+    view: &View<'_>,
+    question: &Question,
+    instances: &[Instance<'_>],
+    ttl: u32,
+    depth: usize,
+) -> Resolved {
+    let mut seen = HashSet::with_capacity(instances.len());
+    let mut records = Vec::with_capacity(instances.len());
+    let mut host = None;
+    for instance in instances {
+        let Ok(address) = instance.address().parse::<IpAddr>() else {
+            host = host.or(Some(instance.address()));
+            continue;
+        };
+        let record = address_record(&question.name, ttl, address);
+        if seen.insert(address) && answers(question.kind, record.data.kind()) {
+            records.push(record);
+        }
+    }
+    if question.kind == RecordType::CNAME && !seen.is_empty() {
+        // A name with addresses is no alias.
+        host = None;
+    }
+    match host {
+        // As in Consul, a host name is used only if no instance has an IP address, and only the first one.
+        Some(host) if records.is_empty() => {
+            host_records(view, &question.name, ttl, host, question.kind, depth)
+        }
+        _ => Resolved { records, outside: Outside::Nothing },
+    }
+}
+
+fn srv_records(view: &View<'_>, question: &Question, instances: &[Instance<'_>], ttl: u32) -> Answer {
+    let mut answer = Answer::empty(Rcode::NoError);
+    let (mut seen, mut added) = (HashSet::new(), HashSet::new());
+    for instance in instances {
+        let node = instance.node();
+        if !seen.insert((node.node.as_str(), instance.address(), instance.service.port)) {
+            continue;
+        }
+        let host = node_name(view, &question.zone, &node.node);
+        let own_name = host.clone().filter(|_| instance.service.address.is_empty());
+        let found = host_of(view, &question.zone, ttl, instance.address(), own_name);
+        let Some((target, glue)) = found else { continue };
+        let weights = instance.service.weights;
+        let weight = if instance.status() == Status::Warning { weights.warning } else { weights.passing };
+        let data = RecordData::Srv { priority: 1, weight, port: instance.service.port, target };
+        answer.answers.push(Record { name: question.name.clone(), ttl, data });
+        let text = host.filter(|_| view.policy.node_meta_txt).map(|host| node_text(&host, ttl, node));
+        for record in glue.into_iter().chain(text.into_iter().flatten()) {
+            if added.insert(record.clone()) {
+                answer.additional.push(record);
+            }
+        }
+    }
+    answer
+}

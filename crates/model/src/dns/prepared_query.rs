@@ -1,0 +1,43 @@
+//! `NAME.query.consul`: the instances that a prepared query finds, the nearest first.
+
+use super::answer::{Answer, Rcode, View, nothing, of_instances};
+use super::policy::seconds;
+use super::question::{Question, Target};
+use crate::catalog::tables::prepared_queries::{NEAR_CLIENT, PreparedQueries, PreparedQuery, Source};
+use crate::catalog::{Catalog, key_of};
+use crate::duration;
+
+/// Whether each client may get another answer, because the instances near to it come first.
+pub fn depends_on_client(catalog: &Catalog, question: &Question) -> bool {
+    let Target::Query(name) = &question.target else { return false };
+    let found = catalog.table::<PreparedQueries>().resolve(name);
+    found.is_ok_and(|query| query.is_some_and(|query| query.service.near == NEAR_CLIENT))
+}
+
+/// Answers a question for a prepared query by its name or id.
+pub(super) fn prepared_query(view: &View<'_>, question: &Question, name: &str, depth: usize) -> Answer {
+    let queries = view.prepared_queries();
+    // `_web._tcp` is below `_tcp`.
+    let has_names_below = || name.starts_with('_') || queries.has_name_below(name);
+    let query = match queries.resolve(name) {
+        Ok(Some(query)) => query,
+        Ok(None) => return nothing(view, question, has_names_below()),
+        Err(_) => return Answer::empty(Rcode::ServFail),
+    };
+    let source = Source { agent: view.agent, client: view.client, near: "", seed: view.seed };
+    let mut instances = query.run(view.searched_by(&query), &source);
+    instances
+        .retain(|instance| view.hidden.is_empty() || !view.hidden.contains(&key_of(&instance.node().node)));
+    if instances.is_empty() {
+        return nothing(view, question, has_names_below());
+    }
+    of_instances(view, question, &instances, ttl(view, &query), depth)
+}
+
+/// The time to live in seconds: that of the query, or else that of the service.
+fn ttl(view: &View<'_>, query: &PreparedQuery) -> u32 {
+    match duration::parse_positive(&query.dns.ttl) {
+        Ok(ttl) => seconds(ttl),
+        Err(_) => view.policy.ttl_of_service(&query.service.service),
+    }
+}

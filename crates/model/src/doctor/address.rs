@@ -1,0 +1,242 @@
+//! The advertised address: the one that the agent uses, against the one that would be chosen now.
+
+use std::net::IpAddr;
+
+use super::{Check, Finding};
+use crate::address::{AddressSource, Facts as Machine, Objection, Refusal, Verdict, choose, objection};
+use crate::fleet::shell::quote;
+
+/// The check's name.
+pub const NAME: &str = "address";
+/// Makes the agent choose its address again.
+const RESTART: &str = "systemctl restart corediscover-agent.service";
+/// The file for the address variables on machines where nothing writes them.
+const ENVIRONMENT: &str = "/etc/environment";
+
+/// The agent's `-advertise` setting.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Advertise {
+    /// This address.
+    Fixed(IpAddr),
+    /// The address that this source gives.
+    Source(AddressSource),
+}
+
+/// Facts for this check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Facts {
+    /// The agent's `-advertise` setting.
+    pub advertise: Advertise,
+    /// The address that the agent advertises, or why that is not known.
+    pub advertised: Result<IpAddr, String>,
+    /// This machine's addresses.
+    pub machine: Machine,
+    /// The file of the agent's unit, if it has one.
+    pub unit: Option<String>,
+    /// The command that shows all addresses.
+    pub show: String,
+}
+
+/// Judges the facts.
+pub fn judge(facts: &Facts) -> Check {
+    let mut findings = Vec::new();
+    let chosen = match &facts.advertise {
+        Advertise::Fixed(address) => {
+            findings.extend(unusable(*address, facts, "the agent is set to advertise"));
+            Some(*address)
+        }
+        Advertise::Source(source) => match choose(source, &facts.machine) {
+            Ok(choice) => {
+                findings.extend(unusable(
+                    choice.address,
+                    facts,
+                    "at its next start the agent will advertise",
+                ));
+                Some(choice.address)
+            }
+            Err(refusal) => {
+                findings.push(refused(source, &refusal, facts));
+                None
+            }
+        },
+    };
+    let advertised = match &facts.advertised {
+        Ok(advertised) => *advertised,
+        Err(why) => {
+            return Check::of(NAME, findings)
+                .but_not(format!("the address that the agent advertises: {why}"));
+        }
+    };
+    if findings.is_empty() && chosen != Some(advertised) {
+        findings.extend(unusable(advertised, facts, "the agent advertises"));
+    }
+    if let Some(chosen) = chosen
+        && chosen != advertised
+        && findings.is_empty()
+    {
+        findings.push(Finding::error(
+            format!("the agent advertises {advertised}, but `corediscover address` now chooses {chosen}"),
+            "the machine's addresses, or the settings that choose one, changed since the agent started",
+            RESTART,
+        ));
+    }
+    Check::of(NAME, findings)
+}
+
+/// Finds an address that other machines cannot use, or that this machine does not have. A public address on no
+/// interface is allowed: many clouds translate addresses (NAT).
+fn unusable(address: IpAddr, facts: &Facts, statement: &str) -> Option<Finding> {
+    let is_here = facts.machine.interface_of(address).is_some();
+    let against = objection(address, &facts.machine)
+        .or_else(|| (!is_here && !is_public(address)).then_some(Objection::Elsewhere))?;
+    Some(Finding::error(
+        format!("{statement} {address}, which other machines cannot use"),
+        against.to_string(),
+        fix(facts, Some(address)),
+    ))
+}
+
+fn is_public(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(v4) => !v4.is_private() && !v4.is_loopback() && !v4.is_link_local(),
+        IpAddr::V6(v6) => !v6.is_unique_local() && !v6.is_loopback() && !v6.is_unicast_link_local(),
+    }
+}
+
+fn refused(source: &AddressSource, refusal: &Refusal, facts: &Facts) -> Finding {
+    let bad = refusal.considered.iter().filter(|candidate| matches!(candidate.verdict, Verdict::Refused(_)));
+    let reasons: Vec<String> = bad.map(ToString::to_string).collect();
+    let cause = if reasons.is_empty() { refusal.advice.clone() } else { reasons.join("; ") };
+    Finding::error(
+        format!(
+            "at its next start the agent will find no address to advertise ({source}): {}",
+            refusal.reason
+        ),
+        cause,
+        fix(facts, None),
+    )
+}
+
+/// The command that gives the agent a usable address.
+fn fix(facts: &Facts, wrong: Option<IpAddr>) -> String {
+    let usable = usable(facts);
+    match (&facts.advertise, usable) {
+        (Advertise::Source(source @ (AddressSource::Private | AddressSource::Public)), Some(address)) => {
+            let name = source.variable();
+            format!(
+                "touch {ENVIRONMENT} && sed -i '/^{name}=/d' {ENVIRONMENT} && echo {name}={address} >>{ENVIRONMENT} && \
+                 {RESTART}"
+            )
+        }
+        (Advertise::Fixed(old), Some(address)) if wrong == Some(*old) && facts.unit.is_some() => {
+            let unit = quote(facts.unit.as_deref().unwrap_or_default());
+            // The flag may be the last word of its line, and may have `=` before its value.
+            format!(
+                "sed -i 's/\\(--\\?advertise[= ]\\){old}\\( \\|$\\)/\\1{address}\\2/' {unit} && systemctl daemon-reload && \
+                 {RESTART}"
+            )
+        }
+        (Advertise::Source(AddressSource::Auto), Some(_)) => RESTART.to_owned(),
+        // The machine has no usable address yet: show the operator all of them.
+        _ => facts.show.clone(),
+    }
+}
+
+/// A usable address of this machine: the advertised one, else the one of the default route, else any.
+fn usable(facts: &Facts) -> Option<IpAddr> {
+    let is_usable = |address: &IpAddr| {
+        facts.machine.interface_of(*address).is_some() && objection(*address, &facts.machine).is_none()
+    };
+    let all = facts.machine.addresses.iter().map(|entry| entry.address);
+    let advertised = facts.advertised.as_ref().ok().copied();
+    let mut candidates = advertised.into_iter().chain(facts.machine.default_v4).chain(all);
+    candidates.find(is_usable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Advertise, Facts, judge};
+    use crate::address::variables::Variable;
+    use crate::address::{AddressSource, Flags, InterfaceAddress};
+
+    fn machine(addresses: &[(&str, &str)], private: &str) -> crate::address::Facts {
+        let entry = |(interface, address): &(&str, &str)| InterfaceAddress {
+            interface: (*interface).to_owned(),
+            address: address.parse().unwrap(),
+            prefix: 24,
+            flags: Flags { up: true, ..Flags::default() },
+        };
+        let variable = Variable { name: "COREOS_PRIVATE_IPV4".to_owned(), value: private.to_owned() };
+        crate::address::Facts {
+            addresses: addresses.iter().map(entry).collect(),
+            files: vec![("/etc/environment".to_owned(), Some(vec![variable]))],
+            ..crate::address::Facts::default()
+        }
+    }
+
+    fn facts(private: &str, advertised: &str) -> Facts {
+        Facts {
+            advertise: Advertise::Source(AddressSource::Private),
+            advertised: Ok(advertised.parse().unwrap()),
+            machine: machine(
+                &[("eth0", "10.0.0.1"), ("eth1", "10.1.0.1"), ("docker0", "172.17.0.1")],
+                private,
+            ),
+            unit: None,
+            show: "show".to_owned(),
+        }
+    }
+
+    #[test]
+    fn an_advertised_address_that_would_be_chosen_again_is_fine() {
+        assert!(judge(&facts("10.0.0.1", "10.0.0.1")).is_fine());
+    }
+
+    #[test]
+    fn a_changed_choice_asks_for_a_restart() {
+        let found = judge(&facts("10.1.0.1", "10.0.0.1"));
+        assert!(found.findings[0].symptom.contains("advertises 10.0.0.1"), "{found:?}");
+        assert_eq!(found.findings[0].fix, "systemctl restart corediscover-agent.service");
+    }
+
+    #[test]
+    fn loopback_and_container_networks_are_refused_and_the_fix_has_a_usable_address() {
+        for bad in ["127.0.0.1", "172.17.0.1", "", "0.0.0.0"] {
+            let found = judge(&facts(bad, "10.0.0.1"));
+            assert!(found.findings[0].symptom.contains("find no address"), "{found:?}");
+            assert!(found.findings[0].fix.contains("echo COREOS_PRIVATE_IPV4=10.0.0.1 >>/etc/environment"));
+        }
+    }
+
+    #[test]
+    fn an_address_on_no_interface_is_an_error() {
+        let found = judge(&facts("10.9.0.1", "10.9.0.1"));
+        let [finding] = &found.findings[..] else { panic!("{found:?}") };
+        assert_eq!(finding.cause, "no interface of this machine has it");
+        assert!(finding.fix.contains("COREOS_PRIVATE_IPV4=10.0.0.1"), "{finding:?}");
+        let auto = Facts {
+            advertise: Advertise::Source("interface:eth0".parse().unwrap()),
+            ..facts("", "10.9.0.1")
+        };
+        assert!(judge(&auto).findings[0].symptom.contains("the agent advertises 10.9.0.1"));
+    }
+
+    #[test]
+    fn a_fixed_address_is_checked_too_and_a_public_one_may_belong_to_the_router() {
+        let fixed = |address: &str| Facts {
+            advertise: Advertise::Fixed(address.parse().unwrap()),
+            unit: Some("/etc/systemd/system/corediscover-agent.service".to_owned()),
+            ..facts("", address)
+        };
+        assert!(judge(&fixed("192.0.2.1")).is_fine() && judge(&fixed("10.1.0.1")).is_fine());
+        let found = judge(&fixed("10.9.0.1"));
+        assert!(found.findings[0].fix.contains("/\\110.0.0.1\\2/"), "{found:?}");
+    }
+
+    #[test]
+    fn without_a_running_agent_the_next_choice_is_still_checked() {
+        let found =
+            judge(&Facts { advertised: Err("no agent".to_owned()), ..facts("127.0.0.1", "10.0.0.1") });
+        assert_eq!((found.findings.len(), found.not_checked.len()), (1, 1));
+    }
+}

@@ -1,0 +1,104 @@
+//! The machine's clock: whether NTP keeps it right, and how far it is from the clocks of other machines.
+
+use super::{Check, Finding};
+
+/// The check's name.
+pub const NAME: &str = "clock";
+/// Tolerated difference between two clocks, in seconds. HTTP dates have whole seconds, and an answer takes a moment.
+const DIFFERENCE_SECONDS_MAX: i64 = 5;
+/// Turns on the machine's NTP client.
+const FIX: &str = "timedatectl set-ntp true";
+
+/// The clock of another machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Other {
+    /// The machine's name or URL.
+    pub name: String,
+    /// How many seconds our clock is ahead of it.
+    pub ahead_seconds: i64,
+}
+
+/// The facts for this check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Facts {
+    /// Whether the kernel's clock is synchronised, or why that is not known.
+    pub synchronised: Result<bool, String>,
+    /// This is a container: it has the host's clock and may not set it.
+    pub container: bool,
+    /// The clocks of other machines.
+    pub others: Vec<Other>,
+}
+
+/// Judges the facts.
+pub fn judge(facts: &Facts) -> Check {
+    let mut findings = Vec::new();
+    for other in facts.others.iter().filter(|other| other.ahead_seconds.abs() > DIFFERENCE_SECONDS_MAX) {
+        let way = if other.ahead_seconds > 0 { "ahead of" } else { "behind" };
+        findings.push(Finding::error(
+            format!("the clock is {} s {way} that of {}", other.ahead_seconds.abs(), other.name),
+            "one of the two machines has a wrong clock; certificates may seem invalid, and logs cannot be compared",
+            FIX,
+        ));
+    }
+    let check = match &facts.synchronised {
+        _ if facts.container => Check::of(NAME, findings)
+            .but_not("whether it is synchronised: a container has the host's clock; run this on the host"),
+        Ok(true) => Check::of(NAME, findings),
+        Ok(false) => {
+            findings.push(Finding::warning(
+                "the clock is not synchronised",
+                "no NTP client is running, or it has not reached its servers yet",
+                FIX,
+            ));
+            Check::of(NAME, findings)
+        }
+        Err(why) => Check::of(NAME, findings).but_not(format!("whether it is synchronised: {why}")),
+    };
+    if facts.others.is_empty() {
+        return check
+            .but_not("the difference from other clocks: no etcd on another machine answered with its time");
+    }
+    check
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Facts, Other, judge};
+    use crate::doctor::Level;
+
+    fn facts(ahead_seconds: i64) -> Facts {
+        let other = Other { name: "http://10.0.0.2:2379".to_owned(), ahead_seconds };
+        Facts { synchronised: Ok(true), container: false, others: vec![other] }
+    }
+
+    #[test]
+    fn a_small_difference_is_fine() {
+        assert!(judge(&facts(-2)).is_fine());
+    }
+
+    #[test]
+    fn a_large_difference_is_an_error_and_names_the_other_machine() {
+        let found = judge(&facts(90));
+        assert_eq!(found.findings[0].level, Level::Error);
+        assert_eq!(found.findings[0].symptom, "the clock is 90 s ahead of that of http://10.0.0.2:2379");
+        assert!(judge(&facts(-6)).findings[0].symptom.contains("6 s behind"));
+    }
+
+    #[test]
+    fn an_unsynchronised_clock_is_a_warning_except_in_a_container() {
+        let found = judge(&Facts { synchronised: Ok(false), ..facts(0) });
+        assert_eq!(
+            (found.findings[0].level, &*found.findings[0].fix),
+            (Level::Warning, "timedatectl set-ntp true")
+        );
+        let found = judge(&Facts { synchronised: Ok(false), container: true, ..facts(0) });
+        assert!(found.findings.is_empty() && found.not_checked[0].contains("container"), "{found:?}");
+    }
+
+    #[test]
+    fn missing_facts_are_reported_as_not_checked() {
+        let found =
+            judge(&Facts { synchronised: Err("no timedatectl".to_owned()), others: Vec::new(), ..facts(0) });
+        assert_eq!((found.findings.len(), found.not_checked.len()), (0, 2));
+    }
+}

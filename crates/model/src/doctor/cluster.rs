@@ -1,0 +1,485 @@
+//! Contradictions between the agent, gossip and raft. Used by `status` and `doctor`.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use super::gossip_port::{self, CutOff, Here};
+use super::other_cluster::{self, Place};
+use super::{Check, Finding};
+use crate::count::counted;
+use crate::membership::OtherCluster;
+
+/// The check's name.
+pub const NAME: &str = "cluster";
+/// Longest time without a message from the leader, in milliseconds. The leader sends several a second.
+const LAG_MILLIS_MAX: u64 = 10_000;
+
+/// Key of `DebugConfig` in `/v1/agent/self`: the keys of the configuration that ask for protection in vain.
+pub const IGNORED_PROTECTION: &str = "IgnoredProtection";
+/// Key of `DebugConfig`: the configuration asks for ACLs, and they begin when the cluster has its first token.
+pub const WAITS_FOR_ACLS: &str = "WaitsForAcls";
+
+/// A member of the gossip.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Peer {
+    /// Its node name.
+    pub name: String,
+    /// Its RPC address: `10.0.0.1:8300`.
+    pub rpc: String,
+    /// Whether gossip sees it alive.
+    pub alive: bool,
+    /// The cluster id in its gossip tag.
+    pub cluster: Option<String>,
+}
+
+/// A contradiction or another problem of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Disagreement {
+    /// The cluster has no leader.
+    NoLeader,
+    /// A server is a raft voter, but gossip does not see it alive.
+    Voter {
+        /// Its RPC address.
+        address: String,
+        /// Its node name, if gossip knows it.
+        name: Option<String>,
+    },
+    /// Number of clusters whose members see each other. Only agents of release 0.1 let this happen.
+    Clusters(usize),
+    /// The agent is configured to join another cluster.
+    OtherCluster(OtherCluster),
+    /// Message of a server whose disk is full.
+    Disk(String),
+    /// The leader did not report on the servers, for this reason.
+    NoReport(String),
+    /// The token of the command may not read all machines.
+    Hidden,
+    /// The agent's configuration asks for protection that it does not get, by these keys.
+    Open(String),
+    /// The agent's configuration asks for ACLs, and the cluster has none yet.
+    WaitsForAcls,
+    /// A firewall keeps a machine out of gossip.
+    CutOff(CutOff),
+    /// The loss of one machine can end the cluster, though it has enough machines for three servers.
+    FewServers {
+        /// How many machines are servers or could become one.
+        machines: usize,
+        /// How many of them vote.
+        voters: usize,
+    },
+    /// Alarm about a machine that does not come back from its reboot.
+    Reboot(String),
+}
+
+/// The text of the warning in `status`.
+impl fmt::Display for Disagreement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoLeader => f.write_str("there is no leader: writes and fresh reads fail"),
+            Self::Voter { address, .. } => {
+                write!(f, "{address} is a raft voter, but gossip does not see it alive")
+            }
+            Self::Clusters(count) => {
+                write!(f, "members of {count} different clusters see each other")
+            }
+            Self::OtherCluster(other) => f.write_str(&other_cluster::symptom(other)),
+            Self::Disk(text) | Self::Reboot(text) => f.write_str(text),
+            Self::NoReport(why) => write!(f, "the leader does not report on the servers: {why}"),
+            Self::Hidden => f.write_str(
+                "the token may not read all machines (`node` read), so some are missing here, and servers may seem to fail",
+            ),
+            Self::Open(keys) => write!(
+                f,
+                "this agent is open to everybody who reaches it: its configuration asks for {keys}, which is not \
+                 supported"
+            ),
+            Self::WaitsForAcls => f.write_str(
+                "this agent is open to everybody who reaches it: its configuration asks for ACLs, which begin with the \
+                 first management token",
+            ),
+            Self::CutOff(found) => f.write_str(&found.text),
+            Self::FewServers { machines, voters } => write!(
+                f,
+                "{} for {machines} machines: if a server is lost, nothing can be written. `corediscover operator servers set 3` makes \
+                 it three, and `corediscover operator servers set {voters}` keeps the number",
+                counted(*voters, "server")
+            ),
+        }
+    }
+}
+
+/// Compares raft's voters with the gossip members.
+pub fn disagreements(leader: &str, voters: &[String], peers: &[Peer]) -> Vec<Disagreement> {
+    let mut found = Vec::new();
+    if leader.is_empty() {
+        found.push(Disagreement::NoLeader);
+    }
+    for voter in voters {
+        let known: Vec<&Peer> = peers.iter().filter(|peer| peer.rpc == *voter).collect();
+        if !known.iter().any(|peer| peer.alive) {
+            let name = known.first().map(|peer| peer.name.clone());
+            found.push(Disagreement::Voter { address: voter.clone(), name });
+        }
+    }
+    let alive = peers.iter().filter(|peer| peer.alive);
+    let clusters: BTreeSet<&String> = alive.filter_map(|peer| peer.cluster.as_ref()).collect();
+    if clusters.len() > 1 {
+        found.push(Disagreement::Clusters(clusters.len()));
+    }
+    found
+}
+
+/// The agent's view of its cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Told {
+    /// The problems found in it.
+    pub disagreements: Vec<Disagreement>,
+    /// Number of raft voters.
+    pub voters: usize,
+    /// The agent's cluster.
+    pub cluster: Option<String>,
+    /// The gossip members.
+    pub peers: Vec<Peer>,
+    /// Milliseconds since the leader's last message; `None` if there never was one.
+    pub heard_millis_ago: Option<u64>,
+}
+
+/// Why an agent has told nothing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Untold {
+    /// It does not answer.
+    Silent(String),
+    /// The command lacks a token, a certificate or a file for its questions.
+    Refused(String),
+}
+
+impl Untold {
+    /// The reason for checks that need the agent too.
+    pub fn in_short(&self) -> String {
+        match self {
+            Self::Silent(_) => "no agent answers".to_owned(),
+            Self::Refused(_) => "the agent tells this command nothing".to_owned(),
+        }
+    }
+}
+
+/// The facts for this check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Facts {
+    /// URL of the agent.
+    pub agent: String,
+    /// The agent's answer, or why there is none.
+    pub told: Result<Told, Untold>,
+    /// Whether its unit is running, so that no answer is an error.
+    pub should_answer: bool,
+    /// Where the agent runs.
+    pub place: Place,
+    /// This machine's firewall.
+    pub here: Here,
+}
+
+/// Judges the facts.
+pub fn judge(facts: &Facts) -> Check {
+    let told = match &facts.told {
+        Ok(told) => told,
+        Err(Untold::Refused(why)) => {
+            let text = format!(
+                "the agent at {} tells this command nothing: {why}; -token-file names a file with a token that has `agent`, \
+                 `node` and `operator` read, and -ca-file, -client-cert and -client-key the files for HTTPS",
+                facts.agent
+            );
+            return Check::not_checked(NAME, text);
+        }
+        Err(Untold::Silent(why)) if facts.should_answer => {
+            let finding = Finding::error(
+                format!("the agent does not answer at {}: {why}", facts.agent),
+                "its unit is running: it still waits for other machines (see `systemctl status`), or it hangs",
+                "systemctl restart corediscover-agent.service",
+            );
+            return Check::of(NAME, vec![finding]);
+        }
+        Err(Untold::Silent(why)) => {
+            return Check::not_checked(NAME, format!("no agent answers at {}: {why}", facts.agent));
+        }
+    };
+    let known = told.disagreements.iter().filter(|disagreement| !is_explained(disagreement, told, facts));
+    let mut findings: Vec<Finding> = known.map(|disagreement| finding(disagreement, told, facts)).collect();
+    let lags = told.heard_millis_ago.filter(|millis| *millis > LAG_MILLIS_MAX);
+    if let Some(millis) = lags {
+        findings.push(Finding::error(
+            format!("this machine's copy of the catalog is {} s old", millis / 1000),
+            "its agent gets no messages from the leader: the network is down, or port 8300 is closed",
+            "systemctl restart corediscover-agent.service",
+        ));
+    }
+    Check::of(NAME, findings)
+}
+
+/// Whether a server only seems dead because a firewall keeps it or this machine out of gossip. To start or restart it would
+/// not help.
+fn is_explained(disagreement: &Disagreement, told: &Told, facts: &Facts) -> bool {
+    let Disagreement::Voter { name, .. } = disagreement else { return false };
+    told.disagreements.iter().any(|other| match other {
+        Disagreement::CutOff(found) => found.node == facts.here.node || Some(&found.node) == name.as_ref(),
+        _ => false,
+    })
+}
+
+fn finding(disagreement: &Disagreement, told: &Told, facts: &Facts) -> Finding {
+    let place = &facts.place;
+    let start = "systemctl start corediscover-agent.service";
+    let symptom = disagreement.to_string();
+    match disagreement {
+        Disagreement::NoLeader => {
+            let dead = told.disagreements.iter().filter_map(|other| match other {
+                Disagreement::Voter { address, name } => Some(host(address, name.as_deref())),
+                _ => None,
+            });
+            let dead: Vec<String> = dead.collect();
+            let quorum = told.voters / 2 + 1;
+            if told.voters > 0 && told.voters - dead.len().min(told.voters) < quorum {
+                let cause = format!(
+                    "{} of {} voters are down; if they cannot be started again, run `corediscover operator recover`",
+                    dead.len(),
+                    told.voters
+                );
+                Finding::error(symptom, cause, format!("{start} # on {}", dead.join(", ")))
+            } else {
+                let cause = "the servers cannot reach each other on port 8300, or an election is in progress";
+                Finding::error(
+                    symptom,
+                    cause,
+                    "systemctl restart corediscover-agent.service # on each server",
+                )
+            }
+        }
+        Disagreement::Voter { address, name } => {
+            let cause = match name {
+                Some(name) => {
+                    format!("the agent of {name} is not running, or gossip cannot reach it (port 8301)")
+                }
+                None => {
+                    "gossip does not know it: its address changed, or gossip never reached it (port 8301)"
+                        .to_owned()
+                }
+            };
+            Finding::error(symptom, cause, format!("{start} # on {}", host(address, name.as_deref())))
+        }
+        Disagreement::Clusters(_) => {
+            let own = told.cluster.as_ref();
+            let alive = told.peers.iter().filter(|peer| peer.alive);
+            let foreign = alive.filter(|peer| peer.cluster.is_some() && peer.cluster.as_ref() != own);
+            let names: Vec<&str> = foreign.map(|peer| peer.name.as_str()).collect();
+            let cause = format!(
+                "agents of release 0.1 accept members of other clusters, here {}; later releases refuse them",
+                names.join(", ")
+            );
+            Finding::error(
+                symptom,
+                cause,
+                "systemctl restart corediscover-agent.service # on each machine, with this version of the program",
+            )
+        }
+        Disagreement::OtherCluster(other) => other_cluster::finding(other, place),
+        Disagreement::Disk(_) => Finding::error(
+            symptom,
+            "a server with a full disk cannot write its log, and cannot lead",
+            "df -h; du -xsh /var/* # on that server",
+        ),
+        Disagreement::Open(_) => Finding::error(
+            symptom,
+            "release 0.1 accepted this with a warning, so machines that it ran still start; new ones refuse it",
+            "systemctl cat corediscover-agent.service # names the configuration files: remove the keys there, and let a \
+             firewall close the ports 8300, 8301 and 8500",
+        ),
+        Disagreement::WaitsForAcls => Finding::error(
+            symptom,
+            "release 0.1 accepted these keys and had no ACLs; so an upgrade locks nobody out",
+            format!(
+                "{} acl bootstrap # then every program needs a token, or a policy of the anonymous one",
+                place.program
+            ),
+        ),
+        Disagreement::CutOff(found) => gossip_port::finding(found, &facts.here, &place.program),
+        Disagreement::FewServers { .. } => Finding::warning(
+            symptom,
+            "the cluster was founded with fewer than three machines; only servers have the keys",
+            format!("{} operator servers set 3", place.program),
+        ),
+        Disagreement::Reboot(_) => Finding::warning(
+            symptom,
+            "an update may have broken it: look at that machine before the next one reboots",
+            format!("{} reboot release # when the others may go on", place.program),
+        ),
+        Disagreement::NoReport(why) if why.contains("lacks permission") => lacks_token(symptom, place),
+        Disagreement::Hidden => lacks_token(symptom, place),
+        Disagreement::NoReport(_) => Finding::warning(
+            symptom,
+            "the leader is changing, or cannot be reached on port 8300",
+            format!("{} status", place.program),
+        ),
+    }
+}
+
+fn lacks_token(symptom: String, place: &Place) -> Finding {
+    Finding::warning(
+        symptom,
+        "the token of this command does not have `node` read for all machines and `operator` read",
+        format!("{} doctor -token-file FILE # with a token that has both", place.program),
+    )
+}
+
+fn host(address: &str, name: Option<&str>) -> String {
+    let ip = address.rsplit_once(':').map_or(address, |(ip, _)| ip);
+    name.map_or_else(|| ip.to_owned(), |name| format!("{name} ({ip})"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CutOff, Disagreement, Facts, Here, Peer, Place, Told, Untold, disagreements, judge};
+    use crate::doctor::Level;
+    use crate::sync::Blocked;
+
+    fn peer(name: &str, rpc: &str, alive: bool, cluster: &str) -> Peer {
+        Peer { name: name.to_owned(), rpc: rpc.to_owned(), alive, cluster: Some(cluster.to_owned()) }
+    }
+
+    fn peers() -> Vec<Peer> {
+        vec![peer("a", "10.0.0.1:8300", true, "x"), peer("b", "10.0.0.2:8300", true, "x")]
+    }
+
+    fn told(leader: &str, voters: &[&str], peers: Vec<Peer>) -> Facts {
+        let voters: Vec<String> = voters.iter().map(|voter| (*voter).to_owned()).collect();
+        let told = Told {
+            disagreements: disagreements(leader, &voters, &peers),
+            voters: voters.len(),
+            cluster: Some("x".to_owned()),
+            peers,
+            heard_millis_ago: Some(0),
+        };
+        Facts {
+            agent: "http://127.0.0.1:8500".to_owned(),
+            told: Ok(told),
+            should_answer: true,
+            place: Place::default(),
+            here: Here { node: "a".to_owned(), ..Here::default() },
+        }
+    }
+
+    #[test]
+    fn a_machine_behind_a_firewall_is_named_and_no_healthy_agent_is_to_be_restarted() {
+        for (cut_off, fix) in [("b", "/opt/bin/corediscover doctor # on b"), ("a", "")] {
+            let mut dead = peers();
+            dead[1].alive = false;
+            let mut facts = told("10.0.0.1:8300", &["10.0.0.1:8300", "10.0.0.2:8300"], dead);
+            facts.place.program = "/opt/bin/corediscover".to_owned();
+            let Ok(told) = &mut facts.told else { panic!() };
+            let text = format!("{cut_off} is cut off");
+            let found = CutOff { node: cut_off.to_owned(), blocked: Blocked::Both, text: text.clone() };
+            told.disagreements.push(Disagreement::CutOff(found));
+            let check = judge(&facts);
+            let [finding] = &check.findings[..] else { panic!("{check:?}") };
+            assert_eq!((finding.level, &finding.symptom), (Level::Error, &text));
+            assert!(finding.fix.starts_with(fix), "{finding:?}");
+        }
+    }
+
+    #[test]
+    fn three_machines_with_one_server_are_told_how_to_get_three() {
+        let mut facts = told("10.0.0.1:8300", &["10.0.0.1:8300"], peers());
+        facts.place.program = "/opt/bin/corediscover".to_owned();
+        let Ok(told) = &mut facts.told else { panic!() };
+        told.disagreements.push(Disagreement::FewServers { machines: 3, voters: 1 });
+        let check = judge(&facts);
+        assert!(check.findings[0].symptom.starts_with("1 server for 3 machines: "), "{check:?}");
+        assert_eq!(check.findings[0].fix, "/opt/bin/corediscover operator servers set 3");
+    }
+
+    #[test]
+    fn raft_and_gossip_that_agree_are_fine() {
+        assert!(judge(&told("10.0.0.1:8300", &["10.0.0.1:8300", "10.0.0.2:8300"], peers())).is_fine());
+    }
+
+    #[test]
+    fn a_voter_that_is_dead_or_unknown_in_gossip_is_named_with_its_machine() {
+        let mut dead = peers();
+        dead[1].alive = false;
+        let found = judge(&told("10.0.0.1:8300", &["10.0.0.1:8300", "10.0.0.2:8300"], dead));
+        assert_eq!(
+            found.findings[0].symptom,
+            "10.0.0.2:8300 is a raft voter, but gossip does not see it alive"
+        );
+        assert_eq!(found.findings[0].fix, "systemctl start corediscover-agent.service # on b (10.0.0.2)");
+        let found = judge(&told("10.0.0.1:8300", &["10.0.0.9:8300"], peers()));
+        assert!(found.findings[0].cause.contains("gossip does not know it"));
+    }
+
+    #[test]
+    fn a_missing_leader_is_explained_by_the_voters_that_are_down() {
+        let mut dead = peers();
+        dead[1].alive = false;
+        let found = judge(&told("", &["10.0.0.1:8300", "10.0.0.2:8300"], dead));
+        assert!(found.findings[0].cause.starts_with("1 of 2 voters are down"), "{found:?}");
+        let found = judge(&told("", &["10.0.0.1:8300", "10.0.0.2:8300"], peers()));
+        assert!(found.findings[0].cause.contains("8300"), "{found:?}");
+    }
+
+    #[test]
+    fn members_of_another_cluster_are_named() {
+        let mut two = peers();
+        two[1].cluster = Some("y".to_owned());
+        let found = judge(&told("10.0.0.1:8300", &["10.0.0.1:8300"], two));
+        assert_eq!(found.findings[0].symptom, "members of 2 different clusters see each other");
+        assert!(found.findings[0].cause.contains("here b;"), "{found:?}");
+        assert!(!found.findings[0].fix.contains("rm "), "{found:?}");
+    }
+
+    #[test]
+    fn an_old_replica_and_a_full_disk_are_found() {
+        let mut facts = told("10.0.0.1:8300", &["10.0.0.1:8300"], peers());
+        let Ok(told) = &mut facts.told else { panic!() };
+        told.heard_millis_ago = Some(31_000);
+        told.disagreements.push(Disagreement::Disk("the disk of a is full".to_owned()));
+        told.disagreements.push(Disagreement::Open("acl".to_owned()));
+        let mut found = judge(&facts);
+        let open = found.findings.remove(1);
+        assert!(open.level == Level::Error && open.symptom.contains("asks for acl"), "{open:?}");
+        assert_eq!(found.findings[0].symptom, "the disk of a is full");
+        assert_eq!(found.findings[1].symptom, "this machine's copy of the catalog is 31 s old");
+    }
+
+    #[test]
+    fn commands_of_this_program_have_its_full_path() {
+        let mut facts = told("10.0.0.1:8300", &["10.0.0.1:8300"], peers());
+        facts.place.program = "/opt/bin/corediscover".to_owned();
+        let Ok(told) = &mut facts.told else { panic!() };
+        told.disagreements.push(Disagreement::NoReport("it is gone".to_owned()));
+        told.disagreements.push(Disagreement::Reboot("b is not back".to_owned()));
+        let found = judge(&facts).findings;
+        assert_eq!(found[0].fix, "/opt/bin/corediscover status");
+        assert_eq!(found[1].symptom, "b is not back");
+        assert!(found[1].fix.starts_with("/opt/bin/corediscover reboot release #"), "{found:?}");
+    }
+
+    #[test]
+    fn a_silent_agent_is_an_error_only_if_its_unit_is_running() {
+        let facts = told("", &[], Vec::new());
+        let silent = Facts { told: Err(Untold::Silent("refused".to_owned())), ..facts };
+        assert!(judge(&silent).findings[0].symptom.contains("does not answer"));
+        assert!(judge(&Facts { should_answer: false, ..silent }).findings.is_empty());
+    }
+
+    #[test]
+    fn an_agent_that_wants_a_token_is_not_to_be_restarted() {
+        let facts = told("", &[], Vec::new());
+        let check = judge(&Facts { told: Err(Untold::Refused("Permission denied".to_owned())), ..facts });
+        assert!(check.findings.is_empty(), "{check:?}");
+        assert!(check.not_checked[0].contains("Permission denied; -token-file"), "{check:?}");
+        let mut facts = told("10.0.0.1:8300", &["10.0.0.1:8300"], peers());
+        let Ok(told) = &mut facts.told else { panic!() };
+        let why = "Permission denied: token with AccessorID 'x' lacks permission 'operator:read'";
+        told.disagreements.push(Disagreement::NoReport(why.to_owned()));
+        let check = judge(&facts);
+        assert!(check.findings[0].cause.contains("token"), "{check:?}");
+    }
+}

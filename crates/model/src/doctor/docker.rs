@@ -1,0 +1,239 @@
+//! Docker as the registrator needs it: running, accessible, and with an API version that we support.
+
+use super::{Check, Finding};
+use crate::fleet::shell::quote;
+
+/// The check's name.
+pub const NAME: &str = "docker";
+/// Oldest supported API version (engine 1.12): earlier answers lack fields that the registrator reads.
+const OLDEST: (u32, u32) = (1, 24);
+/// The group that the registrator's unit runs in.
+pub const GROUP: &str = "docker";
+
+/// The engine's socket, as a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Socket {
+    /// Its path.
+    pub path: String,
+    /// Its permission bits.
+    pub mode: u32,
+    /// The name of its group, or the group id if it has no name.
+    pub group: String,
+    /// Whether it is Podman's, which has a compatible API.
+    pub podman: bool,
+}
+
+/// Result of a request to the engine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Engine {
+    /// It answered: its version, and its API's.
+    Answers {
+        /// The engine's version.
+        version: String,
+        /// The newest version of the API that it speaks.
+        api: String,
+    },
+    /// There is no dockerd process.
+    Stopped,
+    /// This user may not open the socket.
+    Denied,
+    /// It did not answer, with the reason.
+    Silent(String),
+}
+
+/// Facts for this check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Facts {
+    /// URL of the API: `unix:///var/run/docker.sock`.
+    pub host: String,
+    /// Its Unix socket, if the URL names one that exists.
+    pub socket: Option<Socket>,
+    /// Result of the request.
+    pub engine: Engine,
+    /// Docker is installed: its program or its unit exists.
+    pub installed: bool,
+    /// The registrator's unit is installed, so that Docker is needed.
+    pub needed: bool,
+    /// The machine has the group `docker`. Docker's snap and Podman do not create it.
+    pub has_group: bool,
+}
+
+/// The command that creates the missing group `docker` and gives it the engine's socket. Docker does the latter itself at later
+/// starts; Podman's socket and its folder are root's alone unless its unit says otherwise.
+pub fn make_group(socket: &str, podman: bool) -> String {
+    let group = format!("groupadd --system {GROUP}");
+    if podman {
+        let folder = "/etc/systemd/system/podman.socket.d";
+        return format!(
+            "{group}; mkdir -p {folder} && printf '[Socket]\\nSocketGroup={GROUP}\\nExecStartPost=/bin/chmod 0711 /run/podman\\n' \
+             >{folder}/10-group.conf && systemctl daemon-reload && systemctl stop podman.service && systemctl restart podman.socket"
+        );
+    }
+    let socket = quote(socket);
+    format!("{group} && chgrp {GROUP} {socket} && chmod 0660 {socket}")
+}
+
+/// Judges the facts.
+pub fn judge(facts: &Facts) -> Check {
+    if !facts.installed && facts.socket.is_none() && facts.host.starts_with("unix:") {
+        return if facts.needed {
+            let finding = Finding::error(
+                "Docker is not installed, but the registrator is",
+                "neither Docker's socket nor its unit exists; without Docker no container is registered",
+                "apt-get install -y docker.io # or systemctl disable --now corediscover-registrator.service",
+            );
+            Check::of(NAME, vec![finding])
+        } else {
+            Check::not_checked(NAME, "neither Docker nor the registrator is installed")
+        };
+    }
+    let mut findings: Vec<Finding> = facts.socket.iter().filter_map(open_socket).collect();
+    let path = facts.socket.as_ref().map_or("", |socket| &socket.path);
+    if let Some(socket) = facts.socket.as_ref().filter(|_| facts.needed && !facts.has_group) {
+        findings.push(Finding::error(
+            format!("the registrator cannot start: this machine has no group `{GROUP}`"),
+            "its unit runs in this group, which Docker's packages create, but neither its snap nor Podman",
+            make_group(&socket.path, socket.podman),
+        ));
+    }
+    match &facts.engine {
+        Engine::Answers { version, api } => {
+            findings.extend(old(version, api));
+            let closed = facts.socket.iter().filter(|_| facts.needed && facts.has_group);
+            findings.extend(closed.filter_map(closed_socket));
+        }
+        Engine::Stopped => findings.push(Finding::error(
+            "the Docker daemon does not run",
+            "there is no dockerd process; containers are neither run nor registered",
+            "systemctl start docker.service",
+        )),
+        Engine::Denied => {
+            let check = Check::of(NAME, findings);
+            return check.but_not(format!("this user may not open {path}: run this command as root"));
+        }
+        Engine::Silent(why) => findings.push(Finding::error(
+            format!("Docker does not answer at {}", facts.host),
+            why.clone(),
+            "systemctl restart docker.service",
+        )),
+    }
+    Check::of(NAME, findings)
+}
+
+fn old(version: &str, api: &str) -> Option<Finding> {
+    let (major, minor) = api.split_once('.')?;
+    let found: (u32, u32) = (major.parse().ok()?, minor.parse().ok()?);
+    (found < OLDEST).then(|| {
+        Finding::error(
+            format!("Docker {version} speaks API {api}, but the registrator needs {}.{}", OLDEST.0, OLDEST.1),
+            "the engine is too old for the registrator",
+            "apt-get install -y --only-upgrade docker.io",
+        )
+    })
+}
+
+/// Every user may open the socket. Access to Docker's API is as good as root.
+fn open_socket(socket: &Socket) -> Option<Finding> {
+    (socket.mode & 0o002 != 0).then(|| {
+        Finding::error(
+            format!("every user of this machine can use Docker through {} and become root", socket.path),
+            format!("the socket's mode is {:04o}", socket.mode),
+            format!("chmod 0660 {}", quote(&socket.path)),
+        )
+    })
+}
+
+/// The registrator, which runs in the group `docker`, may not open the socket.
+fn closed_socket(socket: &Socket) -> Option<Finding> {
+    let may = socket.group == GROUP && socket.mode & 0o060 == 0o060 || socket.mode & 0o006 == 0o006;
+    (!may).then(|| {
+        Finding::error(
+            format!("the registrator may not open {}", socket.path),
+            format!(
+                "it runs in the group {GROUP}, but the socket has group {} and mode {:04o}",
+                socket.group, socket.mode
+            ),
+            format!("chgrp {GROUP} {0} && chmod 0660 {0}", quote(&socket.path)),
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Engine, Facts, Socket, judge};
+
+    fn facts() -> Facts {
+        Facts {
+            host: "unix:///var/run/docker.sock".to_owned(),
+            socket: Some(Socket {
+                path: "/var/run/docker.sock".to_owned(),
+                mode: 0o660,
+                group: "docker".to_owned(),
+                podman: false,
+            }),
+            engine: Engine::Answers { version: "20.10.24".to_owned(), api: "1.41".to_owned() },
+            installed: true,
+            needed: true,
+            has_group: true,
+        }
+    }
+
+    fn with_socket(mode: u32, group: &str) -> Facts {
+        let socket = Socket { mode, group: group.to_owned(), path: "/s".to_owned(), podman: false };
+        Facts { socket: Some(socket), ..facts() }
+    }
+
+    #[track_caller]
+    fn symptom(facts: &Facts) -> String {
+        let found = judge(facts);
+        let [finding] = &found.findings[..] else { panic!("{found:?}") };
+        finding.symptom.clone()
+    }
+
+    #[test]
+    fn an_engine_that_answers_is_fine() {
+        assert!(judge(&facts()).is_fine());
+    }
+
+    #[test]
+    fn an_engine_that_is_stopped_silent_or_too_old_is_an_error() {
+        assert_eq!(symptom(&Facts { engine: Engine::Stopped, ..facts() }), "the Docker daemon does not run");
+        let silent = Facts { engine: Engine::Silent("no answer".to_owned()), ..facts() };
+        assert!(symptom(&silent).contains("does not answer at unix://"));
+        let old = Engine::Answers { version: "1.11.2".to_owned(), api: "1.23".to_owned() };
+        assert_eq!(
+            symptom(&Facts { engine: old, ..facts() }),
+            "Docker 1.11.2 speaks API 1.23, but the registrator needs 1.24"
+        );
+    }
+
+    #[test]
+    fn a_socket_closed_to_the_registrator_or_open_to_everybody_is_an_error() {
+        for (mode, group) in [(0o600, "docker"), (0o660, "root"), (0o640, "docker")] {
+            assert_eq!(symptom(&with_socket(mode, group)), "the registrator may not open /s");
+        }
+        assert!(symptom(&with_socket(0o666, "root")).contains("become root"));
+        assert!(judge(&Facts { needed: false, ..with_socket(0o600, "root") }).is_fine());
+    }
+
+    #[test]
+    fn a_missing_group_is_one_error_with_a_command_that_creates_it() {
+        let without = Facts { has_group: false, ..with_socket(0o660, "root") };
+        assert!(symptom(&without).contains("no group `docker`"));
+        let fix = &judge(&without).findings[0].fix;
+        assert_eq!(fix, "groupadd --system docker && chgrp docker /s && chmod 0660 /s");
+        let socket = without.socket.clone().map(|socket| Socket { podman: true, ..socket });
+        let podman = judge(&Facts { socket, ..without.clone() });
+        assert!(podman.findings[0].fix.contains("SocketGroup=docker"), "{podman:?}");
+        assert!(judge(&Facts { needed: false, ..without }).is_fine());
+    }
+
+    #[test]
+    fn without_permission_it_asks_for_root_and_without_registrator_docker_is_optional() {
+        assert!(judge(&Facts { engine: Engine::Denied, ..facts() }).not_checked[0].contains("root"));
+        let none =
+            Facts { socket: None, installed: false, needed: false, engine: Engine::Stopped, ..facts() };
+        assert!(judge(&none).findings.is_empty());
+        assert!(symptom(&Facts { needed: true, ..none }).contains("not installed"));
+    }
+}

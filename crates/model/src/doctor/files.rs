@@ -1,0 +1,112 @@
+//! Files and folders that every user may change or read, but should not.
+
+use super::{Check, Finding};
+use crate::fleet::shell::quote;
+
+/// The check's name.
+pub const NAME: &str = "files";
+/// Permission bit: every user may write.
+const OTHERS_WRITE: u32 = 0o002;
+/// Permission bit: only a file's owner may remove it from this folder.
+const STICKY: u32 = 0o1000;
+/// Permission bit: every user may read.
+const OTHERS_READ: u32 = 0o004;
+
+/// What a file is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Purpose {
+    /// A program that root or the agent runs.
+    Runs,
+    /// A systemd unit.
+    Unit,
+    /// State of the agent.
+    State,
+    /// A private key, or a password.
+    Secret,
+}
+
+/// One file or folder.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// Its path.
+    pub path: String,
+    /// Its purpose, or the purpose of what it holds.
+    pub purpose: Purpose,
+    /// Its permission bits.
+    pub mode: u32,
+    /// Whether it is a folder.
+    pub folder: bool,
+}
+
+/// Judges the entries. `unread` has those that could not be examined, and why.
+pub fn judge(entries: &[Entry], unread: &[String]) -> Check {
+    let mut findings = Vec::new();
+    for entry in entries {
+        let kept = entry.folder && entry.mode & STICKY != 0;
+        if entry.mode & OTHERS_WRITE != 0 && !kept {
+            let cause = match entry.purpose {
+                Purpose::Runs => "the units run it, so every user could run any program as the units' user",
+                Purpose::Unit => "units can run programs as root, so every user could become root",
+                Purpose::State => "the agent trusts this data",
+                Purpose::Secret => "with another text there, this machine cannot log in to etcd",
+            };
+            findings.push(Finding::error(
+                format!("every user of this machine may write to {}", entry.path),
+                format!("its mode is {:04o}; {cause}", entry.mode & 0o7777),
+                format!("chmod o-w {}", quote(&entry.path)),
+            ));
+        }
+        if entry.purpose == Purpose::Secret && !entry.folder && entry.mode & OTHERS_READ != 0 {
+            findings.push(Finding::error(
+                format!("every user of this machine may read {}", entry.path),
+                format!(
+                    "its mode is {:04o}; with this secret, any user can log in to etcd as this machine",
+                    entry.mode & 0o7777
+                ),
+                format!("chmod o-r {}", quote(&entry.path)),
+            ));
+        }
+    }
+    unread.iter().fold(Check::of(NAME, findings), Check::but_not)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Entry, Purpose, judge};
+
+    fn entry(path: &str, purpose: Purpose, mode: u32, folder: bool) -> Entry {
+        Entry { path: path.to_owned(), purpose, mode, folder }
+    }
+
+    #[test]
+    fn files_that_only_their_owner_may_change_are_fine() {
+        let entries = [
+            entry("/opt/bin/corediscover", Purpose::Runs, 0o100_755, false),
+            entry("/tmp", Purpose::Runs, 0o041_777, true),
+            entry("/etc/key.pem", Purpose::Secret, 0o100_640, false),
+        ];
+        assert!(judge(&entries, &[]).is_fine());
+    }
+
+    #[test]
+    fn a_file_that_every_user_may_change_is_an_error_with_its_mode_and_fix() {
+        for purpose in [Purpose::Runs, Purpose::Unit, Purpose::State, Purpose::Secret] {
+            let found = judge(&[entry("/a b", purpose, 0o100_602, false)], &[]);
+            let [finding] = &found.findings[..] else { panic!("{found:?}") };
+            assert!(finding.cause.starts_with("its mode is 0602"), "{finding:?}");
+            assert_eq!(finding.fix, "chmod o-w '/a b'");
+        }
+        assert_eq!(judge(&[entry("/opt/bin", Purpose::Runs, 0o040_777, true)], &[]).findings.len(), 1);
+    }
+
+    #[test]
+    fn a_secret_that_every_user_may_read_is_an_error() {
+        let found = judge(&[entry("/k", Purpose::Secret, 0o100_644, false)], &[]);
+        assert_eq!(found.findings[0].fix, "chmod o-r /k");
+    }
+
+    #[test]
+    fn unreadable_entries_are_reported_as_not_checked() {
+        assert_eq!(judge(&[], &["/x: denied".to_owned()]).not_checked, ["/x: denied"]);
+    }
+}

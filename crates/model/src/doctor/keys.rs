@@ -1,0 +1,199 @@
+//! Stale keys in etcd, from machines that are gone, other programs or other clusters.
+
+use super::identity::Member;
+use super::{Check, Finding};
+use crate::election::{Claim, InitialMember, View};
+use crate::fleet::shell::quote;
+use crate::names::ClusterId;
+
+/// The check's name.
+pub const NAME: &str = "keys";
+
+/// The facts for this check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Facts {
+    /// The claims and the certificate in etcd, or why they are not known.
+    pub view: Result<View, String>,
+    /// The members that the agent knows, or why they are not known.
+    pub members: Result<Vec<Member>, String>,
+    /// This machine's cluster, as its agent or else its data directory says.
+    pub cluster: Option<ClusterId>,
+    /// Prefix of the keys in etcd, without a slash at the end.
+    pub prefix: String,
+    /// The command that removes a key. The key is appended.
+    pub remove: String,
+}
+
+impl Facts {
+    /// The command that removes this key below the prefix. Anybody who may write to etcd chooses its name.
+    fn removal(&self, key: &str) -> String {
+        format!("{} {}", self.remove, quote(&format!("{}/{key}", self.prefix)))
+    }
+}
+
+/// Judges the facts.
+pub fn judge(facts: &Facts) -> Check {
+    let view = match &facts.view {
+        Ok(view) => view,
+        Err(why) => return Check::not_checked(NAME, why),
+    };
+    let mut findings = Vec::new();
+    for stranger in &view.strangers {
+        findings.push(Finding::warning(
+            format!("{}/machines/{stranger} belongs to no machine of this cluster", facts.prefix),
+            "another program wrote it, such as an older bootstrap script, and it never expires",
+            facts.removal(&format!("machines/{stranger}")),
+        ));
+    }
+    findings.extend(certificate(facts, view));
+    let mut check = Check::of(NAME, Vec::new());
+    match &facts.members {
+        Ok(members) => findings.extend(view.claims.iter().filter_map(|claim| stale(claim, members, facts))),
+        Err(why) => check = check.but_not(format!("claims of machines that are not members: {why}")),
+    }
+    check.findings = findings;
+    check
+}
+
+fn stale(claim: &Claim, members: &[Member], facts: &Facts) -> Option<Finding> {
+    let is_this = |member: &&Member| {
+        member.address == claim.address || member.disk.as_deref() == Some(claim.details.incarnation.as_str())
+    };
+    let member = members.iter().find(is_this);
+    let cause = match member {
+        Some(member) if member.alive => return None,
+        Some(member) => {
+            format!("gossip does not see {} alive, but its claim has not expired yet", member.name)
+        }
+        None => "that machine is still waiting, cannot reach the others, or is gone".to_owned(),
+    };
+    let (id, prefix) = (&claim.machine_id, &facts.prefix);
+    Some(Finding::warning(
+        format!(
+            "{prefix}/machines/{id} is the claim of {} ({}), which is not a member",
+            claim.details.name, claim.address
+        ),
+        cause,
+        format!(
+            "{} && {}",
+            facts.removal(&format!("machines/{id}")),
+            facts.removal(&format!("incarnations/{id}"))
+        ),
+    ))
+}
+
+fn certificate(facts: &Facts, view: &View) -> Option<Finding> {
+    let (certificate, _) = view.certificate.as_ref()?;
+    let own = facts.cluster.as_ref().filter(|own| certificate.cluster_id != **own)?;
+    let (named, prefix) = (&certificate.cluster_id, &facts.prefix);
+    let symptom = format!("{prefix}/cluster names cluster {named}, and this machine belongs to {own}");
+    let is_member = |server: &InitialMember| {
+        let members = facts.members.iter().flatten();
+        members.filter_map(|member| member.disk.as_deref()).any(|disk| disk == server.incarnation.as_str())
+    };
+    Some(if certificate.initial.iter().any(is_member) {
+        Finding::error(
+            symptom,
+            "etcd was restored from a backup: the servers that it names are members of this cluster; new machines would wait \
+             for the old one",
+            // Safe: the leader writes the certificate of its formed cluster again.
+            facts.removal("cluster"),
+        )
+    } else {
+        // Never advise to remove this certificate: without it, its cluster could be founded a second time.
+        Finding::error(
+            symptom,
+            "two clusters use the same prefix, and new machines join the one that etcd names; give each its own --prefix, or \
+             move the machines of one to the other",
+            "systemctl cat corediscover-agent.service # shows this machine's --etcd and --prefix",
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::super::identity::tests::{ID, claim, member};
+    use super::{Facts, judge};
+    use crate::doctor::{Level, identity::Member};
+    use crate::election::{Certificate, InitialMember, View};
+    use crate::names::ClusterId;
+
+    fn facts() -> Facts {
+        let certificate = Certificate {
+            cluster_id: ClusterId::from_random(1),
+            epoch: 1,
+            expect: 3,
+            initial: Vec::new(),
+            bound: BTreeSet::new(),
+            formed: true,
+            closed: Vec::new(),
+            key_ring: None,
+        };
+        let view = View {
+            claims: vec![claim(ID, "10.0.0.1", 1)],
+            strangers: Vec::new(),
+            certificate: Some((certificate, 1)),
+        };
+        Facts {
+            view: Ok(view),
+            members: Ok(vec![member("a", "10.0.0.1", 1)]),
+            cluster: Some(ClusterId::from_random(1)),
+            prefix: "/p".to_owned(),
+            remove: "etcdctl del".to_owned(),
+        }
+    }
+
+    #[test]
+    fn claims_of_members_and_our_certificate_are_fine() {
+        assert!(judge(&facts()).is_fine());
+    }
+
+    #[test]
+    fn a_claim_without_an_alive_member_is_stale() {
+        let gone = judge(&Facts { members: Ok(Vec::new()), ..facts() });
+        assert_eq!(gone.findings[0].level, Level::Warning);
+        assert_eq!(
+            gone.findings[0].fix,
+            format!("etcdctl del /p/machines/{ID} && etcdctl del /p/incarnations/{ID}")
+        );
+        let dead = Member { alive: false, ..member("a", "10.0.0.1", 1) };
+        assert!(judge(&Facts { members: Ok(vec![dead]), ..facts() }).findings[0].cause.contains("alive"));
+        let moved = member("a", "10.0.0.7", 1);
+        assert!(judge(&Facts { members: Ok(vec![moved]), ..facts() }).is_fine());
+    }
+
+    #[test]
+    fn a_key_of_another_program_is_found_with_the_command_that_removes_it() {
+        let mut facts = facts();
+        let Ok(view) = &mut facts.view else { panic!() };
+        view.strangers.push("old".parse().unwrap());
+        assert_eq!(judge(&facts).findings[0].fix, "etcdctl del /p/machines/old");
+    }
+
+    #[test]
+    fn a_foreign_certificate_is_removed_only_if_its_servers_are_our_members() {
+        let mut facts = Facts { cluster: Some(ClusterId::from_random(2)), ..facts() };
+        let found = judge(&facts);
+        assert_eq!(found.findings[0].level, Level::Error);
+        assert!(
+            found.findings[0].fix.starts_with("systemctl cat "),
+            "the other cluster may be alive: {found:?}"
+        );
+        let Ok(View { certificate: Some((certificate, _)), claims, .. }) = &mut facts.view else { panic!() };
+        certificate.initial.push(InitialMember {
+            machine_id: ID.parse().unwrap(),
+            address: "10.0.0.1".to_owned(),
+            incarnation: claims[0].details.incarnation.clone(),
+        });
+        assert_eq!(judge(&facts).findings[0].fix, "etcdctl del /p/cluster");
+    }
+
+    #[test]
+    fn missing_facts_are_reported_as_not_checked() {
+        assert_eq!(judge(&Facts { view: Err("no etcd".to_owned()), ..facts() }).not_checked, ["no etcd"]);
+        let alone = judge(&Facts { members: Err("no agent".to_owned()), ..facts() });
+        assert_eq!((alone.findings.len(), alone.not_checked.len()), (0, 1));
+    }
+}

@@ -1,0 +1,232 @@
+//! The checks of `corediscover doctor`: common problems of a machine, and the command that fixes each.
+//!
+//! Each check has one file, with the facts that it needs and the function that judges them. Where a fact could not be
+//! read, the check reports "not checked" and the reason.
+
+pub mod address;
+pub mod clock;
+pub mod cluster;
+pub mod cluster_key;
+pub mod command_line;
+pub mod docker;
+pub mod etcd;
+pub mod files;
+pub mod gossip_port;
+pub mod identity;
+pub mod keys;
+pub mod missing_units;
+pub mod open_docker;
+pub mod other_cluster;
+pub mod ports;
+pub mod resolver;
+pub mod units;
+
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::count::counted;
+use crate::fleet::shell::quote;
+
+/// Severity of a finding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Level {
+    /// Works at present, but will fail later or for some clients.
+    Warning,
+    /// Broken, or a security hole.
+    Error,
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Warning => "warning",
+            Self::Error => "error",
+        })
+    }
+}
+
+/// One problem.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// Its severity.
+    pub level: Level,
+    /// What the operator can observe.
+    pub symptom: String,
+    /// Why it happens.
+    pub cause: String,
+    /// Shell command that repairs it. A comment at its end names the machine, if it has to run on another one.
+    pub fix: String,
+}
+
+impl Finding {
+    /// Something broken, or a security hole.
+    pub fn error(symptom: impl Into<String>, cause: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { level: Level::Error, symptom: symptom.into(), cause: cause.into(), fix: fix.into() }
+    }
+
+    /// Something that works at present.
+    pub fn warning(symptom: impl Into<String>, cause: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { level: Level::Warning, ..Self::error(symptom, cause, fix) }
+    }
+}
+
+/// Result of one check. It is fine if there are no findings and nothing was left unchecked.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Check {
+    /// Its name.
+    pub name: &'static str,
+    /// What is wrong.
+    pub findings: Vec<Finding>,
+    /// What could not be checked, and why.
+    pub not_checked: Vec<String>,
+}
+
+impl Check {
+    /// A check that had all the facts it needs.
+    pub fn of(name: &'static str, findings: Vec<Finding>) -> Self {
+        Self { name, findings, not_checked: Vec::new() }
+    }
+
+    /// A check that had none of the facts it needs.
+    pub fn not_checked(name: &'static str, why: impl Into<String>) -> Self {
+        Self { name, findings: Vec::new(), not_checked: vec![why.into()] }
+    }
+
+    /// Adds something that could not be checked.
+    #[must_use]
+    pub fn but_not(mut self, why: impl Into<String>) -> Self {
+        self.not_checked.push(why.into());
+        self
+    }
+
+    /// Whether everything was checked and nothing is wrong.
+    pub fn is_fine(&self) -> bool {
+        self.findings.is_empty() && self.not_checked.is_empty()
+    }
+}
+
+/// Results of all checks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Report {
+    /// Sources of the settings, one sentence each.
+    pub settings: Vec<String>,
+    /// The checks, in a fixed order.
+    pub checks: Vec<Check>,
+    /// What the operator should know although nothing is wrong, one sentence each.
+    pub notes: Vec<String>,
+}
+
+impl Report {
+    /// Rewrites every fix for a user who is not root: the whole line runs under sudo, not just its first command.
+    #[must_use]
+    pub fn with_sudo(mut self) -> Self {
+        for finding in self.checks.iter_mut().flat_map(|check| &mut check.findings) {
+            finding.fix = with_sudo(&finding.fix);
+        }
+        self
+    }
+
+    /// How many findings of this level there are.
+    pub fn count(&self, level: Level) -> usize {
+        let findings = self.checks.iter().flat_map(|check| &check.findings);
+        findings.filter(|finding| finding.level == level).count()
+    }
+}
+
+/// The text for the terminal: the sources of the settings, one line per check that is fine, one block per finding.
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for source in &self.settings {
+            writeln!(f, "settings: {source}")?;
+        }
+        for check in &self.checks {
+            if check.is_fine() {
+                writeln!(f, "ok: {}", check.name)?;
+            }
+            for finding in &check.findings {
+                writeln!(f, "{}: {}", finding.level, one_line(&finding.symptom))?;
+                writeln!(f, "  cause: {}", one_line(&finding.cause))?;
+                writeln!(f, "  fix: {}", finding.fix)?;
+            }
+            for why in &check.not_checked {
+                writeln!(f, "not checked: {}: {}", check.name, one_line(why))?;
+            }
+        }
+        for note in &self.notes {
+            writeln!(f, "note: {}", one_line(note))?;
+        }
+        let (errors, warnings) = (self.count(Level::Error), self.count(Level::Warning));
+        match (errors, warnings) {
+            (0, 0) => writeln!(f, "nothing is wrong"),
+            _ => writeln!(f, "{}, {}", counted(errors, "error"), counted(warnings, "warning")),
+        }
+    }
+}
+
+/// Runs the command under sudo. The comment at its end, which names the machine to run it on, stays outside the quotes.
+fn with_sudo(line: &str) -> String {
+    let (command, comment) = split_comment(line);
+    let command = format!("sudo sh -c {}", quote(command));
+    comment.map_or_else(|| command.clone(), |comment| format!("{command} # {comment}"))
+}
+
+/// Splits a command line from its comment. Inside quotes ` # ` is part of a word.
+fn split_comment(line: &str) -> (&str, Option<&str>) {
+    const MARK: &str = " # ";
+    let starts = line.match_indices(MARK).map(|(at, _)| line.split_at(at));
+    let quotes = |text: &str| text.replace(r"\'", "").matches('\'').count();
+    let mut outside = starts.filter(|(command, _)| quotes(command) % 2 == 0);
+    outside.next().map_or((line, None), |(command, comment)| (command, Some(&comment[MARK.len()..])))
+}
+
+/// Joins the lines of a message, because each item of the report has one line.
+fn one_line(text: &str) -> String {
+    text.lines().map(str::trim).collect::<Vec<_>>().join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Check, Finding, Level, Report, with_sudo};
+
+    #[test]
+    fn a_user_who_is_not_root_runs_the_whole_line_with_sudo() {
+        for (line, wanted) in [
+            ("systemctl restart a", "sudo sh -c 'systemctl restart a'"),
+            ("a && b; c # on n1", "sudo sh -c 'a && b; c' # on n1"),
+            ("rm 'a b'", r"sudo sh -c 'rm '\''a b'\'''"),
+            ("rm 'a # b' # on n1", r"sudo sh -c 'rm '\''a # b'\''' # on n1"),
+        ] {
+            assert_eq!(with_sudo(line), wanted);
+        }
+    }
+
+    #[test]
+    fn a_report_has_a_line_for_what_is_fine_and_a_block_for_each_finding() {
+        let report = Report {
+            settings: vec!["from corediscover-agent.service".to_owned()],
+            checks: vec![
+                Check::of("ports", Vec::new()),
+                Check::of("units", vec![Finding::error("it failed", "no disk", "reboot")])
+                    .but_not("the rest: why"),
+                Check::of("clock", vec![Finding::warning("late", "nobody sets it", "set it")]),
+            ],
+            notes: vec!["it has no key".to_owned()],
+        };
+        assert_eq!(
+            report.to_string(),
+            "settings: from corediscover-agent.service\nok: ports\nerror: it failed\n  cause: no disk\n  fix: reboot\n\
+             not checked: units: the rest: why\nwarning: late\n  cause: nobody sets it\n  fix: set it\n\
+             note: it has no key\n1 error, 1 warning\n"
+        );
+        assert_eq!((report.count(Level::Error), report.count(Level::Warning)), (1, 1));
+    }
+
+    #[test]
+    fn a_report_without_findings_says_so() {
+        let checks = vec![Check::not_checked("etcd", "none is named")];
+        let report = Report { settings: Vec::new(), checks, notes: Vec::new() };
+        assert_eq!(report.to_string(), "not checked: etcd: none is named\nnothing is wrong\n");
+    }
+}

@@ -1,0 +1,299 @@
+//! What to do when an agent is told to join another cluster. Two clusters cannot be merged, so machines have to move.
+//! The advice never discards the data of a cluster that has other members.
+
+use std::net::SocketAddr;
+
+use super::Finding;
+use crate::count::counted;
+use crate::fleet::shell::quote;
+use crate::key_ring::RingState;
+use crate::membership::{Locked, OtherCluster};
+
+/// What `operator reset --encrypt` is told if the next cluster has no key.
+pub const NO_KEY: &str = "none";
+/// Advice where no machine may simply move.
+const KEEP_ONE: &str = "decide which cluster to keep; then move the machines of the other one by one, the last one with its \
+                        keys (`corediscover operator export`)";
+
+/// Where this machine's agent runs. Needed for the command that moves it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Place {
+    /// The command that runs this program.
+    pub program: String,
+    /// The agent's data directory; `None` if it keeps its state in memory.
+    pub data_dir: Option<String>,
+    /// The agent's unit; `None` if something else started it.
+    pub unit: Option<String>,
+    /// Whether the unit has `--etcd`, which must then name the other cluster's etcd.
+    pub has_etcd: bool,
+}
+
+/// Only a machine that is alone may move, and only to a larger cluster.
+fn may_move(other: &OtherCluster) -> bool {
+    other.own_members <= 1 && other.members > 1
+}
+
+/// Exports keys and services. The file name has the cluster's id, so that no earlier export is overwritten.
+fn export(other: &OtherCluster, program: &str) -> String {
+    let id: String = other.own.chars().take_while(char::is_ascii_alphanumeric).collect();
+    format!("{program} operator export ~/corediscover-{id}.json")
+}
+
+/// Resets this machine, so that it joins the other cluster as a new one, with the key there. Its old data stays on the disk.
+fn reset(address: SocketAddr, encrypt: Option<&str>, program: &str, data_dir: &str) -> String {
+    let data_dir = quote(data_dir);
+    let encrypt = encrypt.map(|key| format!(" --encrypt {key}")).unwrap_or_default();
+    format!("{program} operator reset --data-dir {data_dir} --keep-services --join {address}{encrypt}")
+}
+
+/// What `operator reset --encrypt` needs, so that a machine which has spoken to another cluster can join it: `theirs` and `ours`
+/// are the keys of the two. `None`: neither has one, or the other cluster gives its own to who comes without.
+pub fn key_there(theirs: Option<&RingState>, ours: Option<&RingState>) -> Option<String> {
+    let ours = ours?;
+    let common = theirs.and_then(|theirs| theirs.ids().iter().find(|id| ours.has(**id)));
+    Some(common.map_or_else(|| NO_KEY.to_owned(), ToString::to_string))
+}
+
+/// The command that moves this machine to the other cluster. It stops if the export fails. `None` if the machine must not
+/// move, or if one command cannot do it.
+pub fn moving_command(other: &OtherCluster, place: &Place) -> Option<String> {
+    let (data_dir, unit) = (place.data_dir.as_ref()?, quote(place.unit.as_ref()?));
+    let reset = reset(other.address, other.encrypt.as_deref(), &place.program, data_dir);
+    let export = export(other, &place.program);
+    let (edit, comment) = if place.has_etcd {
+        (
+            format!("systemctl edit --full {unit} && "),
+            " # in the editor, give it the --etcd of the other cluster",
+        )
+    } else {
+        Default::default()
+    };
+    may_move(other).then(|| {
+        format!("{export} && {edit}systemctl stop {unit} && {reset}; systemctl start {unit}{comment}")
+    })
+}
+
+/// Advice for an operator whose join was refused.
+pub fn advice(other: &OtherCluster, place: &Place) -> String {
+    if !may_move(other) {
+        return KEEP_ONE.to_owned();
+    }
+    let how = "to move this machine there, after exporting its keys and services to a file";
+    match (moving_command(other, place), &place.data_dir) {
+        (Some(command), _) => format!("{how}: {command}"),
+        (None, Some(data_dir)) => format!(
+            "{how}: `{}`, stop the agent, `{}`, and start it again",
+            export(other, &place.program),
+            reset(other.address, other.encrypt.as_deref(), &place.program, data_dir)
+        ),
+        // Without a data directory, every start is a new machine.
+        (None, None) => format!(
+            "{how}: `{}`, and start the agent again with -join {}",
+            export(other, &place.program),
+            other.address
+        ),
+    }
+}
+
+/// Advice for an operator whose join was refused because of the keys. Nothing is known of the cluster there, so it only leads to
+/// a second join, which compares the two. `has_key`: whether this agent has a key. No key is on a command line.
+pub fn advice_on_keys(locked: &Locked, has_key: bool, place: &Place) -> String {
+    let Place { program, data_dir, unit, .. } = place;
+    let (address, host) = (locked.address, locked.address.ip());
+    let is_ours = locked.own.is_some() && locked.cluster == locked.own;
+    let print = format!("ssh {host} {program} keyring -print");
+    let give = format!("{program} keyring -print | ssh {host} {program} keyring -begin -");
+    if locked.own_members > 1 && !is_ours {
+        return match (&locked.cluster, locked.has_key) {
+            (Some(_), _) => KEEP_ONE.to_owned(),
+            // Clients do not tell strangers their cluster.
+            (None, true) => format!(
+                "if that is this machine's own cluster, whose key was changed while it was away, bring the key here: {print} | \
+                 {program} keyring -install -. Otherwise {KEEP_ONE}"
+            ),
+            (None, false) => {
+                format!(
+                    "if that machine belongs to this cluster, give it the key: {give}. Otherwise {KEEP_ONE}"
+                )
+            }
+        };
+    }
+    match (locked.has_key, &locked.own) {
+        (true, Some(_)) => {
+            let take = if has_key { "-install" } else { "-begin" };
+            format!(
+                "to compare the clusters, and to move there, let this machine read what is said there and ask again: {print} | \
+                 {program} keyring {take} - && {program} join {address}"
+            )
+        }
+        // What it has is worth nothing yet, so it may begin anew, and tells nobody of another key.
+        (there_is_one, None) => {
+            let (fetch, key) = if there_is_one {
+                (format!("(umask 077; {print} >cluster-key) && "), "@cluster-key")
+            } else {
+                (String::new(), NO_KEY)
+            };
+            match (data_dir, unit) {
+                (Some(data_dir), Some(unit)) => {
+                    let (reset, unit) = (reset(address, Some(key), program, data_dir), quote(unit));
+                    format!("to join: {fetch}systemctl stop {unit} && {reset}; systemctl start {unit}")
+                }
+                _ if there_is_one => format!(
+                    "bring the key here, `{print} >cluster-key`, and start the agent again with -encrypt-file cluster-key"
+                ),
+                _ => "start the agent again without a key".to_owned(),
+            }
+        }
+        (false, _) if is_ours => format!("to give that machine the cluster's key: {give}"),
+        (false, _) => format!(
+            "to compare the clusters, and to move there, let this machine speak to those without a key and ask again: {program} \
+             keyring -plain-text allow && {program} join {address}"
+        ),
+    }
+}
+
+/// The agent is configured to join another cluster.
+pub(super) fn finding(other: &OtherCluster, place: &Place) -> Finding {
+    let symptom = symptom(other);
+    let cause = "the clusters were founded separately, while they could not reach each other; two clusters cannot be merged";
+    let fix = moving_command(other, place).unwrap_or_else(|| {
+        let unit = place.unit.as_deref().unwrap_or("corediscover-agent.service");
+        format!(
+            "systemctl cat {} # tells the agent to join {}: remove that, then restart the unit",
+            quote(unit),
+            other.address.ip()
+        )
+    });
+    Finding::error(symptom, cause, fix)
+}
+
+/// The problem, for `status` and `doctor`.
+pub fn symptom(other: &OtherCluster) -> String {
+    let OtherCluster { address, cluster, members, own, own_members, .. } = other;
+    format!(
+        "this agent is told to join {address}, which is in another cluster: {cluster} with {}; ours is {own} with {}",
+        counted(*members, "member"),
+        counted(*own_members, "member")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Place, advice, advice_on_keys, finding, key_there, moving_command};
+    use crate::key_ring::{ClusterKey, KeyRing};
+    use crate::membership::{Locked, OtherCluster};
+
+    fn other(members: usize, own_members: usize) -> OtherCluster {
+        OtherCluster {
+            address: "10.0.0.3:8301".parse().unwrap(),
+            cluster: "b0000000-0000-4000-8000-000000000000".to_owned(),
+            members,
+            servers: Vec::new(),
+            own: "a0000000-0000-4000-8000-000000000000".to_owned(),
+            own_members,
+            encrypt: None,
+        }
+    }
+
+    fn place() -> Place {
+        Place {
+            program: "/opt/bin/corediscover".to_owned(),
+            data_dir: Some("/var/lib/corediscover".to_owned()),
+            unit: Some("corediscover-agent.service".to_owned()),
+            has_etcd: false,
+        }
+    }
+
+    #[test]
+    fn only_a_lone_machine_is_told_to_move_after_exporting_its_keys() {
+        let command = moving_command(&other(3, 1), &place()).unwrap();
+        assert_eq!(
+            command,
+            "/opt/bin/corediscover operator export ~/corediscover-a0000000.json && systemctl stop \
+             corediscover-agent.service && /opt/bin/corediscover operator reset --data-dir /var/lib/corediscover \
+             --keep-services --join 10.0.0.3:8301; systemctl start corediscover-agent.service"
+        );
+        for (members, own_members) in [(1, 3), (3, 3), (1, 1), (5, 2)] {
+            let other = other(members, own_members);
+            assert_eq!(moving_command(&other, &place()), None, "{members} {own_members}");
+            let finding = finding(&other, &place());
+            for text in [&finding.fix, &advice(&other, &place())] {
+                assert!(!text.contains("reset") && !text.contains("rm "), "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_machine_takes_the_key_there_along_and_no_command_shows_one() {
+        let key = |byte| ClusterKey::new(&[byte; 32]).unwrap();
+        let (mut ours, theirs) = (KeyRing::new(key(1)), KeyRing::new(key(2)));
+        assert_eq!(key_there(None, None), None);
+        assert_eq!(key_there(Some(&theirs.state()), None), None);
+        assert_eq!(key_there(None, Some(&ours.state())).as_deref(), Some("none"));
+        ours.install(key(2)).unwrap();
+        let encrypt = key_there(Some(&theirs.state()), Some(&ours.state()));
+        assert_eq!(encrypt, Some(key(2).id().to_string()));
+        let command = moving_command(&OtherCluster { encrypt, ..other(3, 1) }, &place()).unwrap();
+        assert!(command.contains(&format!(" --join 10.0.0.3:8301 --encrypt {}; ", key(2).id())), "{command}");
+        assert!(!command.contains(&key(2).to_base64()), "{command}");
+    }
+
+    #[test]
+    fn who_lacks_a_key_learns_how_to_ask_again_unless_others_depend_on_it() {
+        let own = Some("a0000000-0000-4000-8000-000000000000".to_owned());
+        let address = "10.0.0.3:8301".parse().unwrap();
+        let locked = Locked { address, has_key: true, cluster: None, own: own.clone(), own_members: 1 };
+        let told = |locked: &Locked, has_key| advice_on_keys(locked, has_key, &place());
+        let print = "ssh 10.0.0.3 /opt/bin/corediscover keyring -print";
+        for (has_key, take) in [(true, "-install"), (false, "-begin")] {
+            let command = format!(
+                ": {print} | /opt/bin/corediscover keyring {take} - && /opt/bin/corediscover join 10.0.0.3:8301"
+            );
+            let told = told(&locked, has_key);
+            assert!(told.ends_with(&command) && !told.contains("reset"), "{told}");
+        }
+        let keyless = told(&Locked { has_key: false, ..locked.clone() }, true);
+        assert!(keyless.contains("keyring -plain-text allow && "), "{keyless}");
+        let new = told(&Locked { own: None, ..locked.clone() }, true);
+        assert!(new.contains(" --join 10.0.0.3:8301 --encrypt @cluster-key; systemctl start "), "{new}");
+        let new = told(&Locked { own: None, has_key: false, ..locked.clone() }, true);
+        assert!(new.starts_with("to join: systemctl stop ") && new.contains(" --encrypt none; "), "{new}");
+        let several = Locked { own_members: 3, ..locked };
+        let unknown = told(&several, true);
+        assert!(
+            unknown.starts_with("if that is ") && unknown.contains("Otherwise decide which"),
+            "{unknown}"
+        );
+        let other = Locked { cluster: Some("b0000000".to_owned()), ..several.clone() };
+        assert!(!told(&other, true).contains("keyring"), "the others would have to take the key too");
+        let same = Locked { cluster: own, ..several };
+        assert!(told(&same, true).contains(" -install - "), "it has missed a change of the key");
+    }
+
+    #[test]
+    fn a_unit_with_etcd_is_edited_before_its_machine_moves() {
+        let command = moving_command(&other(3, 1), &Place { has_etcd: true, ..place() }).unwrap();
+        let steps = [
+            "operator export",
+            "systemctl edit --full",
+            "systemctl stop",
+            "operator reset",
+            "systemctl start",
+        ];
+        let found: Vec<usize> = steps.iter().map(|step| command.find(step).unwrap()).collect();
+        assert!(found.is_sorted() && command.contains(" # in the editor, give it the --etcd "), "{command}");
+    }
+
+    #[test]
+    fn without_a_unit_the_operator_is_told_to_stop_the_agent() {
+        let place = Place { unit: None, ..place() };
+        let told = advice(&other(3, 1), &place);
+        assert!(
+            told.contains("stop the agent, `/opt/bin/corediscover operator reset --data-dir /var/lib/"),
+            "{told}"
+        );
+        let told = advice(&other(3, 1), &Place { data_dir: None, ..place.clone() });
+        assert!(told.ends_with("start the agent again with -join 10.0.0.3:8301"), "{told}");
+        assert!(!finding(&other(3, 1), &place).fix.contains("reset"));
+    }
+}

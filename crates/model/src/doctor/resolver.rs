@@ -1,0 +1,391 @@
+//! Whether this machine's programs and its containers can resolve names in the cluster's domain.
+
+use std::net::IpAddr;
+
+use super::{Check, Finding};
+use crate::resolved::docker::DAEMON_FILE;
+use crate::resolved::firewall::Firewall;
+use crate::resolved::{KEEP_SERVERS, LINK_ADDRESS, PACKAGES, RESOLVER};
+
+/// The check's name.
+pub const NAME: &str = "resolved";
+/// Tells the resolver to ask the agent.
+const APPLY_BY_UNIT: &str = "systemctl restart corediscover-resolved.service";
+/// The C library must read this file to use systemd-resolved.
+const STUB: &str = "/run/systemd/resolve/stub-resolv.conf";
+
+/// Outcome of a DNS query.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Answer {
+    /// The name has an address.
+    Found,
+    /// The server says that the name does not exist.
+    Unknown,
+    /// An error from the server, or the query could not be sent.
+    Failed(String),
+    /// No answer, for this reason.
+    Silent(String),
+}
+
+/// Outcome of a query from inside a container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Inside {
+    /// The container's name.
+    pub container: String,
+    /// The DNS server that the container asks.
+    pub server: IpAddr,
+    /// The outcome.
+    pub answer: Answer,
+    /// The resolver's own answer, if the container asks Docker's built-in DNS server and that did not find the name.
+    pub behind: Option<Answer>,
+}
+
+/// The facts for this check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Facts {
+    /// The name that was queried.
+    pub name: String,
+    /// Whether systemd-resolved is running.
+    pub runs: bool,
+    /// Whether it is configured to ask the agent.
+    pub applied: bool,
+    /// Answer of the agent.
+    pub agent: Answer,
+    /// Answer of systemd-resolved.
+    pub resolver: Answer,
+    /// Answer of the C library, as programs get it, or why it was not asked.
+    pub library: Result<Answer, String>,
+    /// Answer of systemd-resolved at the address for containers; `None` if it does not serve them.
+    pub for_containers: Option<Answer>,
+    /// Answer inside a running container, or why it is not known.
+    pub inside: Result<Inside, String>,
+    /// Whether systemd-resolved is installed.
+    pub installed: bool,
+    /// Whether Docker is installed.
+    pub docker: bool,
+    /// Whether the unit shall make the resolver serve containers.
+    pub wanted: bool,
+    /// Whether Docker gives containers the resolver's address.
+    pub told: bool,
+    /// The error of the unit's last start.
+    pub said: Option<String>,
+    /// The firewall that filters incoming queries.
+    pub firewall: Firewall,
+    /// Whether the unit that configures the resolver is installed.
+    pub unit: bool,
+    /// The command that configures the resolver without the unit.
+    pub apply: String,
+    /// The command that says why the agent does not have the name.
+    pub explain: String,
+}
+
+/// Judges the facts.
+pub fn judge(facts: &Facts) -> Check {
+    let mut findings = Vec::new();
+    let apply = if facts.unit { APPLY_BY_UNIT.to_owned() } else { facts.apply.clone() };
+    let name = &facts.name;
+    if !facts.runs {
+        findings.push(Finding::error(
+            if facts.installed {
+                "systemd-resolved is not running"
+            } else {
+                "systemd-resolved is not installed"
+            },
+            "without it, programs on this machine cannot resolve names in the cluster's domain",
+            if facts.installed {
+                format!(
+                    "{KEEP_SERVERS} && systemctl enable --now {RESOLVER} && ln -sf {STUB} /etc/resolv.conf"
+                )
+            } else {
+                format!("{KEEP_SERVERS} && apt-get update && apt-get install -y {PACKAGES} && {apply}")
+            },
+        ));
+    } else if !facts.applied {
+        findings.push(Finding::error(
+            format!("programs on this machine cannot resolve {name}"),
+            "systemd-resolved is not configured to ask the agent",
+            apply.clone(),
+        ));
+    } else if let Some(agent) = told(&facts.agent) {
+        let (cause, fix) = if facts.agent == Answer::Unknown {
+            ("it has not found a server yet, or ACLs hide the servers from DNS", facts.explain.as_str())
+        } else {
+            (
+                "it is not running, or its DNS listens on another address",
+                "systemctl restart corediscover-agent.service",
+            )
+        };
+        findings.push(Finding::error(format!("the agent cannot resolve {name}: {agent}"), cause, fix));
+    } else if let Some(resolver) = told(&facts.resolver) {
+        findings.push(Finding::error(
+            format!("systemd-resolved cannot resolve {name}: {resolver}"),
+            "the agent can; the resolver asks another DNS server, or lost its settings",
+            apply.clone(),
+        ));
+    } else if let Ok(library) = &facts.library
+        && let Some(library) = told(library)
+    {
+        findings.push(Finding::error(
+            format!("programs on this machine cannot resolve {name}: {library}"),
+            format!(
+                "systemd-resolved can, but /etc/resolv.conf does not point to it (it should be a link to {STUB})"
+            ),
+            format!("{KEEP_SERVERS} && systemctl restart {RESOLVER} && ln -sf {STUB} /etc/resolv.conf"),
+        ));
+    }
+    let mut check = Check::of(NAME, findings);
+    if let (Err(why), true) = (&facts.library, check.findings.is_empty()) {
+        check = check.but_not(format!("the answer that programs get: {why}"));
+    }
+    containers(facts, &apply, check)
+}
+
+fn containers(facts: &Facts, apply: &str, mut check: Check) -> Check {
+    // Containers fail for the same reason as the machine's programs. One finding is enough.
+    if !check.findings.is_empty() {
+        return check.but_not("containers: the machine itself cannot resolve names");
+    }
+    let name = &facts.name;
+    let serve = if facts.unit { apply.to_owned() } else { format!("{apply} --docker") };
+    if let Some(said) = facts.for_containers.as_ref().and_then(told) {
+        check.findings.push(Finding::error(
+            format!("containers cannot resolve {name}: {said}"),
+            "systemd-resolved does not answer on the address that containers ask",
+            serve,
+        ));
+        return check;
+    }
+    if facts.for_containers.is_none() && facts.wanted && facts.docker {
+        check.findings.push(Finding::error(
+            format!("containers cannot resolve {name}: systemd-resolved does not serve them"),
+            said_or(facts, "the unit was stopped too early, or started before Docker was installed"),
+            after_said(facts, serve),
+        ));
+        return check;
+    }
+    if facts.for_containers.is_some() && !facts.told && facts.docker {
+        check.findings.push(Finding::error(
+            format!("new containers cannot resolve {name}: Docker does not give them the DNS server {LINK_ADDRESS}"),
+            said_or(facts, &format!("`dns` of {DAEMON_FILE} does not have it as the first server: the file was changed later")),
+            after_said(facts, format!("{serve} && systemctl restart docker.service")),
+        ));
+        return check;
+    }
+    match &facts.inside {
+        Err(why) => check.but_not(format!("from inside a container: {why}")),
+        Ok(inside) => {
+            check.findings.extend(judge_inside(facts, inside));
+            check
+        }
+    }
+}
+
+/// The error of the unit's last start, or else the usual cause.
+fn said_or(facts: &Facts, usually: &str) -> String {
+    facts.said.as_ref().map_or_else(|| usually.to_owned(), |said| format!("the unit says `{said}`"))
+}
+
+/// If the unit failed, its error has to be solved before the fix can work.
+fn after_said(facts: &Facts, fix: String) -> String {
+    if facts.said.is_some() { format!("{fix} # after solving the cause above") } else { fix }
+}
+
+fn judge_inside(facts: &Facts, inside: &Inside) -> Option<Finding> {
+    let said = told(&inside.answer)?;
+    let (name, container) = (&facts.name, &inside.container);
+    let symptom = format!("the container {container} cannot resolve {name}: {said}");
+    // The resolver's address answers the machine itself, as checked before. Silence for containers means a firewall.
+    let ours = if inside.server == LINK_ADDRESS { Some(&inside.answer) } else { inside.behind.as_ref() };
+    if let Some(Answer::Silent(_)) = ours {
+        let kept = facts.firewall.kept().map_or_else(String::new, |how| format!("; after the fix, {how}"));
+        return Some(Finding::error(
+            symptom,
+            format!(
+                "this machine's firewall drops DNS queries from containers: the resolver answers the machine \
+                 itself{kept}"
+            ),
+            facts.firewall.allow(),
+        ));
+    }
+    let server = inside.server;
+    Some(Finding::error(
+        symptom,
+        format!(
+            "it asks {server}; the container or Docker itself has not been restarted since Docker got our resolver's address"
+        ),
+        format!("systemctl restart docker.service && docker restart {container}"),
+    ))
+}
+
+fn told(answer: &Answer) -> Option<String> {
+    match answer {
+        Answer::Found => None,
+        Answer::Unknown => Some("no such name".to_owned()),
+        Answer::Failed(reason) | Answer::Silent(reason) => Some(reason.clone()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Answer, Facts, Inside, judge};
+    use crate::resolved::KEEP_SERVERS;
+    use crate::resolved::firewall::Firewall;
+
+    fn facts() -> Facts {
+        let inside = Inside {
+            container: "cache".to_owned(),
+            server: "169.254.53.1".parse().unwrap(),
+            answer: Answer::Found,
+            behind: None,
+        };
+        Facts {
+            name: "consul.service.consul".to_owned(),
+            runs: true,
+            applied: true,
+            agent: Answer::Found,
+            resolver: Answer::Found,
+            library: Ok(Answer::Found),
+            for_containers: Some(Answer::Found),
+            inside: Ok(inside),
+            installed: true,
+            docker: true,
+            wanted: true,
+            told: true,
+            said: None,
+            firewall: Firewall::Iptables,
+            unit: true,
+            apply: "/opt/bin/corediscover resolved apply --dns-port 53".to_owned(),
+            explain: "/opt/bin/corediscover explain consul".to_owned(),
+        }
+    }
+
+    fn failed() -> Answer {
+        Answer::Failed("refused".to_owned())
+    }
+
+    #[test]
+    fn names_that_every_step_resolves_are_fine() {
+        assert!(judge(&facts()).is_fine());
+    }
+
+    #[test]
+    fn only_the_first_broken_step_is_reported() {
+        for (broken, cause, fix) in [
+            (Facts { runs: false, resolver: failed(), ..facts() }, "without it", KEEP_SERVERS),
+            (
+                Facts { applied: false, resolver: failed(), ..facts() },
+                "is not configured",
+                "systemctl restart corediscover-resolved",
+            ),
+            (
+                Facts { agent: failed(), resolver: failed(), ..facts() },
+                "is not running",
+                "systemctl restart corediscover-agent",
+            ),
+            (
+                Facts { agent: Answer::Unknown, resolver: Answer::Unknown, ..facts() },
+                "ACLs hide the servers",
+                "/opt/bin/corediscover explain consul",
+            ),
+            (
+                Facts { resolver: Answer::Unknown, ..facts() },
+                "another DNS server",
+                "systemctl restart corediscover-resolved",
+            ),
+            (Facts { library: Ok(Answer::Unknown), ..facts() }, "/etc/resolv.conf", KEEP_SERVERS),
+        ] {
+            let found = judge(&broken);
+            let [finding] = &found.findings[..] else { panic!("{found:?}") };
+            assert!(finding.cause.contains(cause) && finding.fix.starts_with(fix), "{finding:?}");
+        }
+    }
+
+    #[test]
+    fn containers_are_checked_if_the_machine_itself_resolves_names() {
+        let found = judge(&Facts { for_containers: Some(failed()), ..facts() });
+        assert!(found.findings[0].symptom.starts_with("containers cannot resolve"), "{found:?}");
+        let Ok(inside) = facts().inside else { panic!() };
+        let found = judge(&Facts { inside: Ok(Inside { answer: Answer::Unknown, ..inside }), ..facts() });
+        assert_eq!(found.findings[0].fix, "systemctl restart docker.service && docker restart cache");
+        let found = judge(&Facts { inside: Err("no container runs".to_owned()), ..facts() });
+        assert_eq!(found.not_checked, ["from inside a container: no container runs"]);
+    }
+
+    #[test]
+    fn a_missing_resolver_is_installed() {
+        let found = judge(&Facts { runs: false, installed: false, resolver: failed(), ..facts() });
+        let [finding] = &found.findings[..] else { panic!("{found:?}") };
+        assert_eq!(finding.symptom, "systemd-resolved is not installed");
+        for part in [
+            "/etc/systemd/resolved.conf.d",
+            "apt-get install -y systemd-resolved libnss-resolve && systemctl restart corediscover-resolved.service",
+        ] {
+            assert!(finding.fix.contains(part), "{}", finding.fix);
+        }
+    }
+
+    #[test]
+    fn containers_that_should_be_served_but_are_not_are_reported() {
+        let unserved = Facts { for_containers: None, inside: Err("not told".to_owned()), ..facts() };
+        let found = judge(&unserved);
+        let [finding] = &found.findings[..] else { panic!("{found:?}") };
+        assert!(finding.symptom.starts_with("containers cannot resolve"), "{finding:?}");
+        assert_eq!(finding.fix, "systemctl restart corediscover-resolved.service");
+        let said = "error: dockerd runs with --dns; hint: take --dns out";
+        let found = judge(&Facts { said: Some(said.to_owned()), ..unserved.clone() });
+        assert!(
+            found.findings[0].cause.contains(said) && found.findings[0].fix.contains(" # after"),
+            "{found:?}"
+        );
+        // Serving containers is switched off, or there is no Docker.
+        assert_eq!(judge(&Facts { wanted: false, ..unserved.clone() }).findings, []);
+        assert_eq!(judge(&Facts { docker: false, ..unserved }).findings, []);
+    }
+
+    #[test]
+    fn a_docker_that_lost_the_dns_setting_is_found_even_if_old_containers_still_work() {
+        let found = judge(&Facts { told: false, ..facts() });
+        let [finding] = &found.findings[..] else { panic!("{found:?}") };
+        assert!(finding.cause.contains("/etc/docker/daemon.json"), "{finding:?}");
+        assert_eq!(
+            finding.fix,
+            "systemctl restart corediscover-resolved.service && systemctl restart docker.service"
+        );
+        // If Docker is missing, there are no containers to serve.
+        let none = Facts { told: false, docker: false, inside: Err("no Docker".to_owned()), ..facts() };
+        assert_eq!(judge(&none).findings, []);
+    }
+
+    #[test]
+    fn silence_for_containers_only_is_blamed_on_the_firewall() {
+        let Ok(inside) = facts().inside else { panic!() };
+        let silent = Answer::Silent("no answer from 169.254.53.1:53".to_owned());
+        let behind = Facts { inside: Ok(Inside { answer: silent.clone(), ..inside.clone() }), ..facts() };
+        // In a user-defined network, containers ask Docker's built-in DNS server. That one asks our resolver.
+        let docker = "127.0.0.11".parse().unwrap();
+        let asks_docker = |behind| Facts {
+            inside: Ok(Inside { server: docker, answer: failed(), behind, ..inside.clone() }),
+            ..facts()
+        };
+        for firewall in [Firewall::Ufw, Firewall::Iptables] {
+            for behind in [behind.clone(), asks_docker(Some(silent.clone()))] {
+                let found = judge(&Facts { firewall: firewall.clone(), ..behind });
+                let [finding] = &found.findings[..] else { panic!("{found:?}") };
+                assert!(finding.cause.contains("firewall") && finding.fix == firewall.allow(), "{finding:?}");
+            }
+        }
+        let found = judge(&asks_docker(Some(Answer::Found)));
+        assert!(found.findings[0].fix.starts_with("systemctl restart docker.service"), "{found:?}");
+        // Our firewall does not matter for a container that asks another DNS server.
+        let server = "10.0.0.2".parse().unwrap();
+        let found =
+            judge(&Facts { inside: Ok(Inside { server, answer: silent, ..inside.clone() }), ..facts() });
+        assert!(found.findings[0].fix.starts_with("systemctl restart docker.service"), "{found:?}");
+    }
+
+    #[test]
+    fn without_the_unit_the_fix_names_the_dns_port() {
+        let found = judge(&Facts { applied: false, unit: false, ..facts() });
+        assert_eq!(found.findings[0].fix, "/opt/bin/corediscover resolved apply --dns-port 53");
+    }
+}

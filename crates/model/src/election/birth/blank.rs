@@ -1,0 +1,122 @@
+//! Founding a cluster, for a machine whose disk belongs to none: freezing the list of first servers, binding to it, and
+//! replacing a list that cannot complete.
+
+use std::time::Duration;
+
+use super::{Action, Birth, Probe};
+use crate::election::certificate::{self, Certificate};
+use crate::election::claim::{Claim, Revision, View};
+use crate::election::record::RecordedRole;
+use crate::election::waiting::Waiting;
+use crate::names::ClusterId;
+
+impl Birth {
+    /// For a store without a certificate, and a disk that belongs to no cluster.
+    pub(super) fn act_on_empty_store(
+        &mut self,
+        random: u128,
+        view: &View,
+        claimed: bool,
+        actions: &mut Vec<Action>,
+    ) -> Option<Waiting> {
+        let peers = self.local.peers.len();
+        match self.probe {
+            Probe::NotYet if peers > 0 => {
+                self.probe = Probe::Running;
+                actions.push(Action::Probe(self.local.peers.clone()));
+                return Some(Waiting::Probe { peers });
+            }
+            Probe::Running => return Some(Waiting::Probe { peers }),
+            Probe::NotYet | Probe::Nobody => {}
+        }
+        if let Some(member) = view.claims.iter().find(|claim| !claim.is_blank()) {
+            return Some(Waiting::Restore { member: member.clone() });
+        }
+        if !claimed {
+            return self.waiting.clone();
+        }
+        if let Ok(certificate) =
+            certificate::freeze(&view.claims, self.me.expect, ClusterId::from_random(random))
+        {
+            let certificate = certificate.with_key(&view.claims, self.me.key.as_ref());
+            self.create(certificate, actions);
+            return self.waiting.clone();
+        }
+        Some(Waiting::Machines { have: view.claims.len(), expect: self.me.expect })
+    }
+
+    /// For a certificate that has not formed yet, and a disk that is not bound to it.
+    pub(super) fn act_on_birth(
+        &mut self,
+        now: Duration,
+        random: u128,
+        view: &View,
+        (stored, revision): (&Certificate, Revision),
+        claimed: bool,
+        actions: &mut Vec<Action>,
+    ) -> Option<Waiting> {
+        if stored.member(&self.me.incarnation).is_some() {
+            #[cfg(any(test, feature = "testing"))]
+            let bound = histories::mutants::is(histories::mutants::Mutant::StaleBirthList)
+                || stored.bound.contains(&self.me.incarnation);
+            #[cfg(not(any(test, feature = "testing")))]
+            let bound = stored.bound.contains(&self.me.incarnation);
+            if bound {
+                self.stalled_since = None;
+                self.enter_certificate(view, stored, RecordedRole::Server, actions);
+                return None;
+            }
+            // If most servers of the list are gone, it has to be replaced. Binding to it would make that harder.
+            if claimed && stored.alive(view).count() >= stored.majority() {
+                self.stalled_since = None;
+                if let Ok(bound) = certificate::bind(stored, &self.me.incarnation) {
+                    self.swap(revision, bound, actions);
+                }
+                return Some(birth(stored, view));
+            }
+        }
+        if !claimed {
+            return Some(birth(stored, view));
+        }
+        Some(self.watch_birth(now, random, view, (stored, revision), actions))
+    }
+
+    /// Replaces a list whose majority has been missing for long enough.
+    pub(super) fn watch_birth(
+        &mut self,
+        now: Duration,
+        random: u128,
+        view: &View,
+        (stored, revision): (&Certificate, Revision),
+        actions: &mut Vec<Action>,
+    ) -> Waiting {
+        if stored.alive(view).count() >= stored.majority() {
+            self.stalled_since = None;
+            return birth(stored, view);
+        }
+        if stored.can_be_closed().is_err() {
+            let missing = stored.initial.iter().filter(|member| !view.is_alive(&member.incarnation));
+            let missing = missing.map(|member| member.machine_id.clone()).collect();
+            return Waiting::Stuck { certificate: stored.clone(), missing };
+        }
+        let since = match self.stalled_since {
+            Some((epoch, since)) if epoch == stored.epoch => since,
+            _ => {
+                self.stalled_since = Some((stored.epoch, now));
+                now
+            }
+        };
+        let foreign_member = view.claims.iter().any(Claim::is_member);
+        if !foreign_member
+            && now.saturating_sub(since) >= self.patience.stall
+            && let Ok(next) = certificate::replace(stored, &view.claims, ClusterId::from_random(random))
+        {
+            self.swap(revision, next, actions);
+        }
+        birth(stored, view)
+    }
+}
+
+fn birth(certificate: &Certificate, view: &View) -> Waiting {
+    Waiting::Birth { certificate: certificate.clone(), alive: certificate.alive(view).count() }
+}

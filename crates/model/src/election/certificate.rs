@@ -1,0 +1,295 @@
+//! The birth certificate and its transitions. Each transition is a pure function from the old certificate to the new one.
+//! `bootstrap` writes the result by compare-and-swap; if another machine was faster, it reads the store again and decides anew.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::claim::{Claim, Incarnation, View};
+use crate::key_ring::{ClusterKey, KeyRing};
+use crate::names::{ClusterId, MachineId};
+
+/// Most replacements of one birth. Each takes a stall of several seconds, so after this many something else is wrong.
+/// Also limits the certificate's list of closed clusters (36 bytes each).
+pub const EPOCHS_MAX: u64 = 1000;
+
+/// One of the first servers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InitialMember {
+    /// Its machine-id.
+    pub machine_id: MachineId,
+    /// Identifies its data directory; the raft node id derives from it.
+    pub incarnation: Incarnation,
+    /// Its advertised address.
+    pub address: String,
+}
+
+impl InitialMember {
+    fn of(claim: &Claim) -> Self {
+        Self {
+            machine_id: claim.machine_id.clone(),
+            incarnation: claim.details.incarnation.clone(),
+            address: claim.address.clone(),
+        }
+    }
+}
+
+/// The birth certificate: the JSON value of `<prefix>/cluster`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Certificate {
+    /// The cluster's id.
+    pub cluster_id: ClusterId,
+    /// 1 for the first list; each replacement of a stalled birth adds one.
+    pub epoch: u64,
+    /// The expected number of first servers.
+    pub expect: usize,
+    /// The first servers. Only they may initialise raft, all with this same list.
+    pub initial: Vec<InitialMember>,
+    /// The incarnations that have promised to initialise raft with this list. Before the cluster has formed, only these run raft.
+    pub bound: BTreeSet<Incarnation>,
+    /// Whether the cluster has committed a log entry. From then on, the list of first servers no longer matters.
+    pub formed: bool,
+    /// Clusters of earlier epochs. They can never commit a log entry.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub closed: Vec<ClusterId>,
+    /// The cluster's keys. Only in the store: on disk they have a file of their own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_ring: Option<KeyRing>,
+}
+
+/// Why a transition is not possible now.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Impossible {
+    /// Not enough machines without a cluster have a claim.
+    #[error("{have} of {expect} machines have a claim")]
+    TooFewClaims {
+        /// Number of such machines.
+        have: usize,
+        /// Number of machines needed.
+        expect: usize,
+    },
+    /// The incarnation is not one of the first servers.
+    #[error("not on the birth list")]
+    NotInitial,
+    /// The cluster has formed, so its list cannot change any more.
+    #[error("the cluster has formed")]
+    Formed,
+    /// A majority of the list is bound. It may commit at any time, so it cannot be closed.
+    #[error("{bound} of {members} machines of the birth list are bound, which is a majority")]
+    MayCommit {
+        /// Number of bound machines.
+        bound: usize,
+        /// Number of machines on the list.
+        members: usize,
+    },
+    /// See [`EPOCHS_MAX`].
+    #[error("the birth was replaced {EPOCHS_MAX} times")]
+    TooManyEpochs,
+}
+
+impl Certificate {
+    /// Number of first servers that make a majority.
+    pub fn majority(&self) -> usize {
+        self.initial.len() / 2 + 1
+    }
+
+    /// The first server with this incarnation.
+    pub fn member(&self, incarnation: &Incarnation) -> Option<&InitialMember> {
+        self.initial.iter().find(|member| member.incarnation == *incarnation)
+    }
+
+    /// The first servers that have a claim now.
+    pub fn alive<'a>(&'a self, view: &'a View) -> impl Iterator<Item = &'a InitialMember> {
+        self.initial.iter().filter(|member| view.is_alive(&member.incarnation))
+    }
+
+    /// Whether this list can still be closed: not formed, and no majority is bound.
+    pub fn can_be_closed(&self) -> Result<(), Impossible> {
+        if self.formed {
+            return Err(Impossible::Formed);
+        }
+        if self.bound.len() >= self.majority() {
+            return Err(Impossible::MayCommit { bound: self.bound.len(), members: self.initial.len() });
+        }
+        Ok(())
+    }
+
+    /// Gives the cluster a key, if all machines that claim know what to do with it.
+    #[must_use]
+    pub fn with_key(self, claims: &[Claim], key: Option<&ClusterKey>) -> Self {
+        let key = key.filter(|_| claims.iter().all(Claim::knows_keys));
+        Self { key_ring: key.cloned().map(KeyRing::new), ..self }
+    }
+
+    /// The certificate as it is kept on disk and shown.
+    #[must_use]
+    pub fn without_keys(&self) -> Self {
+        Self { key_ring: None, ..self.clone() }
+    }
+
+    fn closed_with_this(&self) -> Vec<ClusterId> {
+        let mut closed = self.closed.clone();
+        closed.push(self.cluster_id.clone());
+        closed
+    }
+}
+
+/// *freeze*: the `expect` oldest claims of machines without a cluster become the list of epoch 1.
+///
+/// # Errors
+/// [`Impossible::TooFewClaims`].
+pub fn freeze(claims: &[Claim], expect: usize, fresh: ClusterId) -> Result<Certificate, Impossible> {
+    let initial = first(claims.iter().filter(|claim| claim.is_blank()), expect)?;
+    Ok(Certificate {
+        cluster_id: fresh,
+        epoch: 1,
+        expect,
+        initial,
+        bound: BTreeSet::new(),
+        formed: false,
+        closed: Vec::new(),
+        key_ring: None,
+    })
+}
+
+/// *bind*: a machine promises to initialise raft with this list and no other.
+///
+/// # Errors
+/// When the machine is not on the list, or when the cluster has formed: then it may no longer initialise raft.
+pub fn bind(certificate: &Certificate, incarnation: &Incarnation) -> Result<Certificate, Impossible> {
+    if certificate.formed {
+        return Err(Impossible::Formed);
+    }
+    if certificate.member(incarnation).is_none() {
+        return Err(Impossible::NotInitial);
+    }
+    let mut certificate = certificate.clone();
+    certificate.bound.insert(incarnation.clone());
+    Ok(certificate)
+}
+
+/// *form*: the cluster has committed a log entry.
+pub fn form(certificate: &Certificate) -> Certificate {
+    Certificate { formed: true, ..certificate.clone() }
+}
+
+/// *replace*: closes a stalled list and opens the next one, with a new cluster id.
+///
+/// Safe, because a list without a bound majority cannot commit: unbound machines do not run raft for it, and after this
+/// compare-and-swap no machine can bind to it.
+///
+/// # Errors
+/// When the list may commit, or not enough machines have a claim.
+pub fn replace(
+    certificate: &Certificate,
+    claims: &[Claim],
+    fresh: ClusterId,
+) -> Result<Certificate, Impossible> {
+    certificate.can_be_closed()?;
+    if certificate.epoch >= EPOCHS_MAX {
+        return Err(Impossible::TooManyEpochs);
+    }
+    // The list of a cluster with a key has no machines that could not use it.
+    let claims = claims.iter().filter(|claim| certificate.key_ring.is_none() || claim.knows_keys());
+    let candidates = claims.filter(|claim| match &claim.details.cluster {
+        None => true,
+        // Bound to a list that was closed earlier, or is closed by this change.
+        Some(tag) => {
+            !tag.formed && (tag.id == certificate.cluster_id || certificate.closed.contains(&tag.id))
+        }
+    });
+    Ok(Certificate {
+        cluster_id: fresh,
+        epoch: certificate.epoch + 1,
+        expect: certificate.expect,
+        initial: first(candidates, certificate.expect)?,
+        bound: BTreeSet::new(),
+        formed: false,
+        closed: certificate.closed_with_this(),
+        key_ring: certificate.key_ring.clone(),
+    })
+}
+
+/// *restore*: the leader of a formed cluster writes its certificate again, because the store has lost it.
+///
+/// `stored` is another certificate in its place, if there is one. It is replaced only if it can be closed.
+///
+/// # Errors
+/// When the stored certificate has formed or may still form: then there are two clusters, and both must stay.
+pub fn restore(stored: Option<&Certificate>, own: &Certificate) -> Result<Certificate, Impossible> {
+    let mut restored = form(own);
+    if let Some(stored) = stored {
+        stored.can_be_closed()?;
+        restored.epoch = restored.epoch.max(stored.epoch) + 1;
+        restored.closed.extend(stored.closed_with_this());
+    }
+    Ok(restored)
+}
+
+/// *reopen*: a machine that is bound to a list writes its certificate again, because the store lost it before the cluster formed.
+///
+/// It is not known any more which machines were bound. A machine that claims without a cluster was not. All others count as
+/// bound, so that a list which may have committed is not closed.
+pub fn reopen(own: &Certificate, view: &View) -> Certificate {
+    let is_blank = |member: &&InitialMember| {
+        let mut claims = view.claims.iter().filter(|claim| claim.details.incarnation == member.incarnation);
+        claims.any(Claim::is_blank)
+    };
+    let bound = own.initial.iter().filter(|member| !is_blank(member));
+    Certificate { bound: bound.map(|member| member.incarnation.clone()).collect(), ..own.clone() }
+}
+
+/// *succeed*: the cluster lost its quorum for good, and an operator founded its successor with a surviving server. The old id
+/// is closed, so that servers which come back with it learn that they are outdated.
+pub fn succeed(stored: &Certificate, successor: &ClusterId) -> Certificate {
+    Certificate {
+        cluster_id: successor.clone(),
+        epoch: stored.epoch.saturating_add(1),
+        closed: stored.closed_with_this(),
+        ..form(stored)
+    }
+}
+
+/// Whether `successor` and the cluster of `own` succeed the same cluster: two survivors have founded one successor each, and the
+/// agent has joined the other one. Clusters that `own` has closed do not count, because they are older.
+pub fn has_twin(own: &Certificate, successor: &ClusterId, predecessors: &[ClusterId]) -> bool {
+    !own.closed.contains(successor) && own.closed.iter().any(|closed| predecessors.contains(closed))
+}
+
+fn first<'a>(
+    claims: impl Iterator<Item = &'a Claim>,
+    expect: usize,
+) -> Result<Vec<InitialMember>, Impossible> {
+    let mut claims: Vec<&Claim> = claims.collect();
+    claims.sort_by(|one, other| (one.created, &one.machine_id).cmp(&(other.created, &other.machine_id)));
+    if claims.len() < expect || expect == 0 {
+        return Err(Impossible::TooFewClaims { have: claims.len(), expect });
+    }
+    Ok(claims.into_iter().take(expect).map(InitialMember::of).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Certificate, has_twin, succeed};
+    use crate::names::ClusterId;
+
+    #[test]
+    fn two_successors_of_one_cluster_are_twins_unless_one_has_closed_the_other() {
+        let [first, ours, twin, stranger] = [1, 2, 3, 4].map(ClusterId::from_random);
+        let born = Certificate {
+            cluster_id: first.clone(),
+            epoch: 1,
+            expect: 3,
+            initial: Vec::new(),
+            bound: std::collections::BTreeSet::new(),
+            formed: true,
+            closed: Vec::new(),
+            key_ring: None,
+        };
+        let own = succeed(&born, &ours);
+        assert!(has_twin(&own, &twin, std::slice::from_ref(&first)));
+        assert!(!has_twin(&own, &twin, std::slice::from_ref(&stranger)));
+        let healed = succeed(&own, &twin);
+        assert!(!has_twin(&healed, &ours, std::slice::from_ref(&first)), "`ours` is closed");
+    }
+}

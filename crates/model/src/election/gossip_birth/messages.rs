@@ -1,0 +1,169 @@
+//! The messages between servers that found a cluster by gossip, and the events and actions of each server.
+
+use serde::{Deserialize, Serialize};
+
+use crate::election::certificate::{Certificate, InitialMember};
+use crate::election::claim::Incarnation;
+use crate::names::{ClusterId, MachineId};
+
+/// A server as gossip shows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SeenServer {
+    /// Its raft node id.
+    pub node_id: u64,
+    /// Its name.
+    pub name: String,
+    /// Identifies its data directory.
+    pub incarnation: Incarnation,
+    /// Its RPC address.
+    pub address: String,
+    /// Its expected number of first servers (`-bootstrap-expect`), if it has one.
+    pub expect: Option<usize>,
+    /// The formed cluster that it belongs to.
+    pub cluster: Option<ClusterId>,
+}
+
+impl SeenServer {
+    pub(super) fn member(&self) -> Option<InitialMember> {
+        let machine_id: Result<MachineId, _> = self.name.parse();
+        // A node name may contain characters that a machine-id may not, such as spaces. Then the incarnation is used.
+        let machine_id = machine_id.or_else(|_| self.incarnation.as_str().parse()).ok()?;
+        Some(InitialMember {
+            machine_id,
+            incarnation: self.incarnation.clone(),
+            address: self.address.clone(),
+        })
+    }
+}
+
+/// The state that a server keeps on disk.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BirthRecord {
+    /// The accepted certificate, unless another server has refused it since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accepted: Option<Certificate>,
+    /// Whether all its servers have accepted it.
+    #[serde(default)]
+    pub born: bool,
+    /// No other certificate with this number (epoch) or a lower one will be accepted.
+    #[serde(default)]
+    pub refused_through: u64,
+    /// The formed cluster that this disk belongs to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterId>,
+}
+
+/// A request from one server to another.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BirthRequest {
+    /// Accept this certificate.
+    Accept {
+        /// The proposed certificate.
+        certificate: Certificate,
+        /// The server that proposes it.
+        proposer: Incarnation,
+        /// The receiver. Another incarnation at the same address must not answer.
+        to: Incarnation,
+    },
+    /// Confirm that you have accepted this certificate, or refuse it for good.
+    Settle {
+        /// The certificate.
+        certificate: Certificate,
+        /// The receiver.
+        to: Incarnation,
+    },
+    /// The proposer gives up its own proposal, which can therefore never succeed.
+    Withdraw {
+        /// The withdrawn certificate.
+        certificate: Certificate,
+        /// The receiver.
+        to: Incarnation,
+    },
+    /// All servers have accepted the certificate.
+    Proclaim {
+        /// The certificate.
+        certificate: Certificate,
+        /// The receiver.
+        to: Incarnation,
+    },
+}
+
+/// The reply to a request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BirthReply {
+    /// The certificate is accepted, and this is on disk.
+    Accepted {
+        /// The certificate's cluster.
+        cluster_id: ClusterId,
+        /// Whether this server knows that all others have accepted it too.
+        born: bool,
+    },
+    /// The certificate is refused, and this is on disk. It can never succeed.
+    Refused {
+        /// The certificate's cluster.
+        cluster_id: ClusterId,
+        /// The highest number that this server refuses. A new proposal needs a higher one.
+        refused_through: u64,
+        /// The reason, for log messages.
+        because: String,
+    },
+    /// The requested incarnation is not at this address. This says nothing about its decision.
+    NotMe,
+}
+
+/// An event.
+#[derive(Debug, Clone)]
+pub enum GossipEvent {
+    /// The process started; the first event.
+    Started,
+    /// This server has tried once to reach all servers that it was told to join or knew before. Those that answered are in
+    /// `Seen`.
+    Looked,
+    /// The other servers that gossip sees alive.
+    Seen(Vec<SeenServer>),
+    /// A request from another server.
+    Request {
+        /// Identifies the request. The reply has the same number.
+        number: u64,
+        /// The request.
+        request: BirthRequest,
+    },
+    /// Another server's reply.
+    Reply {
+        /// The server that sent it.
+        from: Incarnation,
+        /// The reply.
+        reply: BirthReply,
+    },
+    /// The cluster id was found in this server's own raft log.
+    Formed(ClusterId),
+    /// Time has passed. Sent a few times a second.
+    Timer,
+}
+
+/// An action for the caller. The order matters.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum GossipAction {
+    /// Write this to disk before the next action. If that fails, the process must exit.
+    Persist(BirthRecord),
+    /// Answer a request.
+    Reply {
+        /// The request's number.
+        number: u64,
+        /// The answer.
+        reply: BirthReply,
+    },
+    /// Send a request to a server. It may get lost.
+    Send {
+        /// The receiver.
+        to: InitialMember,
+        /// The request.
+        request: BirthRequest,
+    },
+    /// Run raft for this certificate. If the log is empty, initialise it with exactly this list.
+    Born(Certificate),
+    /// Join this formed cluster without initialising raft. Its leader decides whether this server becomes a voter.
+    Join(ClusterId),
+    /// Tell the operator what this server is waiting for. Sent when it changes.
+    Wait(String),
+}

@@ -1,0 +1,92 @@
+//! The founding state that a machine keeps on disk, and the plan for its agent.
+
+use serde::{Deserialize, Serialize};
+
+use super::certificate::Certificate;
+use super::claim::{ClusterTag, Incarnation};
+use crate::key_ring::KeyRing;
+use crate::names::ClusterId;
+
+/// Most addresses to remember and to join. One living member is enough for gossip to find the others.
+pub const JOIN_ADDRESSES_MAX: usize = 64;
+
+/// The content of `<data-dir>/birth.json`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocalState {
+    /// The cluster that this disk belongs to, or is bound to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub record: Option<Record>,
+    /// Addresses of other machines. If the store is empty, they are asked for an existing cluster first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub peers: Vec<String>,
+}
+
+/// The cluster that a disk belongs to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// The cluster's id.
+    pub cluster_id: ClusterId,
+    /// The machine's role when it joined. Its current role is known only from the raft log (I3).
+    pub role: RecordedRole,
+    /// Whether the cluster is known to have formed. Until then it may still be closed, and this record removed.
+    pub formed: bool,
+    /// The certificate in the store at that time, if there was one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<Certificate>,
+}
+
+impl Record {
+    /// The role in which the agent starts with such a disk. Nobody initialises a cluster that has formed (I2).
+    pub(super) fn role_at_start(&self) -> Role {
+        match self.role {
+            RecordedRole::Client => Role::Client,
+            RecordedRole::Server if self.formed => Role::Server { initial: None },
+            RecordedRole::Server => Role::Server { initial: self.certificate.clone() },
+        }
+    }
+}
+
+/// The role in which a machine came into its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RecordedRole {
+    /// One of the first servers.
+    Server,
+    /// It joined later.
+    Client,
+}
+
+impl Record {
+    /// The tag for this machine's claim.
+    pub fn tag(&self) -> ClusterTag {
+        ClusterTag { id: self.cluster_id.clone(), formed: self.formed }
+    }
+}
+
+/// Settings for starting the agent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Plan {
+    /// The agent's role.
+    pub role: Role,
+    /// Addresses to join.
+    pub join: Vec<String>,
+    /// The only cluster that the agent may join; `None`: whichever formed cluster the members at these addresses have.
+    pub cluster_id: Option<ClusterId>,
+    /// Identifies the data directory; the raft node id derives from it.
+    pub incarnation: Incarnation,
+    /// The cluster's keys, for a machine that has just entered it. Later they are in the data directory.
+    pub keys: Option<KeyRing>,
+}
+
+/// The role in which the agent starts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "an agent has one of them")]
+pub enum Role {
+    /// A raft node. Without `initial` it never initialises a cluster: it continues with its log, or waits for a leader to add it.
+    Server {
+        /// If the raft log is empty, initialise the cluster with exactly this list.
+        initial: Option<Certificate>,
+    },
+    /// Joins as a client. The leader may make it a server later.
+    Client,
+}

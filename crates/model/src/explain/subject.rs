@@ -1,0 +1,173 @@
+//! What somebody means by a name.
+
+use super::chain::{self, Asked};
+use super::instances::{self, Found, container_of};
+use super::report::{Chain, Kind};
+use super::{Facts, wrong_name};
+use crate::catalog::key_of;
+use crate::catalog::tables::prepared_queries::{PreparedQueries, Source};
+use crate::count::counted;
+use crate::dns::{Name, Question, RecordType, Target};
+
+/// What a name stands for.
+pub(super) enum Subject<'a> {
+    /// What DNS finds under it.
+    Target(Target),
+    /// One instance by its id, or all of a container.
+    Instances(Kind, Vec<Found<'a>>),
+}
+
+/// A subject in words, and the chains of its instances.
+pub(super) struct Meaning {
+    pub(super) kind: Kind,
+    pub(super) subject: String,
+    pub(super) summary: String,
+    pub(super) chains: Vec<Chain>,
+}
+
+impl<'a> Subject<'a> {
+    /// Finds the subject, and the name by which DNS is asked for it.
+    pub(super) fn find(facts: &Facts<'a>, asked: &str, record: RecordType) -> (Self, Option<Name>) {
+        let (catalog, zones) = (facts.view.catalog, facts.view.zones);
+        let under = |word: &str| zones.primary.under(&format!("{asked}.{word}"));
+        let service = || Target::Service { name: asked.to_lowercase(), tag: None };
+        if !instances::of_service(facts, asked).is_empty() {
+            return (Self::Target(service()), service_name(facts, asked));
+        }
+        if catalog.node(asked).is_some() {
+            return (Self::Target(Target::Node(asked.to_lowercase())), under("node"));
+        }
+        if catalog.table::<PreparedQueries>().all().any(|query| query.name.eq_ignore_ascii_case(asked)) {
+            return (Self::Target(Target::Query(asked.to_lowercase())), under("query"));
+        }
+        let by_id = (Kind::Service, instances::of_id(facts, asked));
+        let by_container = || (Kind::Container, instances::of_container(facts, asked));
+        let (kind, found) = if by_id.1.is_empty() { by_container() } else { by_id };
+        if let Some(first) = found.first() {
+            let name = service_name(facts, &first.service.name);
+            return (Self::Instances(kind, found), name);
+        }
+        match asked.parse::<Name>() {
+            Ok(name) if asked.contains('.') => {
+                let target = match Question::parse(&name, record, zones).target {
+                    // `web.service.consul.service.consul` would be a tag of the service `consul`.
+                    Target::Service { tag: Some(_), .. } if wrong_name::has_domain_inside(facts, asked) => {
+                        Target::Nothing
+                    }
+                    target => target,
+                };
+                (Self::Target(target), Some(name))
+            }
+            _ => (Self::Target(service()), service_name(facts, asked)),
+        }
+    }
+
+    /// The subject in words, with its chains.
+    pub(super) fn meaning(&self, facts: &Facts<'a>) -> Meaning {
+        let target = match self {
+            Self::Instances(kind, found) => return of_instances(facts, *kind, found),
+            Self::Target(target) => target,
+        };
+        let without_chains = |kind, subject: &str, summary: String| Meaning {
+            kind,
+            subject: subject.to_owned(),
+            summary,
+            chains: Vec::new(),
+        };
+        let domain = wrong_name::domain(facts);
+        match target {
+            Target::Service { name, tag } => of_service(facts, name, tag.as_deref()).unwrap_or_else(|| {
+                without_chains(Kind::Nothing, name, format!("there is no service `{name}`"))
+            }),
+            Target::Node(name) => match facts.view.catalog.node(name) {
+                Some(row) => Meaning {
+                    kind: Kind::Node,
+                    subject: row.node.node.clone(),
+                    summary: format!("`{}` is a machine at {}", row.node.node, row.node.address),
+                    chains: vec![chain::of_node(facts, row)],
+                },
+                None => without_chains(Kind::Nothing, name, format!("there is no machine `{name}`")),
+            },
+            Target::Query(name) => {
+                of_query(facts, name).unwrap_or_else(|why| without_chains(Kind::Nothing, name, why))
+            }
+            Target::Address(address) => {
+                without_chains(Kind::Address, &address.to_string(), format!("the name spells {address}"))
+            }
+            Target::Reverse(_) => {
+                let summary = "a reverse lookup finds the machine with this address, else the service";
+                without_chains(Kind::Address, "", summary.to_owned())
+            }
+            Target::Apex | Target::Between => {
+                let summary = "the name has no addresses, only other names below it";
+                without_chains(Kind::Zone, "", summary.to_owned())
+            }
+            Target::Nothing => {
+                without_chains(Kind::Nothing, "", format!("no name of `{domain}` has this form"))
+            }
+            Target::Outside => {
+                let summary = format!("it is not in `{domain}`: only the agent's recursors may know it");
+                without_chains(Kind::Nothing, "", summary)
+            }
+        }
+    }
+}
+
+/// `NAME.service.consul`. A dot in the name of a service is no border between labels.
+fn service_name(facts: &Facts<'_>, name: &str) -> Option<Name> {
+    let labels = [name.as_bytes(), b"service".as_slice()].into_iter();
+    Name::from_labels(labels.chain(facts.view.zones.primary.labels()))
+}
+
+/// `web: 1 of 2 instances in DNS`.
+fn count(what: &str, chains: &[Chain]) -> String {
+    let found = chains.iter().filter(|chain| chain.in_dns).count();
+    format!("{what}: {found} of {} in DNS", counted(chains.len(), "instance"))
+}
+
+fn of_instances(facts: &Facts<'_>, kind: Kind, found: &[Found<'_>]) -> Meaning {
+    let asked = Asked::Service(None);
+    let chains: Vec<Chain> = found.iter().map(|found| chain::of_instance(facts, found, &asked)).collect();
+    let subject = found.first().map(|found| match kind {
+        Kind::Container => container_of(found.service).unwrap_or_default(),
+        _ => found.service.name.as_str(),
+    });
+    let subject = subject.unwrap_or_default().to_owned();
+    let what = if kind == Kind::Container { format!("container {subject}") } else { format!("`{subject}`") };
+    Meaning { kind, summary: count(&what, &chains), subject, chains }
+}
+
+/// `None` if no agent has the service.
+fn of_service(facts: &Facts<'_>, name: &str, tag: Option<&str>) -> Option<Meaning> {
+    let mut found = instances::of_service(facts, name);
+    let subject = found.first()?.service.name.clone();
+    let fits = |found: &Found<'_>| {
+        tag.is_none_or(|tag| found.service.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)))
+    };
+    // If none has the tag, the chains of all say so.
+    if found.iter().any(fits) {
+        found.retain(fits);
+    }
+    let asked = Asked::Service(tag);
+    let chains: Vec<Chain> = found.iter().map(|found| chain::of_instance(facts, found, &asked)).collect();
+    let what = tag.map_or_else(|| format!("`{subject}`"), |tag| format!("`{subject}` with the tag `{tag}`"));
+    Some(Meaning { kind: Kind::Service, summary: count(&what, &chains), subject, chains })
+}
+
+/// The error says why there is nothing to show.
+fn of_query(facts: &Facts<'_>, name: &str) -> Result<Meaning, String> {
+    let view = &facts.view;
+    let query = view.catalog.table::<PreparedQueries>().resolve(name);
+    let query = query.map_err(|error| format!("the query `{name}` cannot be run: {error}"))?;
+    let query = query.ok_or_else(|| format!("there is no prepared query `{name}`"))?;
+    let source = Source { agent: view.agent, client: view.client, near: "", seed: view.seed };
+    let mut run = query.run(view.catalog, &source);
+    run.retain(|instance| !view.hidden.contains(&key_of(&instance.node().node)));
+    let found = run.iter().map(|instance| (instance.node().node.as_str(), instance.service.id.as_str()));
+    let asked = Asked::Query { name, has_token: !query.token.is_empty(), found: found.collect() };
+    let service = &query.service.service;
+    let all = instances::of_service(facts, service);
+    let chains: Vec<Chain> = all.iter().map(|found| chain::of_instance(facts, found, &asked)).collect();
+    let what = format!("the query `{name}` looks for `{service}`");
+    Ok(Meaning { kind: Kind::Query, subject: name.to_owned(), summary: count(&what, &chains), chains })
+}

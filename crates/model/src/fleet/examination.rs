@@ -1,0 +1,152 @@
+//! `fleet doctor`: the reports of all machines as one, and their clocks compared with each other.
+
+use std::fmt::Write as _;
+
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::doctor::{Finding, Level};
+
+/// Tolerated difference between two clocks, in seconds. They are read in whole seconds, and an answer takes a moment.
+const DIFFERENCE_SECONDS_MAX: u64 = 5;
+
+/// How many seconds a machine's clock is ahead of ours, or why that is not known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Clock(Option<i64>);
+
+impl Clock {
+    /// Compares the output of `date +%s` with our own time, in seconds since 1970.
+    pub fn read(answer: &str, ours: i64) -> Self {
+        Self(answer.trim().parse::<i64>().ok().and_then(|theirs| theirs.checked_sub(ours)))
+    }
+}
+
+/// A finding, and the machines that have it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Common {
+    /// The finding.
+    #[serde(flatten)]
+    pub finding: Finding,
+    /// Names of the machines.
+    pub machines: Vec<String>,
+}
+
+/// Puts the findings of all machines together, errors first. `reports` has each machine's name and the output of
+/// `doctor --json` there.
+pub fn together(reports: &[(String, Value)], clocks: &[(String, Clock)]) -> Vec<Common> {
+    let mut all: Vec<Common> = Vec::new();
+    for (name, report) in reports {
+        let checks = report["checks"].as_array().into_iter().flatten();
+        let findings = checks.flat_map(|check| check["findings"].as_array().into_iter().flatten());
+        for finding in findings.map(read) {
+            match all.iter_mut().find(|common| common.finding == finding) {
+                Some(common) => common.machines.push(name.clone()),
+                None => all.push(Common { finding, machines: vec![name.clone()] }),
+            }
+        }
+    }
+    all.extend(different_clocks(clocks));
+    all.sort_by_key(|common| std::cmp::Reverse(common.finding.level));
+    all
+}
+
+fn read(finding: &Value) -> Finding {
+    let text = |field: &str| finding[field].as_str().unwrap_or_default();
+    let (symptom, cause, fix) = (text("symptom"), text("cause"), text("fix"));
+    if finding["level"] == "error" {
+        Finding::error(symptom, cause, fix)
+    } else {
+        Finding::warning(symptom, cause, fix)
+    }
+}
+
+/// The machines whose clocks differ from the one in the middle.
+fn different_clocks(clocks: &[(String, Clock)]) -> Vec<Common> {
+    let mut known: Vec<(i64, &str)> =
+        clocks.iter().filter_map(|(name, clock)| Some((clock.0?, name.as_str()))).collect();
+    known.sort_unstable();
+    let Some((middle, reference)) = known.get(known.len().saturating_sub(1) / 2).copied() else {
+        return Vec::new();
+    };
+    let differs = known.iter().filter(|(ahead, _)| ahead.abs_diff(middle) > DIFFERENCE_SECONDS_MAX);
+    let finding = |(ahead, name): &(i64, &str)| {
+        let way = if *ahead > middle { "ahead of" } else { "behind" };
+        Common {
+            finding: Finding::error(
+                format!("the clock is {} s {way} that of {reference}", ahead.abs_diff(middle)),
+                "one of the two machines has a wrong clock; certificates may seem invalid, and logs cannot be compared",
+                "timedatectl set-ntp true",
+            ),
+            machines: vec![(*name).to_owned()],
+        }
+    };
+    differs.map(finding).collect()
+}
+
+/// The findings as text, each with its machines.
+pub fn text(findings: &[Common]) -> String {
+    let mut text = String::new();
+    for Common { finding, machines } in findings {
+        let Finding { level, symptom, cause, fix } = finding;
+        // Writing to a String cannot fail.
+        let _infallible =
+            write!(text, "{level}: {}: {symptom}\n  cause: {cause}\n  fix: {fix}\n", machines.join(", "));
+    }
+    text
+}
+
+/// Whether one of the findings is an error.
+pub fn has_error(findings: &[Common]) -> bool {
+    findings.iter().any(|common| common.finding.level == Level::Error)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{Clock, has_error, text, together};
+
+    #[test]
+    fn a_finding_of_several_machines_is_told_once() {
+        let finding = |level: &str, symptom: &str| json!({"level": level, "symptom": symptom, "cause": "c", "fix": "f"});
+        let report =
+            |findings: serde_json::Value| json!({"checks": [{"findings": findings}, {"findings": []}]});
+        let reports = [
+            ("a".to_owned(), report(json!([finding("warning", "late"), finding("error", "lost")]))),
+            ("b".to_owned(), report(json!([finding("error", "lost")]))),
+            ("c".to_owned(), report(json!([]))),
+        ];
+        let found = together(&reports, &[]);
+        assert_eq!(
+            text(&found),
+            "error: a, b: lost\n  cause: c\n  fix: f\nwarning: a: late\n  cause: c\n  fix: f\n"
+        );
+        assert!(has_error(&found) && !has_error(&found[1..]));
+    }
+
+    #[test]
+    fn clocks_are_compared_with_the_one_in_the_middle() {
+        let clock = |name: &str, seconds: &str| (name.to_owned(), Clock::read(seconds, 1_000));
+        let told = |clocks: &[(String, Clock)]| {
+            let found = together(&[], clocks);
+            let lines =
+                found.iter().map(|common| format!("{} {}", common.machines[0], common.finding.symptom));
+            lines.collect::<Vec<_>>().join("; ")
+        };
+        assert_eq!(told(&[clock("a", "1003\n"), clock("b", "1000\n"), clock("c", "?")]), "");
+        // Ours may be the wrong one.
+        assert_eq!(told(&[clock("a", "5000"), clock("b", "5001")]), "");
+        assert_eq!(
+            told(&[clock("a", "1090"), clock("b", "1000"), clock("c", "1001")]),
+            "a the clock is 89 s ahead of that of c"
+        );
+        assert_eq!(told(&[clock("a", "1000"), clock("b", "940")]), "a the clock is 60 s ahead of that of b");
+        // Any number can be in an answer.
+        assert_eq!(
+            told(&[clock("a", "9223372036854775807"), clock("b", "-9000000000000000000")]),
+            "a the clock is 18223372036854775807 s ahead of that of b"
+        );
+        assert_eq!(told(&[clock("a", "-9223372036854775808"), clock("b", "1000")]), "");
+        assert_eq!(told(&[]), "");
+    }
+}

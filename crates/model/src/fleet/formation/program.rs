@@ -1,0 +1,50 @@
+//! Whether a member's program is replaced by the one that `fleet up` brings.
+
+use super::{Facts, Plan};
+
+/// Whether this member keeps its program. `named`: the user named the program to bring; `version` is that program's.
+///
+/// Adding a machine upgrades no other one, and an older program never replaces a newer one unless the user names it.
+pub fn keeps_program(plan: &Plan, number: usize, facts: &Facts, named: bool, version: &str) -> bool {
+    let is_member = plan.parts[number].becomes.is_none();
+    let Some(has) = facts.version.as_deref().filter(|_| is_member && !named) else { return false };
+    let adds = plan.parts.iter().any(|part| part.becomes.is_some());
+    adds || numbers(has) > numbers(version)
+}
+
+/// The numbers of a version, for comparison.
+fn numbers(version: &str) -> Vec<u64> {
+    let release = version.split(['-', '+']).next().unwrap_or_default();
+    release.split('.').map(|number| number.parse().unwrap_or_default()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Part, Plan, Role, Settings};
+    use super::{Facts, keeps_program};
+    use crate::provision::spec::Servers;
+
+    #[test]
+    fn a_members_program_is_replaced_only_when_that_is_asked_for() {
+        let plan = |more: Option<Role>| {
+            let part = |becomes| Part { address: [10, 0, 0, 1].into(), becomes };
+            let parts = vec![part(None), part(more)];
+            Plan { parts, join: Vec::new(), servers: Servers::default(), settings: Settings::default() }
+        };
+        let facts = |version: &str| Facts { version: Some(version.to_owned()), ..Facts::default() };
+        for (more, has, named, keeps) in [
+            (Some(Role::Client), "0.1.0", false, true),
+            (Some(Role::Client), "0.1.0", true, false),
+            (None, "0.1.0", false, false),
+            (None, "0.2.0", false, false),
+            (None, "0.10.0", false, true),
+            (None, "0.10.0", true, false),
+        ] {
+            let got = keeps_program(&plan(more), 0, &facts(has), named, "0.2.0");
+            assert_eq!(got, keeps, "{more:?} {has} {named}");
+        }
+        // A new machine, and one without a program that runs, always get it.
+        assert!(!keeps_program(&plan(Some(Role::Client)), 1, &facts("0.1.0"), false, "0.2.0"));
+        assert!(!keeps_program(&plan(Some(Role::Client)), 0, &Facts::default(), false, "0.2.0"));
+    }
+}

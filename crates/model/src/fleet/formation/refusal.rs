@@ -1,0 +1,120 @@
+//! The reasons why `fleet up` refuses to start. No machine has been changed then.
+
+use std::net::IpAddr;
+
+use crate::names::ClusterId;
+
+/// Why no machine is changed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// With fewer machines than servers, the machines would wait for each other for ever.
+    #[error(
+        "{machines} machines are not enough for {servers} servers: name more machines, or use fewer --servers"
+    )]
+    FewMachines {
+        /// Number of machines.
+        machines: usize,
+        /// Number of servers.
+        servers: u8,
+    },
+    /// One machine has two names in the list, such as its host name and its address.
+    #[error("{0} and {1} are the same machine: name it once")]
+    Same(String, String),
+    /// Two machines have the same name, machine-id or address.
+    #[error("{one} and {other} have the same {what}: give each machine its own ({how})")]
+    Alike {
+        /// One machine.
+        one: String,
+        /// The other machine.
+        other: String,
+        /// The property that is the same.
+        what: &'static str,
+        /// How to change it.
+        how: &'static str,
+    },
+    /// A machine outside the list has the same host name, and the cluster can have only one of them.
+    #[error(
+        "{name} has the host name {hostname}, as the member at {address}, which is not named here: give {name} its own \
+         (hostnamectl set-hostname NAME), or take that member away first"
+    )]
+    Namesake {
+        /// The new machine.
+        name: String,
+        /// Its host name.
+        hostname: String,
+        /// The member's address.
+        address: IpAddr,
+    },
+    /// No address is known where all other machines can reach it.
+    #[error(
+        "the address where the other machines can reach {0} is not known: set it in the --machines file, \
+         as in `{0} advertise=10.0.0.1`"
+    )]
+    Address(String),
+    /// Its agent's unit was not written by `fleet up`.
+    #[error("{0} has an agent that `fleet up` did not set up: omit that machine, or reset it")]
+    Foreign(String),
+    /// Two clusters cannot be merged.
+    #[error(
+        "{one} belongs to cluster {first}, {other} to cluster {second}: clusters cannot be merged. {how}"
+    )]
+    Clusters {
+        /// One machine.
+        one: String,
+        /// Its cluster.
+        first: ClusterId,
+        /// The other machine.
+        other: String,
+        /// Its cluster.
+        second: ClusterId,
+        /// How to solve it. If it names [`super::NEXT_KEY_FILE`], that has to be brought first.
+        how: String,
+    },
+    /// There is data of a cluster, but no unit for the agent.
+    #[error("{name} has data of cluster {cluster}, but no agent: omit that machine, or reset it")]
+    Data {
+        /// The machine.
+        name: String,
+        /// The cluster.
+        cluster: ClusterId,
+    },
+    /// Its agent would connect the machines that it knows with the named ones.
+    #[error(
+        "{name} has data of a cluster with other machines ({}), none of which is named here: add one of them, \
+         omit {name}, or reset it",
+        .others.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    )]
+    Strangers {
+        /// The machine.
+        name: String,
+        /// The machines that its agent knows.
+        others: Vec<IpAddr>,
+    },
+    /// The user asks for another setting than a member has.
+    #[error(
+        "{name} is already a member, with {flag} {has} instead of {asked}: `fleet up` does not change the settings of members. \
+         {how}"
+    )]
+    Settled {
+        /// The machine.
+        name: String,
+        /// The flag with the setting.
+        flag: &'static str,
+        /// The member's value.
+        has: String,
+        /// The requested value.
+        asked: String,
+        /// How to solve it.
+        how: String,
+    },
+}
+
+impl Refusal {
+    /// The machine that has to be reset before it can be used, unless it is left out.
+    pub fn to_reset(&self) -> Option<&str> {
+        match self {
+            Self::Foreign(name) | Self::Data { name, .. } | Self::Strangers { name, .. } => Some(name),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Settings of the cluster: the user's flags, and those of its members, which do not change.
+
+use super::{Facts, Refusal};
+use crate::doctor::command_line::words;
+use crate::names::Datacenter;
+use crate::provision::draft::Draft;
+use crate::provision::in_force::InForce;
+use crate::provision::spec::{DnsPort, Domain, Servers};
+
+/// How to change a setting of the members.
+fn apply(setting: &str) -> String {
+    format!(
+        "Omit the flag, or change it on all members, one after the other: `corediscover fleet apply --set {setting} HOST…`"
+    )
+}
+
+/// The user's flags. `None` means the cluster's setting, or the default for a new cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Asked {
+    /// Number of first servers.
+    pub servers: Option<Servers>,
+    /// Name of the datacenter.
+    pub datacenter: Option<Datacenter>,
+    /// The DNS domain.
+    pub domain: Option<Domain>,
+    /// The agents' DNS port.
+    pub dns_port: Option<DnsPort>,
+}
+
+/// The settings for new machines.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Settings {
+    /// Name of the datacenter.
+    pub datacenter: Datacenter,
+    /// The DNS domain.
+    pub domain: Domain,
+    /// The agents' DNS port.
+    pub dns_port: DnsPort,
+    /// Notes for the user.
+    pub notes: Vec<String>,
+}
+
+impl Asked {
+    /// Combines the flags with the settings of the machines that are already members.
+    ///
+    /// # Errors
+    /// When a flag contradicts a member's setting that has to be the same in the whole cluster, or cannot be changed here.
+    pub(super) fn settle(&self, members: &[&Facts], anybody_is_new: bool) -> Result<Settings, Refusal> {
+        let units: Vec<(&Facts, &str)> =
+            members.iter().filter_map(|member| Some((*member, member.unit.as_deref()?))).collect();
+        let datacenters = said(&units, "datacenter", None, |_| None);
+        let domains = said(&units, "domain", Some(Domain::default()), |file| file.domain.clone());
+        let ports = said(&units, "dns-port", Some(DnsPort::default()), |file| file.dns_port);
+        let servers: Vec<(&Facts, Servers)> = said(&units, "bootstrap-expect", None, |_| None);
+        let refuse = |member: &Facts, flag, has: String, asked: String, how: String| {
+            Err(Refusal::Settled { name: member.name.clone(), flag, has, asked, how })
+        };
+        if let Some((member, has, asked)) = other(&servers, self.servers.as_ref()) {
+            let (has, asked) = (has.count().to_string(), asked.count().to_string());
+            let how = format!(
+                "Omit the flag. To change the number of servers of a running cluster, run `corediscover operator servers set \
+                 {asked}` on a member"
+            );
+            return refuse(member, "--servers", has, asked, how);
+        }
+        if let Some((member, has, asked)) = other(&datacenters, self.datacenter.as_ref()) {
+            let how = "Omit the flag. Another datacenter needs its own cluster with other machines";
+            return refuse(member, "--datacenter", has.to_string(), asked.to_string(), how.to_owned());
+        }
+        if let Some((member, has, asked)) = other(&domains, self.domain.as_ref()) {
+            let (has, asked) = (has.as_str().to_owned(), asked.as_str().to_owned());
+            let how = apply(&format!("domain={asked}"));
+            return refuse(member, "--domain", has, asked, how);
+        }
+        let mut notes = Vec::new();
+        if let Some((member, has, asked)) = other(&ports, self.dns_port.as_ref()) {
+            let (has, asked) = (has.number().to_string(), asked.number().to_string());
+            if !anybody_is_new {
+                let how = apply(&format!("dns-port={asked}"));
+                return refuse(member, "--dns-port", has, asked, how);
+            }
+            // The port may differ between machines, because an old systemd may need another one.
+            notes.push(format!(
+                "--dns-port {asked} is only used for new machines; members keep theirs ({}: {has})",
+                member.name
+            ));
+        }
+        Ok(Settings {
+            datacenter: self.datacenter.clone().or_else(|| first(&datacenters)).unwrap_or_default(),
+            domain: self.domain.clone().or_else(|| first(&domains)).unwrap_or_default(),
+            dns_port: self.dns_port.or_else(|| first(&ports)).unwrap_or_default(),
+            notes,
+        })
+    }
+}
+
+impl InForce {
+    /// Reads the settings from the flags in the agent's unit.
+    ///
+    /// # Errors
+    /// With the flag and its value, if it was changed by hand and cannot be parsed.
+    pub fn of(unit: &str) -> Result<Self, String> {
+        let client = flag_in_unit(unit, "client").unwrap_or_default();
+        let addresses: Result<_, _> = client.split_whitespace().map(str::parse).collect();
+        Ok(Self {
+            domain: read(unit, "domain")?,
+            dns_port: read(unit, "dns-port")?,
+            client: addresses.map_err(|_| format!("-client {client}"))?,
+        })
+    }
+}
+
+fn read<T: std::str::FromStr + Default>(unit: &str, flag: &str) -> Result<T, String> {
+    let Some(text) = flag_in_unit(unit, flag) else { return Ok(T::default()) };
+    text.parse().map_err(|_| format!("-{flag} {text}"))
+}
+
+/// The value of an agent's flag in a unit, in any valid form: with one dash or two, and with `=` or a space before the value.
+pub fn flag_in_unit(unit: &str, flag: &str) -> Option<String> {
+    let joined = unit.replace("\\\n", " ");
+    let mut words = joined.lines().flat_map(words);
+    loop {
+        let word = words.next()?;
+        let Some(rest) =
+            word.strip_prefix("--").or(word.strip_prefix('-')).and_then(|word| word.strip_prefix(flag))
+        else {
+            continue;
+        };
+        match rest.strip_prefix('=') {
+            Some(value) => return Some(value.to_owned()),
+            None if rest.is_empty() => return Some(words.next().unwrap_or_default()),
+            None => (),
+        }
+    }
+}
+
+/// The value of a setting on each member: the one `in_file`, else that of `flag` in its unit. `unsaid` is the flag's default. Units
+/// with a value that cannot be parsed were changed by hand, and are skipped.
+fn said<'a, T: std::str::FromStr + Clone>(
+    units: &[(&'a Facts, &str)],
+    flag: &str,
+    unsaid: Option<T>,
+    in_file: impl Fn(&Draft) -> Option<T>,
+) -> Vec<(&'a Facts, T)> {
+    let of_unit = |unit: &str| match flag_in_unit(unit, flag) {
+        Some(text) => text.parse().ok(),
+        None => unsaid.clone(),
+    };
+    let of = |member: &Facts, unit: &str| in_file(&member.settings).or_else(|| of_unit(unit));
+    units.iter().filter_map(|(member, unit)| Some((*member, of(member, unit)?))).collect()
+}
+
+/// The first member with another value than the requested one.
+fn other<'a, 'b, T: PartialEq>(
+    said: &'b [(&'a Facts, T)],
+    asked: Option<&'b T>,
+) -> Option<(&'a Facts, &'b T, &'b T)> {
+    let asked = asked?;
+    said.iter().find(|(_, has)| has != asked).map(|(member, has)| (*member, has, asked))
+}
+
+fn first<T: Clone>(said: &[(&Facts, T)]) -> Option<T> {
+    said.first().map(|(_, has)| has.clone())
+}

@@ -1,0 +1,24 @@
+//! The logic of fleet over SSH, without connections: parses the list of machines, schedules units by `[X-Fleet]`, formats the
+//! tables and checks host keys. `corediscover::fleet` carries it out.
+
+pub mod certificate;
+pub mod departure;
+pub mod examination;
+pub mod formation;
+pub mod key_file;
+pub mod known_hosts;
+pub mod machines;
+pub mod networks;
+pub mod offers;
+pub mod overview;
+pub mod patterns;
+pub mod placement;
+pub mod requirements;
+pub mod route;
+pub mod schedule;
+pub mod settings;
+pub mod shell;
+pub mod ssh_config;
+pub mod survey;
+pub mod tables;
+mod wire;

@@ -1,0 +1,335 @@
+//! Chooses machines for several units that are started together.
+
+use super::machines::Metadata;
+use super::placement::{Host, objection, place};
+use super::requirements::Requirements;
+use super::survey::Survey;
+use crate::provision::lint::unit_name_fault;
+
+/// A unit to be placed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Wanted {
+    /// Its name.
+    pub name: String,
+    /// Its text.
+    pub text: String,
+    /// Its requirements.
+    pub asks: Requirements,
+}
+
+/// A machine that may get units.
+#[derive(Debug)]
+pub struct Known<'a> {
+    /// Its name in messages.
+    pub name: &'a str,
+    /// Its metadata.
+    pub metadata: &'a Metadata,
+    /// Its state.
+    pub survey: &'a Survey,
+}
+
+/// Returns the machines for each unit in `wanted`, as indexes into `known`, or the reason why there is none. A unit that some
+/// machine already has stays there. `missing` has the machines that did not answer and so may have a unit.
+pub fn schedule(known: &[Known<'_>], wanted: &[Wanted], missing: &[&str]) -> Vec<Result<Vec<usize>, String>> {
+    let asks_of = |name: &str, text: &str| Requirements::read(name, text).unwrap_or_default();
+    let held: Vec<Vec<(String, Requirements)>> = known
+        .iter()
+        .map(|machine| {
+            let units = machine.survey.units.iter();
+            units
+                .filter(|unit| !is_template(&unit.name))
+                .map(|unit| (unit.name.clone(), asks_of(&unit.name, &unit.text)))
+                .collect()
+        })
+        .collect();
+    let mut schedule = Schedule { known, held };
+    let mut results: Vec<Option<Result<Vec<usize>, String>>> = wanted.iter().map(|_| None).collect();
+    // A unit may have to run beside another one that comes later in the list. So repeat until no more units can be placed.
+    loop {
+        let mut placed = false;
+        for (unit, result) in wanted.iter().zip(&mut results) {
+            if result.as_ref().is_none_or(Result::is_err) {
+                let found = schedule.find(unit, missing);
+                placed |= found.is_ok();
+                *result = Some(found);
+            }
+        }
+        if !placed {
+            break;
+        }
+    }
+    results.into_iter().flatten().collect()
+}
+
+struct Schedule<'a> {
+    known: &'a [Known<'a>],
+    held: Vec<Vec<(String, Requirements)>>,
+}
+
+impl Schedule<'_> {
+    fn find(&mut self, unit: &Wanted, missing: &[&str]) -> Result<Vec<usize>, String> {
+        if is_template(&unit.name) {
+            // A template does not run. Its requirements only apply to its instances.
+            return self.choose(&Wanted { asks: Requirements::default(), ..unit.clone() }, missing);
+        }
+        let chosen = self.choose(unit, missing)?;
+        for number in &chosen {
+            let held = &mut self.held[*number];
+            if !held.iter().any(|(name, _)| *name == unit.name) {
+                held.push((unit.name.clone(), unit.asks.clone()));
+            }
+        }
+        Ok(chosen)
+    }
+
+    fn choose(&self, unit: &Wanted, missing: &[&str]) -> Result<Vec<usize>, String> {
+        let hosts: Vec<Host<'_>> = self
+            .known
+            .iter()
+            .zip(&self.held)
+            .map(|(machine, held)| Host {
+                name: machine.name,
+                id: &machine.survey.machine_id,
+                metadata: machine.metadata,
+                units: held.iter().map(|(name, asks)| (name.as_str(), asks)).collect(),
+            })
+            .collect();
+        if unit.asks.global {
+            let fits = |(number, host)| objection(&unit.name, &unit.asks, host).is_none().then_some(number);
+            let all: Vec<usize> = hosts.iter().enumerate().filter_map(fits).collect();
+            return if all.is_empty() {
+                Err("no machine matches its requirements".to_owned())
+            } else {
+                Ok(all)
+            };
+        }
+        let there: Vec<usize> = homes(self.known, &unit.name);
+        if !there.is_empty() {
+            return Ok(there);
+        }
+        if !missing.is_empty() {
+            return Err(format!(
+                "no machine that answered has it, but it may be on {}: repair them, or omit them if they \
+                 are gone for good",
+                missing.join(", ")
+            ));
+        }
+        place(&unit.name, &unit.asks, &hosts).map(|number| vec![number]).map_err(|error| error.to_string())
+    }
+}
+
+/// Whether the unit is a template, which cannot run itself.
+pub fn is_template(name: &str) -> bool {
+    name.contains("@.")
+}
+
+/// The whole name of a unit. As for fleetctl, one without a type is a service, and of a path, as in `stop units/*`, the last part
+/// counts.
+pub fn whole_name(name: &str) -> String {
+    let name = name.rsplit('/').next().unwrap_or(name);
+    let service = format!("{name}.service");
+    let is_short = !name.is_empty() && unit_name_fault(name).is_some() && unit_name_fault(&service).is_none();
+    if is_short { service } else { name.to_owned() }
+}
+
+/// The machines that have the unit, which may be one of corediscover itself.
+pub fn holders(known: &[Known<'_>], unit: &str) -> Vec<usize> {
+    let has = |machine: &Known<'_>| machine.survey.all_units().any(|there| there.name == unit);
+    (0..).zip(known).filter(|(_, machine)| has(machine)).map(|(number, _)| number).collect()
+}
+
+/// The machines that have the unit, if fleet may change it.
+pub fn homes(known: &[Known<'_>], unit: &str) -> Vec<usize> {
+    let has = |machine: &Known<'_>| machine.survey.units.iter().any(|there| there.name == unit);
+    (0..).zip(known).filter(|(_, machine)| has(machine)).map(|(number, _)| number).collect()
+}
+
+/// The machines that have the unit with another text and do not fit the new one, each with the reason.
+pub fn misfits<'a>(known: &[Known<'a>], unit: &Wanted) -> Vec<(&'a str, String)> {
+    let has_other = |machine: &&Known<'_>| {
+        machine.survey.units.iter().any(|there| there.name == unit.name && there.text != unit.text)
+    };
+    let objection = |machine: &Known<'a>| {
+        Some((machine.name, unit.asks.objection(&machine.survey.machine_id, machine.metadata)?))
+    };
+    known.iter().filter(has_other).filter_map(objection).collect()
+}
+
+/// The text of a unit on these machines, or of its template.
+pub fn text_of(known: &[Known<'_>], unit: &str) -> Option<String> {
+    let find = |name: &str| {
+        known
+            .iter()
+            .flat_map(|machine| &machine.survey.units)
+            .find(|there| there.name == name)
+            .map(|there| there.text.clone())
+    };
+    find(unit).or_else(|| find(&super::requirements::template_of(unit)?))
+}
+
+/// As [`text_of`], also for the units of corediscover itself.
+pub fn text_to_read(known: &[Known<'_>], unit: &str) -> Option<String> {
+    let own = || known.iter().flat_map(|machine| &machine.survey.own).find(|there| there.name == unit);
+    text_of(known, unit).or_else(|| own().map(|there| there.text.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Known, Wanted, misfits, schedule, text_of, whole_name};
+    use crate::fleet::machines::{Metadata, parse_metadata};
+    use crate::fleet::requirements::Requirements;
+    use crate::fleet::survey::{Desired, Survey, UnitRecord};
+
+    fn survey(id: &str, units: &[(&str, &str)]) -> Survey {
+        let unit = |(name, section): &(&str, &str)| UnitRecord {
+            name: (*name).to_owned(),
+            text: format!("[X-Fleet]\n{section}\n"),
+            desired: Desired::Launched,
+            load: String::new(),
+            active: String::new(),
+            sub: String::new(),
+        };
+        Survey { machine_id: id.to_owned(), units: units.iter().map(unit).collect(), ..Survey::default() }
+    }
+
+    fn wanted(name: &str, section: &str) -> Wanted {
+        let text = format!("[X-Fleet]\n{section}\n");
+        Wanted { name: name.to_owned(), asks: Requirements::read(name, &text).unwrap(), text }
+    }
+
+    #[track_caller]
+    fn check(surveys: &[Survey], units: &[Wanted], missing: &[&str], want: &str) {
+        let web = parse_metadata("role=web").unwrap();
+        let none = Metadata::new();
+        let known: Vec<Known<'_>> = surveys
+            .iter()
+            .enumerate()
+            .map(|(number, survey)| Known {
+                name: ["a", "b", "c"][number],
+                metadata: if number == 0 { &web } else { &none },
+                survey,
+            })
+            .collect();
+        let told: Vec<String> = schedule(&known, units, missing)
+            .into_iter()
+            .map(|result| match result {
+                Ok(numbers) => numbers.iter().map(|number| known[*number].name).collect::<Vec<_>>().join("+"),
+                Err(why) => why,
+            })
+            .collect();
+        assert_eq!(told.join("; "), want);
+    }
+
+    #[test]
+    fn new_units_are_spread_over_the_machines_and_existing_ones_stay() {
+        let three = [survey("1", &[]), survey("2", &[]), survey("3", &[("old.service", "")])];
+        let units = [
+            wanted("x.service", ""),
+            wanted("y.service", ""),
+            wanted("z.service", ""),
+            wanted("old.service", ""),
+        ];
+        check(&three, &units, &[], "a; b; a; c");
+        check(
+            &three,
+            &[
+                wanted("g.service", "Global=true"),
+                wanted("w.service", "Global=true\nMachineMetadata=role=web"),
+            ],
+            &[],
+            "a+b+c; a",
+        );
+        let apart = [
+            wanted("h@1.service", "Conflicts=h@*.service"),
+            wanted("h@2.service", "Conflicts=h@*.service"),
+            wanted("h@3.service", "Conflicts=h@*.service"),
+        ];
+        check(&three, &apart, &[], "a; b; c");
+    }
+
+    #[test]
+    fn a_template_does_not_conflict_with_its_instances() {
+        let apart = "Conflicts=h@*.service";
+        let two = [survey("1", &[("h@.service", apart)]), survey("2", &[])];
+        let units = ["h@1.service", "h@2.service", "h@3.service"].map(|name| wanted(name, apart));
+        check(
+            &two,
+            &units,
+            &[],
+            "a; b; no machine can have it: a: the unit conflicts with h@1.service; b: the unit conflicts with h@2.service",
+        );
+        check(&two, &[wanted("g@.service", "Global=true\nMachineMetadata=role=none")], &[], "a");
+    }
+
+    #[test]
+    fn a_unit_may_depend_on_a_later_one_in_the_list() {
+        let three = [survey("1", &[]), survey("2", &[]), survey("3", &[])];
+        check(
+            &three,
+            &[wanted("x.service", "MachineOf=y.service"), wanted("y.service", "MachineID=2")],
+            &[],
+            "b; b",
+        );
+        check(
+            &three[..1],
+            &[wanted("x.service", "MachineOf=y.service")],
+            &[],
+            "no machine can have it: a: it does not have y.service",
+        );
+        check(
+            &three[1..],
+            &[wanted("x.service", "Global=true\nMachineMetadata=role=db")],
+            &[],
+            "no machine matches its requirements",
+        );
+    }
+
+    #[test]
+    fn a_unit_that_an_unreachable_machine_may_have_is_not_placed_again() {
+        let two = [survey("1", &[]), survey("2", &[("old.service", "")])];
+        check(
+            &two,
+            &[wanted("old.service", ""), wanted("x.service", "")],
+            &["c"],
+            "b; no machine that answered has it, but it may be on c: repair them, or omit them if they \
+             are gone for good",
+        );
+    }
+
+    #[test]
+    fn a_replaced_unit_may_not_fit_the_machine_on_which_it_stays() {
+        let (survey, metadata) = (survey("1", &[("web.service", "")]), parse_metadata("role=web").unwrap());
+        let known = [Known { name: "a", metadata: &metadata, survey: &survey }];
+        let found = |section: &str| misfits(&known, &wanted("web.service", section));
+        assert_eq!(
+            found("MachineMetadata=role=db"),
+            [("a", "it does not have the metadata role=db".to_owned())]
+        );
+        assert!(found("MachineMetadata=role=web").is_empty() && found("").is_empty());
+    }
+
+    #[test]
+    fn a_name_may_lack_its_type_and_be_the_path_of_a_file() {
+        for (name, whole) in [
+            ("web", "web.service"),
+            ("web.service", "web.service"),
+            ("web@1", "web@1.service"),
+            ("my.app", "my.app.service"),
+            ("data.mount", "data.mount"),
+            ("units/web.service", "web.service"),
+            ("./web", "web.service"),
+            ("we b", "we b"),
+            ("", ""),
+        ] {
+            assert_eq!(whole_name(name), whole);
+        }
+    }
+
+    #[test]
+    fn an_instance_has_the_text_of_its_template() {
+        let survey = survey("1", &[("web@.service", "Global=true")]);
+        let known = [Known { name: "a", metadata: &Metadata::new(), survey: &survey }];
+        assert_eq!(text_of(&known, "web@1.service").as_deref(), Some("[X-Fleet]\nGlobal=true\n"));
+        assert_eq!(text_of(&known, "web.service"), None);
+    }
+}

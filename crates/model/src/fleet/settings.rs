@@ -1,0 +1,258 @@
+//! `fleet apply`: the settings that a machine runs with, and what changes with new ones.
+
+use super::shell::quote;
+use crate::doctor::command_line::{Command, commands, variable};
+use crate::provision::draft::Draft;
+use crate::provision::in_force::{InForce, VARIABLE};
+use crate::provision::proxy::PROXY;
+use crate::provision::reboot::REBOOT;
+use crate::provision::spec_file;
+use crate::provision::template::TEMPLATE;
+use crate::provision::units::RESOLVED;
+use crate::resolved::{Mode, version};
+
+/// Shell script that runs as root on a machine and prints its settings. It contains no user input.
+pub const SCRIPT: &str = r"export LC_ALL=C
+echo '=== unit'; systemctl cat corediscover-agent.service 2>/dev/null
+echo; echo '=== settings'; cat /etc/corediscover/corediscover.yaml 2>/dev/null
+echo; echo '=== systemd'; systemctl --version 2>/dev/null
+echo '=== running'
+for unit in registrator resolved proxy template reboot; do
+  unit=corediscover-$unit.service
+  case $(systemctl show --property=ActiveState -- $unit) in
+    *ActiveState=active* | *ActiveState=activating* | *ActiveState=failed*) echo $unit ;;
+  esac
+done
+exit 0";
+
+/// Units that only ask the agent for what it knows.
+const ASKING: [&str; 3] = [PROXY, TEMPLATE, REBOOT];
+
+/// Flags of an agent that has its settings in files of its own.
+const OWN_FILES: [&str; 3] = ["config-dir", "config-file", "hcl"];
+
+/// Why the settings of a machine cannot be changed. The text has the reason and what to do.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// No unit, or one that starts something else.
+    #[error("it has no agent with a unit: `corediscover fleet up` sets the machine up")]
+    NoAgent,
+    /// As with the Debian package.
+    #[error(
+        "its agent has its settings in files of its own (-{0}): change them there, then run `systemctl restart corediscover-agent`"
+    )]
+    OwnFiles(&'static str),
+    /// The unit was changed by hand.
+    #[error("its unit says `{0}`, which cannot be read: write the value itself")]
+    Strange(String),
+    /// The settings file has a mistake.
+    #[error(
+        "its settings file has a mistake, {0}: correct it, or remove the file and the units' drop-ins that name it"
+    )]
+    Damaged(String),
+    /// Somebody else's file.
+    #[error(
+        "it has a file /etc/corediscover/corediscover.yaml that its units do not use: move it away first"
+    )]
+    Unused,
+    /// The resolver cannot ask the agent at this port.
+    #[error("{0}: use dns-port=53")]
+    Port(String),
+    /// The units of the resolver would have to be others.
+    #[error(
+        "whether the agent or the resolver answers containers would change, and the resolver's unit is made for one of them: keep \
+         the agent's port 53 and its addresses beside loopback together, or write new units with `corediscover units`"
+    )]
+    Containers,
+}
+
+/// The state of a machine that has an agent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct State {
+    /// Path of the program that the agent's unit starts.
+    pub program: String,
+    /// Its settings.
+    pub now: InForce,
+    /// Whether they are in the settings file already.
+    pub has_file: bool,
+    /// Our other units that run, or should.
+    pub running: Vec<String>,
+    /// Whether the machine's id is its name in the cluster.
+    pub named_by_id: bool,
+    systemd: Option<u32>,
+}
+
+impl State {
+    /// Parses the output of [`SCRIPT`].
+    ///
+    /// # Errors
+    /// When the machine's settings cannot be changed.
+    pub fn read(answer: &str) -> Result<Self, Refusal> {
+        let part = |name: &str| {
+            let after = answer.split_once(&format!("=== {name}\n")).map_or("", |(_, after)| after);
+            after.split("=== ").next().unwrap_or_default()
+        };
+        // Comments may explain flags.
+        let lines = part("unit").lines().filter(|line| !line.trim_start().starts_with(['#', ';']));
+        let unit: String = lines.flat_map(|line| [line, "\n"]).collect();
+        let start = commands(&[&unit]).into_iter().find(|command| command.option == "ExecStart");
+        let Command { words, .. } = start.ok_or(Refusal::NoAgent)?;
+        if !matches!(words.get(1).map(String::as_str), Some("agent" | "bootstrap")) {
+            return Err(Refusal::NoAgent);
+        }
+        let flag = |name: &str| {
+            let is_it = |word: &String| {
+                let word = word.split('=').next().unwrap_or_default();
+                word.strip_prefix("--").or(word.strip_prefix('-')) == Some(name)
+            };
+            words.iter().position(is_it)
+        };
+        if let Some(own) = OWN_FILES.into_iter().find(|name| flag(name).is_some()) {
+            return Err(Refusal::OwnFiles(own));
+        }
+        let has_file = variable(&[&unit], VARIABLE).is_some();
+        let text = part("settings");
+        let file = match spec_file::read(text) {
+            Ok(file) if has_file => file,
+            Err(error) if has_file => return Err(Refusal::Damaged(error.to_string())),
+            _ if !text.trim().is_empty() => return Err(Refusal::Unused),
+            _ => Draft::default(),
+        };
+        let named_by_id = flag("node").is_some_and(|at| {
+            words[at].ends_with("=%m") || words.get(at + 1).is_some_and(|value| value == "%m")
+        });
+        Ok(Self {
+            now: InForce::of(&unit).map_err(Refusal::Strange)?.under(&file),
+            has_file,
+            running: part("running").lines().map(str::to_owned).filter(|unit| !unit.is_empty()).collect(),
+            named_by_id,
+            systemd: version(part("systemd")),
+            program: words.into_iter().next().unwrap_or_default(),
+        })
+    }
+
+    /// The settings after a change; `None` if they stay as they are.
+    ///
+    /// # Errors
+    /// When the machine cannot work with them.
+    pub fn changed(&self, given: &Draft) -> Result<Option<InForce>, Refusal> {
+        let new = self.now.clone().under(given);
+        if new.pairs() == self.now.pairs() {
+            return Ok(None);
+        }
+        if self.running.iter().any(|unit| unit == RESOLVED) {
+            if let Some(Err(error)) =
+                self.systemd.map(|version| Mode::choose(None, version, new.dns_port.number()))
+            {
+                return Err(Refusal::Port(error.to_string()));
+            }
+            if new.needs_resolver_for_containers() != self.now.needs_resolver_for_containers() {
+                return Err(Refusal::Containers);
+            }
+        }
+        Ok(Some(new))
+    }
+
+    /// The other units that restart for new settings: those to wait for, and those that only need the agent's new address, if it
+    /// has one.
+    pub fn followers(&self, new: &InForce) -> [Vec<&str>; 2] {
+        let moves = new.spec().agent_address() != self.now.spec().agent_address();
+        let running = self.running.iter().map(String::as_str);
+        let (asking, first): (Vec<&str>, Vec<&str>) = running.partition(|unit| ASKING.contains(unit));
+        [first, if moves { asking } else { Vec::new() }]
+    }
+
+    /// What changes, one setting a line.
+    pub fn difference(&self, new: &InForce) -> Vec<String> {
+        let pairs = self.now.pairs().into_iter().zip(new.pairs());
+        let changed = pairs.filter(|((_, old), (_, new))| old != new);
+        changed.map(|((name, old), (_, new))| format!("{name}: {old} -> {new}")).collect()
+    }
+
+    /// The flags of `fleet apply` that restore these settings after a change to `new`.
+    pub fn way_back(&self, new: &InForce) -> String {
+        let pairs = self.now.pairs().into_iter().zip(new.pairs());
+        let changed = pairs.filter(|((_, old), (_, new))| old != new);
+        let flags = changed.map(|((name, old), _)| format!("--set {}", quote(&format!("{name}={old}"))));
+        flags.collect::<Vec<_>>().join(" ")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PROXY, RESOLVED, Refusal, State};
+    use crate::provision::draft::Draft;
+    use crate::provision::format::Format;
+    use crate::provision::in_force::{InForce, drop_in};
+    use crate::provision::spec_file::{read, read_one};
+    use crate::provision::units::{AGENT, Manager, packaged_unit_files, unit_files};
+
+    fn answer(unit: &str, settings: &str) -> String {
+        format!(
+            "=== unit\n# /etc/systemd/system/corediscover-agent.service\n{unit}\n=== settings\n{settings}\n=== systemd\nsystemd 252 \
+             (252.1)\n=== running\ncorediscover-resolved.service\n"
+        )
+    }
+
+    /// The answer of a machine that was set up with this spec file.
+    fn machine(spec: &str, more: &str, settings: &str) -> String {
+        let spec = read(spec).unwrap().into_spec(Format::Units).unwrap();
+        let files = unit_files(&spec, Manager::Systemd).unwrap();
+        let unit = files.into_iter().find(|file| file.name == AGENT).unwrap();
+        answer(&format!("{}\n{more}", unit.text), settings)
+    }
+
+    #[test]
+    fn units_are_taken_over_with_their_settings_whoever_wrote_them() {
+        for spec in ["servers: 3\n", "join: 10.0.0.1,10.0.0.2,10.0.0.3\n", "node: machine-id\n"] {
+            let state = State::read(&machine(&format!("{spec}dns_port: 8601\n"), "", "")).unwrap();
+            assert_eq!(state.named_by_id, spec.contains("node"));
+            assert_eq!((state.program.as_str(), state.has_file), ("/opt/bin/corediscover", false));
+            let new = state.changed(&read_one("dns-port=8602").unwrap()).unwrap().unwrap();
+            assert_eq!(state.difference(&new), ["dns_port: 8601 -> 8602"]);
+            assert_eq!(state.way_back(&new), "--set dns_port=8601");
+            assert_eq!(state.changed(&read_one("client=127.0.0.1").unwrap()), Ok(None));
+            // Next time, the file says what the units do not.
+            let again = State::read(&machine(spec, &drop_in(), &new.text())).unwrap();
+            assert_eq!((again.now.pairs(), again.has_file), (new.pairs(), true));
+        }
+    }
+
+    #[test]
+    fn what_only_asks_the_agent_restarts_when_that_has_another_address() {
+        let mut state = State::read(&machine("", "", "")).unwrap();
+        state.running.push(PROXY.to_owned());
+        let followers = |set: &str| {
+            let new = state.now.clone().under(&read_one(set).unwrap());
+            state.followers(&new).map(|units| units.join(" "))
+        };
+        assert_eq!(followers("dns-port=8601"), [RESOLVED, ""]);
+        assert_eq!(followers("client=127.0.0.1,10.0.0.7"), [RESOLVED, ""]);
+        assert_eq!(followers("client=10.0.0.7"), [RESOLVED, PROXY]);
+    }
+
+    #[test]
+    fn settings_that_a_machine_cannot_work_with_are_refused() {
+        let refused = |answer: &str| State::read(answer).unwrap_err();
+        assert_eq!(refused(&answer("", "")), Refusal::NoAgent);
+        assert_eq!(
+            refused(&answer("[Service]\nExecStart=/usr/bin/consul-template x\n", "")),
+            Refusal::NoAgent
+        );
+        let packaged = packaged_unit_files().unwrap().remove(0).text;
+        assert_eq!(refused(&answer(&packaged, "")), Refusal::OwnFiles("config-dir"));
+        assert_eq!(refused(&machine("", "", "servers: 3\n")), Refusal::Unused);
+        assert!(matches!(refused(&machine("", &drop_in(), "dns_port: x\n")), Refusal::Damaged(_)));
+        let strange = "[Service]\nExecStart=/x agent -dns-port ${PORT}\n";
+        assert_eq!(refused(&answer(strange, "")), Refusal::Strange("-dns-port ${PORT}".to_owned()));
+        let state = State::read(&machine("", "", "")).unwrap();
+        let bridge = read("dns_port: 53\nclient: 127.0.0.1,172.17.0.1\n").unwrap();
+        assert_eq!(state.changed(&bridge), Err(Refusal::Containers));
+        let old = State { systemd: Some(241), ..state };
+        assert!(matches!(old.changed(&read_one("dns-port=8601").unwrap()), Err(Refusal::Port(_))));
+        let without_resolver = State { running: Vec::new(), ..old };
+        assert!(without_resolver.changed(&bridge).is_ok_and(|new| new.is_some()));
+        assert_eq!(without_resolver.changed(&Draft::default()), Ok(None));
+        assert_eq!(without_resolver.now, InForce::default());
+    }
+}

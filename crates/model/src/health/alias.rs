@@ -1,0 +1,52 @@
+//! Alias checks: the health of another service, or of a node.
+
+use std::sync::Arc;
+
+use crate::catalog::{Check, Status};
+
+/// The result of an alias of a service, with Consul's texts. `checks` are those of the service and of its node. `node` is
+/// empty for the agent's own.
+pub fn alias_result<'a>(
+    node: &str,
+    service: &str,
+    exists: bool,
+    checks: impl IntoIterator<Item = &'a Arc<Check>>,
+) -> (Status, String) {
+    if !exists {
+        return (Status::Critical, format!("Service {service} could not be found on node {node}"));
+    }
+    let worst =
+        checks.into_iter().reduce(|worst, check| if check.status > worst.status { check } else { worst });
+    match worst {
+        None => (Status::Passing, "No checks found.".to_owned()),
+        Some(check) if check.status == Status::Passing => (Status::Passing, "All checks passing.".to_owned()),
+        Some(check) => (check.status, format!("Aliased check {:?} failing: {}", check.name, check.output)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::alias_result;
+    use crate::catalog::{Check, Status};
+
+    #[test]
+    fn an_alias_is_as_ill_as_the_worst_check_and_names_it() {
+        let check = |name: &str, status| {
+            Arc::new(Check { name: name.to_owned(), status, output: "why".to_owned(), ..Check::default() })
+        };
+        let (fine, slow) = (check("fine", Status::Passing), check("db's", Status::Warning));
+        let (dead, gone) = (check("dead", Status::Critical), check("gone", Status::Critical));
+        for (checks, status, output) in [
+            (vec![], Status::Passing, "No checks found."),
+            (vec![&fine], Status::Passing, "All checks passing."),
+            (vec![&fine, &slow], Status::Warning, "Aliased check \"db's\" failing: why"),
+            (vec![&slow, &dead, &fine, &gone], Status::Critical, "Aliased check \"dead\" failing: why"),
+        ] {
+            assert_eq!(alias_result("", "web", true, checks), (status, output.to_owned()));
+        }
+        let missing = "Service web could not be found on node m2".to_owned();
+        assert_eq!(alias_result("m2", "web", false, [&fine]), (Status::Critical, missing));
+    }
+}

@@ -1,0 +1,246 @@
+//! What differs between two states of the catalog, as people see it: nodes and instances that came or went, checks in another
+//! state, servers that were replaced.
+
+use serde::Serialize;
+
+use super::catalog::{Catalog, NodeRow, ServerTable, Service, Status, Swap};
+
+/// Longest text of a change, in characters. A check can say much, and most at its beginning.
+const TEXT_CHARS_MAX: usize = 300;
+
+const ADDED: &str = "added";
+const REMOVED: &str = "removed";
+
+/// What a change concerns.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Subject {
+    /// A node in the catalog.
+    #[default]
+    Node,
+    /// An instance of a service.
+    Instance,
+    /// The state of a check.
+    Check,
+    /// The servers that keep the log.
+    Server,
+}
+
+/// A change.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Change {
+    /// Its number at the agent that has seen it.
+    pub index: u64,
+    /// When that agent has seen it (RFC 3339).
+    pub time: String,
+    /// What it concerns.
+    pub kind: Subject,
+    /// The node.
+    pub node: String,
+    /// The service; empty if it concerns the whole node.
+    pub service: String,
+    /// The service's id.
+    #[serde(rename = "ServiceID")]
+    pub service_id: String,
+    /// The name of the check.
+    pub check: String,
+    /// The state of the check before; empty if the check is new.
+    pub from: &'static str,
+    /// The new state of the check. Others are `added`, `removed` or `changed`; a machine that is to become a server is `nominated`, and
+    /// `withdrawn` if it did not.
+    pub to: &'static str,
+    /// What the check says, or why the server came.
+    pub text: String,
+}
+
+/// The changes between two states.
+pub fn compare(old: &Catalog, new: &Catalog) -> Vec<Change> {
+    let mut changes = Vec::new();
+    for (before, after) in new.nodes_changed_since(old) {
+        let Some(after) = after else {
+            // Its services and checks have gone with it.
+            changes.extend(before.map(|before| of_node(before, REMOVED)));
+            continue;
+        };
+        if let Some(before) = before {
+            compare_instances(before, after, &mut changes);
+        } else {
+            changes.push(of_node(after, ADDED));
+            changes.extend(after.services.values().map(|service| of_instance(after, service, ADDED)));
+        }
+        compare_checks(before, after, &mut changes);
+    }
+    compare_servers(old.servers(), new.servers(), &mut changes);
+    changes
+}
+
+fn of_node(row: &NodeRow, to: &'static str) -> Change {
+    Change { kind: Subject::Node, node: row.node.node.clone(), to, ..Change::default() }
+}
+
+fn of_instance(row: &NodeRow, service: &Service, to: &'static str) -> Change {
+    Change {
+        kind: Subject::Instance,
+        service: service.name.clone(),
+        service_id: service.id.clone(),
+        ..of_node(row, to)
+    }
+}
+
+/// What clients of a service see of an instance.
+fn offer(service: &Service) -> (&str, &[String], &str, u16) {
+    (&service.name, &service.tags, &service.address, service.port)
+}
+
+fn compare_instances(before: &NodeRow, after: &NodeRow, changes: &mut Vec<Change>) {
+    for (id, service) in &after.services {
+        match before.services.get(id) {
+            None => changes.push(of_instance(after, service, ADDED)),
+            Some(known) if offer(known) != offer(service) => {
+                changes.push(of_instance(after, service, "changed"));
+            }
+            Some(_) => {}
+        }
+    }
+    let gone = before.services.iter().filter(|(id, _)| !after.services.contains_key(*id));
+    changes.extend(gone.map(|(_, service)| of_instance(before, service, REMOVED)));
+}
+
+/// A check that is new is told only when it does not pass: otherwise whatever was added is taken for healthy.
+fn compare_checks(before: Option<&NodeRow>, after: &NodeRow, changes: &mut Vec<Change>) {
+    for check in after.checks.iter() {
+        let known = before.and_then(|before| before.checks.get(&check.check_id)).map(|known| known.status);
+        if known.unwrap_or(Status::Passing) != check.status {
+            changes.push(Change {
+                kind: Subject::Check,
+                service: check.service_name.clone(),
+                service_id: check.service_id.clone(),
+                check: if check.name.is_empty() { check.check_id.clone() } else { check.name.clone() },
+                from: known.map_or("", Status::as_str),
+                text: check.output.trim().chars().take(TEXT_CHARS_MAX).collect(),
+                ..of_node(after, check.status.as_str())
+            });
+        }
+    }
+}
+
+fn compare_servers(old: &ServerTable, new: &ServerTable, changes: &mut Vec<Change>) {
+    let change = |node: &str, to: &'static str, text: String| Change {
+        kind: Subject::Server,
+        node: node.to_owned(),
+        to,
+        text,
+        ..Change::default()
+    };
+    let joined: Vec<&Swap> = new.history.iter().filter(|swap| !old.history.contains(swap)).collect();
+    let serial = |table: &ServerTable| table.nomination.as_ref().map(|nomination| nomination.serial);
+    if serial(old) != serial(new) {
+        if let Some(ended) = &old.nomination
+            && !joined.iter().any(|swap| swap.node == ended.node)
+        {
+            changes.push(change(&ended.node, "withdrawn", new.failure.clone().unwrap_or_default()));
+        }
+        let nominated = new.nomination.as_ref();
+        changes.extend(nominated.map(|next| change(&next.node, "nominated", next.purpose.to_string())));
+    }
+    changes.extend(joined.iter().map(|swap| change(&swap.node, ADDED, swap.purpose.to_string())));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Change, compare};
+    use crate::catalog::{
+        Catalog, Check, Command, Deregistration, NodeRegistration, Purpose, Registration, ServersCommand,
+        Service, Settlement, Status,
+    };
+
+    fn apply(catalog: &mut Catalog, command: &Command) {
+        catalog.apply(catalog.index() + 1, command).result.unwrap();
+    }
+
+    fn register(catalog: &mut Catalog, node: &str, port: u16, status: Status) {
+        let service =
+            (port > 0).then(|| Service { id: "w1".into(), name: "web".into(), port, ..Service::default() });
+        let service_id = if port > 0 { "w1" } else { "" };
+        let check = Check {
+            check_id: "up".into(),
+            status,
+            output: format!(" is {} ", status.as_str()),
+            service_id: service_id.into(),
+            ..Check::default()
+        };
+        let node =
+            NodeRegistration { node: node.into(), address: "10.0.0.1".into(), ..NodeRegistration::default() };
+        let registration = Registration { node, skip_node_update: false, service, checks: vec![check] };
+        apply(catalog, &Command::Register(Box::new(registration)));
+    }
+
+    fn told(old: &Catalog, new: &Catalog) -> Vec<String> {
+        let sentence = |change: Change| {
+            let Change { kind, node, service, check, from, to, text, .. } = change;
+            format!("{kind:?} {node} {service} {check} {from} {to} {text}")
+        };
+        compare(old, new).into_iter().map(sentence).collect()
+    }
+
+    #[test]
+    fn nodes_instances_and_checks_are_told_when_they_come_change_and_go() {
+        let mut catalog = Catalog::default();
+        register(&mut catalog, "n0", 0, Status::Passing);
+        let mut before = catalog.clone();
+        let mut since = |catalog: &Catalog| {
+            let told = told(&before, catalog);
+            before = catalog.clone();
+            told
+        };
+        register(&mut catalog, "n1", 80, Status::Passing);
+        assert_eq!(since(&catalog), ["Node n1    added ", "Instance n1 web   added "]);
+        register(&mut catalog, "n1", 81, Status::Critical);
+        assert_eq!(
+            since(&catalog),
+            ["Instance n1 web   changed ", "Check n1 web up passing critical is critical"]
+        );
+        register(&mut catalog, "n1", 81, Status::Critical);
+        assert_eq!(since(&catalog), [""; 0]);
+        // Its check has failed before anybody saw it run.
+        register(&mut catalog, "n2", 80, Status::Critical);
+        assert_eq!(
+            since(&catalog),
+            ["Node n2    added ", "Instance n2 web   added ", "Check n2 web up  critical is critical"]
+        );
+        let gone = |service_id: Option<&str>| {
+            let service_id = service_id.map(str::to_owned);
+            Command::Deregister(Deregistration { node: "n1".into(), service_id, check_id: None })
+        };
+        apply(&mut catalog, &gone(Some("w1")));
+        assert_eq!(since(&catalog), ["Instance n1 web   removed "]);
+        apply(&mut catalog, &gone(None));
+        assert_eq!(since(&catalog), ["Node n1    removed "]);
+    }
+
+    #[test]
+    fn a_nomination_is_told_with_its_end() {
+        let mut catalog = Catalog::default();
+        let nominate = |node: &str| {
+            let (node, incarnation) = (node.to_owned(), String::new());
+            Command::Servers(ServersCommand::Nominate { node, incarnation, purpose: Purpose::Grow })
+        };
+        let settle = |serial, outcome| {
+            Command::Servers(ServersCommand::Settle { serial, retire: Vec::new(), outcome })
+        };
+        for (command, want) in [
+            (nominate("m1"), "Server m1    nominated one more server"),
+            (
+                settle(1, Settlement::Withdrawn { why: "too slow".into() }),
+                "Server m1    withdrawn m1 did not become a server: too slow",
+            ),
+            (nominate("m2"), "Server m2    nominated one more server"),
+            (settle(3, Settlement::Fulfilled { at: 0 }), "Server m2    added one more server"),
+        ] {
+            let before = catalog.clone();
+            apply(&mut catalog, &command);
+            assert_eq!(told(&before, &catalog), [want]);
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! The pure core: every decision and computation of corediscover.
+//!
+//! Nothing here is async, opens a file or a socket, reads a clock, the environment or a random source, or logs.
+//! Time, randomness and the order of events come in as values.
+
+pub mod count;
+pub mod duration;
+pub mod lines;
+pub mod meta_limits;
+pub mod names;
+pub mod pace;
+pub mod protocol;
+pub mod shuffle;
+pub mod text;
+pub mod url;
+
+pub mod acl;
+pub mod address;
+pub mod api;
+pub mod catalog;
+pub mod cluster_key;
+pub mod configuration;
+pub mod dns;
+pub mod doctor;
+pub mod election;
+pub mod explain;
+pub mod fleet;
+pub mod hcl;
+pub mod health;
+pub mod history;
+pub mod key_ring;
+pub mod membership;
+pub mod provision;
+pub mod proxy;
+pub mod reboot;
+pub mod regexp;
+pub mod registration;
+pub mod remote_exec;
+pub mod resolved;
+pub mod snapshot_file;
+pub mod sync;
+pub mod template;
+pub mod version;
+pub mod watch;
+
+#[cfg(test)]
+mod testing;

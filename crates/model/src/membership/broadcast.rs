@@ -1,0 +1,260 @@
+//! Claims that wait to be sent with other datagrams: least-sent first, each a limited number of times.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::codec::{Datagram, encode_claim};
+use super::message::Claim;
+
+/// Most claims waiting. Beyond it the most-sent one is dropped, and the next full exchange repairs that.
+const NEWS_MAX: usize = 20_000;
+
+#[derive(Debug)]
+struct News {
+    name: String,
+    /// Set for suspicions: those by different members are kept side by side, any other claim replaces the one before.
+    accuser: Option<String>,
+    bytes: Vec<u8>,
+}
+
+/// Where a claim waits: how often it was sent, and its order among those.
+type Place = (u32, u64);
+
+/// The claims that were sent equally often.
+#[derive(Debug, Default)]
+struct Level {
+    news: BTreeMap<u64, News>,
+    /// The orders of the claims of each length, to find the next one that fits into what is left of a datagram.
+    lengths: BTreeMap<usize, BTreeSet<u64>>,
+}
+
+impl Level {
+    /// The first claim from `start` on that has at most `room` bytes.
+    fn next_within(&self, start: u64, room: usize) -> Option<(u64, &News)> {
+        let (order, news) = self.news.range(start..).next()?;
+        if news.bytes.len() <= room {
+            return Some((*order, news));
+        }
+        let fitting = self.lengths.range(..=room).filter_map(|(_, orders)| orders.range(start..).next());
+        let order = *fitting.min()?;
+        self.news.get(&order).map(|news| (order, news))
+    }
+
+    fn insert(&mut self, order: u64, news: News) {
+        self.lengths.entry(news.bytes.len()).or_default().insert(order);
+        self.news.insert(order, news);
+    }
+
+    fn remove(&mut self, order: u64) -> Option<News> {
+        let news = self.news.remove(&order)?;
+        if let Some(orders) = self.lengths.get_mut(&news.bytes.len()) {
+            orders.remove(&order);
+            if orders.is_empty() {
+                self.lengths.remove(&news.bytes.len());
+            }
+        }
+        Some(news)
+    }
+}
+
+/// The queue. While a large cluster starts it has thousands of claims, so nothing here goes through all of them.
+#[derive(Debug, Default)]
+pub(super) struct Broadcasts {
+    levels: BTreeMap<u32, Level>,
+    by_name: BTreeMap<String, Vec<Place>>,
+    count: usize,
+    /// Counted up with each claim that comes to a level. Later ones are sent first.
+    arrivals: u64,
+}
+
+impl Broadcasts {
+    pub(super) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Whether a claim about `name` still waits.
+    pub(super) fn mentions(&self, name: &str) -> bool {
+        self.by_name.contains_key(name)
+    }
+
+    /// Adds a claim in place of older ones about the same member.
+    pub(super) fn add(&mut self, claim: &Claim) {
+        let accuser = match claim {
+            Claim::Suspect { accuser, .. } => Some(accuser.clone()),
+            _ => None,
+        };
+        for place in self.by_name.get(claim.name()).cloned().unwrap_or_default() {
+            let Some(news) = self.take(place) else { continue };
+            if accuser.is_some() && news.accuser != accuser {
+                self.put(place, news);
+            }
+        }
+        if self.count >= NEWS_MAX {
+            let last = self.levels.last_key_value().and_then(|(told, level)| {
+                let (order, _) = level.news.last_key_value()?;
+                Some((*told, *order))
+            });
+            if let Some(place) = last {
+                self.take(place);
+            }
+        }
+        let news = News { name: claim.name().to_owned(), accuser, bytes: encode_claim(claim) };
+        let place = self.first_of(0);
+        self.put(place, news);
+    }
+
+    /// Fills `datagram` with the least-sent claims. A claim that was sent `limit` times is dropped.
+    pub(super) fn fill(&mut self, datagram: &mut Datagram, limit: u32) {
+        let mut sent = Vec::new();
+        for (told, level) in &self.levels {
+            let mut start = 0;
+            while let Some((order, news)) = level.next_within(start, datagram.room()) {
+                datagram.add(&news.bytes);
+                sent.push((*told, order));
+                start = order + 1;
+            }
+        }
+        if sent.is_empty() {
+            return;
+        }
+        // From the last to the first, so that they keep their order.
+        for place in sent.into_iter().rev() {
+            self.count_sending(place);
+        }
+        // The limit falls when members are forgotten, so there may be several such levels.
+        while let Some((told, level)) = self.levels.last_key_value()
+            && *told >= limit
+        {
+            let places: Vec<Place> = level.news.keys().map(|order| (*told, *order)).collect();
+            for place in places {
+                self.take(place);
+            }
+        }
+    }
+
+    /// A new place in front of the claims that were sent this often.
+    fn first_of(&mut self, told: u32) -> Place {
+        self.arrivals += 1;
+        (told, u64::MAX - self.arrivals)
+    }
+
+    /// Moves a claim to those that were sent once more. Each datagram does that with all it carries, so the name stays where it is.
+    fn count_sending(&mut self, from: Place) {
+        let Some(news) = self.remove(from) else { return };
+        let to = self.first_of(from.0 + 1);
+        let places = self.by_name.get_mut(&news.name).into_iter().flatten();
+        for place in places.filter(|place| **place == from) {
+            *place = to;
+        }
+        self.levels.entry(to.0).or_default().insert(to.1, news);
+    }
+
+    fn put(&mut self, place: Place, news: News) {
+        match self.by_name.get_mut(&news.name) {
+            Some(places) => places.push(place),
+            None => _ = self.by_name.insert(news.name.clone(), vec![place]),
+        }
+        self.levels.entry(place.0).or_default().insert(place.1, news);
+        self.count += 1;
+    }
+
+    /// Removes a claim from its level only.
+    fn remove(&mut self, place: Place) -> Option<News> {
+        let level = self.levels.get_mut(&place.0)?;
+        let news = level.remove(place.1)?;
+        if level.news.is_empty() {
+            self.levels.remove(&place.0);
+        }
+        Some(news)
+    }
+
+    fn take(&mut self, place: Place) -> Option<News> {
+        let news = self.remove(place)?;
+        self.count -= 1;
+        if let Some(places) = self.by_name.get_mut(&news.name) {
+            places.retain(|known| *known != place);
+            if places.is_empty() {
+                self.by_name.remove(&news.name);
+            }
+        }
+        Some(news)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::{Broadcasts, News};
+    use crate::membership::chance::Chance;
+    use crate::membership::codec::{Datagram, encode_claim};
+    use crate::membership::message::{Claim, Evidence, Message};
+
+    /// The same rules on a plain list, which is sorted after each datagram.
+    #[derive(Default)]
+    struct Plain(Vec<(u32, News)>);
+
+    impl Plain {
+        fn add(&mut self, claim: &Claim) {
+            let accuser = match claim {
+                Claim::Suspect { accuser, .. } => Some(accuser.clone()),
+                _ => None,
+            };
+            self.0.retain(|(_, news)| {
+                news.name != claim.name() || (accuser.is_some() && news.accuser != accuser)
+            });
+            let news = News { name: claim.name().to_owned(), accuser, bytes: encode_claim(claim) };
+            self.0.insert(0, (0, news));
+        }
+
+        fn fill(&mut self, datagram: &mut Datagram, limit: u32) {
+            let mut told = false;
+            for (times, news) in &mut self.0 {
+                let added = datagram.add(&news.bytes);
+                *times += u32::from(added);
+                told |= added;
+            }
+            if told {
+                self.0.retain(|(times, _)| *times < limit);
+                self.0.sort_by_key(|(times, _)| *times);
+            }
+        }
+    }
+
+    fn claim(chance: &mut Chance) -> Claim {
+        let name = format!("member-{}", chance.below(60));
+        let incarnation = 1;
+        let accuser = format!("n{}", chance.below(3));
+        match chance.below(4) {
+            0 => Claim::Suspect { name, incarnation, accuser, evidence: Evidence::Silent },
+            1 => Claim::Failed { name, incarnation },
+            _ => {
+                let tags = BTreeMap::from([("id".to_owned(), "x".repeat(chance.below(400)))]);
+                let tags = tags.try_into().unwrap();
+                let address = ([10, 0, 0, 1], 8301).into();
+                Claim::Alive { name, address, incarnation, tags, leaving: false }
+            }
+        }
+    }
+
+    #[test]
+    fn claims_are_sent_in_the_same_order_as_from_a_list_that_is_sorted_each_time() {
+        let mut chance = Chance::new(8);
+        let (mut news, mut plain) = (Broadcasts::default(), Plain::default());
+        for round in 0..3000 {
+            if chance.below(3) == 0 {
+                let claim = claim(&mut chance);
+                news.add(&claim);
+                plain.add(&claim);
+            }
+            let limit = if round % 100 < 90 { 12 } else { 8 };
+            let [one, other] = [(); 2].map(|()| Datagram::new("me", Message::Gossip));
+            let mut datagrams = (one, other);
+            news.fill(&mut datagrams.0, limit);
+            plain.fill(&mut datagrams.1, limit);
+            assert_eq!(datagrams.0.into_bytes(), datagrams.1.into_bytes(), "round {round}");
+            assert_eq!((news.count, news.is_empty()), (plain.0.len(), plain.0.is_empty()));
+            let name = format!("member-{}", chance.below(60));
+            assert_eq!(news.mentions(&name), plain.0.iter().any(|(_, one)| one.name == name));
+        }
+    }
+}

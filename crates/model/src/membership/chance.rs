@@ -1,0 +1,95 @@
+//! A small generator of pseudo-random numbers: the same seed gives the same run.
+
+/// `SplitMix64` (Steele, Lea, Flood 2014): not for secrets.
+#[derive(Debug, Clone)]
+pub(crate) struct Chance(u64);
+
+/// The generator's increment: 2^64 divided by the golden ratio.
+const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// Mixes all bits of `value` into all bits of the result.
+fn mix(value: u64) -> u64 {
+    let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    value ^ (value >> 31)
+}
+
+/// A hash of a text that is the same on every machine.
+pub(super) fn scatter(text: &str) -> u64 {
+    text.bytes().fold(0, |sum, byte| mix(sum.wrapping_add(STEP).wrapping_add(u64::from(byte))))
+}
+
+/// A hash of a member (by the [`scatter`]ed name) and its incarnation.
+pub(super) fn fingerprint(place: u64, incarnation: u64) -> u64 {
+    mix(place ^ mix(incarnation.wrapping_add(STEP)))
+}
+
+impl Chance {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self(seed)
+    }
+
+    pub(crate) fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(STEP);
+        mix(self.0)
+    }
+
+    /// A number from 0 to `end` - 1; 0 when `end` is 0.
+    pub(crate) fn below(&mut self, end: usize) -> usize {
+        let end = u64::try_from(end).unwrap_or(u64::MAX);
+        if end == 0 { 0 } else { usize::try_from(self.next() % end).unwrap_or(0) }
+    }
+
+    /// A number from 0 to 1, without 1.
+    pub(crate) fn fraction(&mut self) -> f64 {
+        let bits = u32::try_from(self.next() >> 32).unwrap_or(0);
+        f64::from(bits) / (f64::from(u32::MAX) + 1.0)
+    }
+
+    /// Puts `items` into a random order.
+    pub(super) fn shuffle<T>(&mut self, items: &mut [T]) {
+        for last in (1..items.len()).rev() {
+            let other = self.below(last + 1);
+            items.swap(last, other);
+        }
+    }
+
+    /// Up to `count` of `items`, each at most once: the first ones after a shuffle that stops there.
+    pub(super) fn choose<'a, T>(&mut self, items: &'a [T], count: usize) -> Vec<&'a T> {
+        let mut chosen = Vec::with_capacity(count);
+        // Where the shuffle has put which item; all others are in their own place.
+        let mut moved: Vec<(usize, usize)> = Vec::new();
+        for place in 0..count.min(items.len()) {
+            let other = place + self.below(items.len() - place);
+            let now_at = |wanted| {
+                let last = moved.iter().rev().find(|(place, _)| *place == wanted);
+                last.map_or(wanted, |(_, item)| *item)
+            };
+            let (here, there) = (now_at(place), now_at(other));
+            moved.push((other, here));
+            chosen.push(&items[there]);
+        }
+        chosen
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Chance;
+
+    #[test]
+    fn a_choice_is_the_beginning_of_a_shuffled_list() {
+        for (seed, length, count) in [(1, 0, 3), (2, 1, 3), (3, 3, 3), (4, 5, 9), (5, 900, 3), (6, 40, 35)] {
+            let mut items: Vec<usize> = (0..length).collect();
+            let mut chance = Chance::new(seed);
+            let chosen: Vec<usize> = chance.choose(&items.clone(), count).into_iter().copied().collect();
+            let mut chance = Chance::new(seed);
+            for place in 0..count.min(length) {
+                let other = place + chance.below(length - place);
+                items.swap(place, other);
+            }
+            items.truncate(count);
+            assert_eq!(chosen, items, "{count} of {length}");
+        }
+    }
+}

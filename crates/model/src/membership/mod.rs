@@ -1,0 +1,74 @@
+//! Cluster membership and failure detection: SWIM gossip with Lifeguard, as a state machine without sockets, clock or
+//! random source.
+//!
+//! [`Swim`] takes events with their time and returns what to send. `agent::membership` owns the sockets. The rules follow
+//! the papers (SWIM, Das et al. 2002; Lifeguard, arXiv 1707.00788), names and statuses are those of Consul. The wire
+//! format is our own: format 1 in `codec`, format 2 in `format_2`, encrypted packets in `sealed`.
+//!
+//! Four additions to the papers find a dead machine sooner without declaring slow ones dead:
+//!
+//! - Each member is also probed by a fixed neighbour (its predecessor on a ring of name hashes), so the time until the next
+//!   probe does not depend on chance.
+//! - Neighbours that hear of a suspicion probe the suspect at once.
+//! - The result of a TCP connection (refused, accepted without an answer, no connection) decides how long a suspect has to
+//!   answer.
+//! - A member whose own timers run late extends all deadlines by that delay.
+//!
+//! In a large cluster, members probe less often while nobody is suspected, and joins go through the servers (`mass_join`).
+
+mod awareness;
+mod broadcast;
+pub(super) mod chance;
+mod claims;
+mod clusters;
+mod codec;
+mod config;
+mod departure;
+mod format_2;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
+mod interface;
+mod mass_join;
+mod member;
+mod member_list;
+mod message;
+mod probe;
+mod question;
+mod record;
+mod roster;
+mod round_trip;
+mod sealed;
+mod security;
+mod strangers;
+mod suspicion;
+mod swim;
+mod sync;
+mod tags;
+mod user_event;
+
+#[cfg(test)]
+mod key_tests;
+#[cfg(test)]
+mod recorded;
+#[cfg(test)]
+mod scenario;
+#[cfg(test)]
+mod simulator;
+#[cfg(test)]
+mod tests;
+#[cfg(test)]
+mod thousand;
+
+pub use clusters::{Locked, OtherCluster, TAG_BOUND, TAG_CLUSTER, TAG_EPOCH, TAG_ORIGIN};
+pub use codec::{DATAGRAM_BYTES_MAX, FRAME_BYTES_MAX, PROTOCOL_VERSION};
+pub use config::{Config, TICK};
+pub use interface::{Change, Event, Input, JoinFailure, Output, Refusal, StreamFailure};
+pub use member::{Member, MemberStatus, NAME_BYTES_MAX, ROLE_SERVER, TAG_KEYS, TAG_NODE_ID, TAG_ROLE};
+pub use member_list::MemberList;
+pub use question::{is_refusal, who_answered, who_are_you};
+pub use round_trip::{NOTE_BYTES_MAX, Note, NoteTooLong, RoundTrip};
+pub use sealed::{Opened, Sealer, open};
+pub use security::Secrets;
+pub use swim::Swim;
+pub use tags::{TAGS_BYTES_MAX, TagMap, Tags, TagsTooLong};
+pub use user_event::{USER_EVENT_BYTES_MAX, UserEvent, UserEventId};

@@ -1,0 +1,44 @@
+//! Asks an agent for its name and tags, without becoming a member.
+
+use super::codec::{decode_frame, encode_frame};
+use super::message::{Frame, State};
+use super::tags::Tags;
+
+/// The frame to send over TCP: a full exchange with an empty member list.
+pub fn who_are_you(asker: &str) -> Vec<u8> {
+    encode_frame(&Frame::Sync { from: asker.to_owned(), entries: Vec::new() })
+}
+
+/// Name and tags of the agent that answered; `None` if it has left, or is another program.
+pub fn who_answered(reply: &[u8]) -> Option<(String, Tags)> {
+    let Ok(Frame::Sync { from, entries }) = decode_frame(reply) else { return None };
+    let own = entries.into_iter().find(|entry| entry.name == from)?;
+    (own.state != State::Left).then_some((own.name, own.tags))
+}
+
+/// Whether the reply only says that a key is missing, here or there.
+pub fn is_refusal(reply: &[u8]) -> bool {
+    matches!(decode_frame(reply), Ok(Frame::KeyNeeded | Frame::NoKey))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::time::Duration;
+
+    use super::{who_answered, who_are_you};
+    use crate::membership::{Config, Input, Output, Swim, Tags};
+
+    #[test]
+    fn an_agent_tells_its_name_and_tags_to_an_agent_that_is_no_member() {
+        let tags = Tags::try_from(BTreeMap::from([("id".to_owned(), "7".to_owned())])).unwrap();
+        let address = "10.0.0.1:8301".parse().unwrap();
+        let mut agent = Swim::new(Config::default(), "one".to_owned(), address, tags.clone(), 1);
+        let asked = Input::StreamRequest { stream: 4, bytes: who_are_you("two") };
+        let outputs = agent.step(Duration::ZERO, asked);
+        let [Output::Reply { stream: 4, bytes: Some(reply) }] = &outputs[..] else { panic!("{outputs:?}") };
+        assert_eq!(who_answered(reply), Some(("one".to_owned(), tags)));
+        assert_eq!(agent.members().len(), 1, "itself");
+        assert_eq!(who_answered(b"HTTP/1.1 400 Bad Request"), None);
+    }
+}

@@ -1,0 +1,107 @@
+//! What is stored about each other member.
+
+use std::hash::{DefaultHasher, Hasher as _};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::format_2;
+use super::member::{Member, MemberStatus, TAG_KEYS};
+use super::message::{Claim, State};
+use super::tags::Tags;
+use crate::key_ring::RingState;
+
+/// The state of a member's key ring, by its tags.
+pub(super) fn ring_of(tags: &Tags) -> Option<Arc<RingState>> {
+    tags.as_map().get(TAG_KEYS)?.parse().ok().map(Arc::new)
+}
+
+/// Length and hash of a member's encoded name, address, incarnation and tags, which recognise them without a copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Mark {
+    pub(super) length: usize,
+    hash: u64,
+}
+
+impl Mark {
+    pub(super) fn of(fields: &[u8]) -> Self {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(fields);
+        Self { length: fields.len(), hash: hasher.finish() }
+    }
+}
+
+/// One other member.
+#[derive(Debug, Clone)]
+pub(super) struct Record {
+    pub(super) address: SocketAddr,
+    pub(super) tags: Tags,
+    pub(super) incarnation: u64,
+    pub(super) state: State,
+    /// It announced that it is leaving; when it stops answering it has left, not failed.
+    pub(super) leaving: bool,
+    /// When it got this state here.
+    pub(super) since: Duration,
+    /// How long it already had this state then, according to other members.
+    pub(super) age_then: Duration,
+    /// Its position on the ring of name hashes.
+    pub(super) place: u64,
+    /// Whether its tags say so, see [`format_2::is_read_with`].
+    pub(super) reads_format_2: bool,
+    /// The cluster keys that it has, see [`ring_of`].
+    pub(super) keys: Option<Arc<RingState>>,
+    /// The claim by which it got its address, incarnation and tags; `None` if they came in another way. To hear that claim again
+    /// changes nothing.
+    pub(super) claim: Option<Mark>,
+}
+
+impl Record {
+    pub(super) fn age(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.since).saturating_add(self.age_then)
+    }
+
+    pub(super) fn set_tags(&mut self, tags: Tags) {
+        self.reads_format_2 = format_2::is_read_with(&tags);
+        self.keys = ring_of(&tags);
+        self.tags = tags;
+        self.claim = None;
+    }
+
+    /// Alive or suspected: it is probed and gets gossip.
+    pub(super) fn is_live(&self) -> bool {
+        matches!(self.state, State::Alive | State::Suspect)
+    }
+
+    /// The status that users see.
+    pub(super) fn status(&self) -> MemberStatus {
+        self.state.status(self.leaving)
+    }
+
+    pub(super) fn member(&self, name: &str) -> Member {
+        Member {
+            name: name.to_owned(),
+            address: self.address.ip(),
+            port: self.address.port(),
+            tags: self.tags.as_map().clone(),
+            status: self.status(),
+            incarnation: self.incarnation,
+        }
+    }
+
+    /// Whether other parts of the agent see no difference.
+    pub(super) fn looks_like(&self, other: &Self) -> bool {
+        let seen = |record: &Self| (record.address, record.incarnation, record.status());
+        seen(self) == seen(other) && self.tags == other.tags
+    }
+
+    /// The claim that this member is not alive, so that it can refute; `None` while it is.
+    pub(super) fn accusation(&self, name: &str) -> Option<Claim> {
+        let (name, incarnation) = (name.to_owned(), self.incarnation);
+        match self.state {
+            State::Alive | State::Suspect => None,
+            State::Failed => Some(Claim::Failed { name, incarnation }),
+            State::Left => Some(Claim::Left { name, address: self.address, incarnation }),
+            State::Pruned => Some(Claim::Pruned { name, incarnation }),
+        }
+    }
+}

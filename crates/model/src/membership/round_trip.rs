@@ -1,0 +1,274 @@
+//! Measures round trips: every few seconds one random member is asked for an immediate answer.
+//!
+//! SWIM's own pings do not serve for this: release 0.1 answers them too, but they have no room for a note.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::chance::Chance;
+use super::config::Config;
+use super::departure::Departure;
+use super::format_2::{self, Message, Packet, Unreadable};
+use super::interface::{Event, Output};
+use super::member::TAG_NODE_ID;
+use super::message::State;
+use super::swim::Swim;
+
+/// Longest note in bytes; a network coordinate takes less than 100.
+pub const NOTE_BYTES_MAX: usize = 256;
+/// How many times longer the interval is in a large cluster, which probes less often too.
+const SLOWER_WHEN_LARGE: u32 = 3;
+/// Least time between two reports of datagrams of a later version.
+const NEWER_REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Bytes that a member sends along with each measurement. Gossip does not read them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Note(Vec<u8>);
+
+/// The note given is longer than [`NOTE_BYTES_MAX`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a note has at most {NOTE_BYTES_MAX} bytes, this one has {0}")]
+pub struct NoteTooLong(pub usize);
+
+impl Note {
+    /// The content.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl TryFrom<&[u8]> for Note {
+    type Error = NoteTooLong;
+
+    fn try_from(bytes: &[u8]) -> Result<Self, NoteTooLong> {
+        if bytes.len() > NOTE_BYTES_MAX { Err(NoteTooLong(bytes.len())) } else { Ok(Self(bytes.to_vec())) }
+    }
+}
+
+/// One measured round trip.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RoundTrip {
+    /// Name of the other member.
+    pub name: String,
+    /// The node id in its tags, if it has one.
+    pub node_id: Option<String>,
+    /// From sending the question to reading the answer.
+    pub time: Duration,
+    /// The other member's note.
+    pub note: Note,
+}
+
+/// A question without an answer so far.
+#[derive(Debug)]
+struct Pending {
+    number: u32,
+    target: String,
+    sent: Duration,
+}
+
+/// The state of the measurements.
+#[derive(Debug)]
+pub(super) struct RoundTrips {
+    note: Note,
+    next_at: Duration,
+    pending: Option<Pending>,
+    /// Separate from the other random numbers, so that measuring does not change what the failure detector does.
+    chance: Chance,
+    newer_datagrams: u64,
+    newer_report_at: Duration,
+}
+
+impl RoundTrips {
+    pub(super) fn new(config: &Config, seed: u64) -> Self {
+        // Any constant gives another sequence than the seed itself.
+        let mut chance = Chance::new(!seed);
+        Self {
+            note: Note::default(),
+            next_at: config.round_trip_interval.mul_f64(chance.fraction()),
+            pending: None,
+            chance,
+            newer_datagrams: 0,
+            newer_report_at: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn set_note(&mut self, note: Note) {
+        self.note = note;
+    }
+
+    /// Drops the measurement under way: this process was stopped or starved, and the time would include that.
+    pub(super) fn discard_pending(&mut self) {
+        self.pending = None;
+    }
+}
+
+impl Swim {
+    /// Starts the next measurement if it is due. The one before it has failed if it has no answer yet.
+    pub(super) fn run_round_trips(&mut self) {
+        if self.round_trips.next_at > self.now {
+            return;
+        }
+        let interval = self.config.round_trip_interval * if self.is_large() { SLOWER_WHEN_LARGE } else { 1 };
+        let state = &mut self.round_trips;
+        state.pending = None;
+        state.next_at = self.now + interval.mul_f64(0.75 + state.chance.fraction() / 2.0);
+        if self.departure != Departure::No || !format_2::is_read_with(&self.tags) {
+            return;
+        }
+        // The first one that fits from a random place on: to count those that do would touch the memory of all members.
+        let (before, after) = self.members.living().split_at(state.chance.below(self.members.living().len()));
+        let mut living =
+            after.iter().chain(before).filter_map(|one| Some((&one.name, self.members.get(&one.name)?)));
+        let found = living.find(|(_, one)| one.state == State::Alive && !one.leaving && one.reads_format_2);
+        let Some((target, record)) = found else { return };
+        let to = record.address;
+        let number = u32::try_from(state.chance.next() >> 32).unwrap_or_default();
+        state.pending = Some(Pending { number, target: target.to_string(), sent: self.now });
+        let probe = Message::Probe { number, target: target.to_string(), note: state.note.clone() };
+        self.send_format_2(to, probe);
+    }
+
+    fn send_format_2(&mut self, to: SocketAddr, message: Message) {
+        let packet = Packet { datacenter: String::new(), from: self.name.clone(), messages: vec![message] };
+        self.outputs.push(Output::Datagram { to, bytes: format_2::encode(&packet) });
+    }
+
+    /// Takes in a datagram of format 2.
+    pub(super) fn datagram_of_format_2(&mut self, from: SocketAddr, bytes: &[u8]) {
+        let packet = match format_2::decode(bytes) {
+            Ok(packet) => packet,
+            Err(Unreadable::Newer) => {
+                self.count_newer_datagram(from);
+                return;
+            }
+            // Anybody can send anything to an open port.
+            Err(Unreadable::Malformed) => return,
+        };
+        // Only members get answers. All of them are in this datacenter.
+        let sender = self.members.get(&packet.from).filter(|record| record.is_live());
+        let Some(sender) = sender.filter(|record| record.reads_format_2) else { return };
+        if !packet.datacenter.is_empty() {
+            return;
+        }
+        let node_id = sender.tags.as_map().get(TAG_NODE_ID).map(str::to_owned);
+        for message in packet.messages {
+            match message {
+                Message::Probe { number, target, .. } if target == self.name => {
+                    let note = self.round_trips.note.clone();
+                    self.send_format_2(from, Message::Answer { number, note });
+                }
+                Message::Event(event) => self.hear_event(event),
+                Message::Ring(ring) => self.hear_ring(ring),
+                // For the agent that had this address before.
+                Message::Probe { .. } => {}
+                Message::Answer { number, note } => {
+                    let answered =
+                        |pending: &mut Pending| pending.number == number && pending.target == packet.from;
+                    if let Some(pending) = self.round_trips.pending.take_if(answered) {
+                        let time = self.now.saturating_sub(pending.sent);
+                        let node_id = node_id.clone();
+                        self.emit(Event::RoundTrip(RoundTrip { name: pending.target, node_id, time, note }));
+                    }
+                }
+            }
+        }
+    }
+
+    fn count_newer_datagram(&mut self, from: SocketAddr) {
+        let state = &mut self.round_trips;
+        state.newer_datagrams += 1;
+        if state.newer_report_at <= self.now {
+            state.newer_report_at = self.now + NEWER_REPORT_INTERVAL;
+            let count = state.newer_datagrams;
+            self.emit(Event::NewerDatagrams { from, count });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::time::Duration;
+
+    use super::{Note, RoundTrip};
+    use crate::membership::simulator::Simulation;
+    use crate::membership::{Event, Input, Tags};
+    use crate::protocol;
+
+    /// Four members, of which n4 is of release 0.1 and the others have a note with their name.
+    fn mixed_cluster() -> Simulation {
+        let mut simulation = Simulation::cluster(3, 4);
+        for name in ["n1", "n2", "n3"] {
+            let tags = [(protocol::TAG, "2"), ("id", name)];
+            let tags = tags.map(|(tag, value)| (tag.to_owned(), value.to_owned()));
+            simulation.input(name, Input::SetTags(Tags::try_from(BTreeMap::from(tags)).unwrap()));
+            simulation.input(name, Input::SetNote(Note::try_from(name.as_bytes()).unwrap()));
+        }
+        simulation.run(Duration::from_secs(2));
+        simulation.events.clear();
+        simulation
+    }
+
+    fn measured(simulation: &Simulation) -> Vec<(&str, &RoundTrip)> {
+        let measured = simulation.events.iter().filter_map(|(by, event)| match event {
+            Event::RoundTrip(round_trip) => Some((by.as_str(), round_trip)),
+            _ => None,
+        });
+        measured.collect()
+    }
+
+    #[test]
+    fn members_of_protocol_2_measure_each_other_and_learn_their_notes() {
+        let mut simulation = mixed_cluster();
+        simulation.run(Duration::from_mins(2));
+        let measured = measured(&simulation);
+        for by in ["n1", "n2", "n3"] {
+            for other in ["n1", "n2", "n3"].into_iter().filter(|other| *other != by) {
+                let times = measured.iter().filter(|(who, trip)| *who == by && trip.name == other).count();
+                assert!(times >= 5, "{by} has measured {other} {times} times in two minutes");
+            }
+        }
+        for (_, trip) in measured {
+            assert_eq!(trip.note.as_bytes(), trip.name.as_bytes());
+            assert_eq!(trip.node_id.as_ref(), Some(&trip.name));
+            // Each way takes 0.2 to 2.2 ms.
+            let possible = Duration::from_micros(400)..=Duration::from_micros(4400);
+            assert!(possible.contains(&trip.time), "{trip:?}");
+        }
+    }
+
+    #[test]
+    fn a_member_of_release_0_1_never_gets_format_2() {
+        let mut simulation = mixed_cluster();
+        simulation.run(Duration::from_mins(2));
+        let receivers: Vec<&str> = simulation.format_2_receivers.iter().map(String::as_str).collect();
+        assert_eq!(receivers, ["n1", "n2", "n3"]);
+        simulation.assert_all_alive();
+    }
+
+    #[test]
+    fn lost_datagrams_give_no_round_trips_and_no_wrong_ones() {
+        let mut simulation = mixed_cluster();
+        simulation.loss = 0.1;
+        simulation.run(Duration::from_mins(3));
+        let measured = measured(&simulation);
+        // Three members start 60 each, and one in five loses the question or the answer.
+        assert!((110..=175).contains(&measured.len()), "{}", measured.len());
+        assert!(measured.iter().all(|(_, trip)| trip.time < Duration::from_millis(5)), "{measured:?}");
+    }
+
+    #[test]
+    fn datagrams_of_a_later_version_are_counted_and_reported_now_and_then() {
+        let mut simulation = mixed_cluster();
+        let from = Simulation::address(2);
+        for _ in 0..40 {
+            simulation.input("n1", Input::Datagram { from, bytes: b"\x02\x09from the future".to_vec() });
+            simulation.run(Duration::from_secs(1));
+        }
+        let reported = simulation.events.iter().filter_map(|(_, event)| match event {
+            Event::NewerDatagrams { count, .. } => Some(*count),
+            _ => None,
+        });
+        assert_eq!(reported.collect::<Vec<u64>>(), [1, 31]);
+    }
+}

@@ -1,0 +1,320 @@
+//! Chooses the key for each packet to another member, and decides which packets in clear text are accepted.
+//!
+//! The tags of a member name its keys, so it gets packets that it can read. A reply uses the key of the request. An
+//! unknown agent first gets a packet encrypted with the primary key, or in clear text as long as agents without a key
+//! are allowed, because release 0.1 answers nothing else. If it replies that a key is needed, the next key of the ring
+//! is tried.
+//!
+//! Members send their ring to those whose tags name an earlier one, until all have the latest.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::chance::Chance;
+use super::codec::{CodecError, DATAGRAM_BYTES_MAX, decode_frame, decode_frame_for, encode_frame};
+use super::format_2::{self, Message, Packet};
+use super::interface::{Event, JoinFailure, Output, Refusal};
+use super::message::Frame;
+use super::record::Record;
+use super::sealed::{EXTRA_BYTES, Opened, Sealer, is_sealed, open};
+use super::swim::Swim;
+use super::sync::Exchange;
+use crate::key_ring::{ClusterKey, KeyId, KeyRing};
+
+/// First pause after telling members of this ring. It doubles up to [`OFFER_PAUSE_MAX`], in case one never takes it.
+const OFFER_PAUSE_MIN: Duration = Duration::from_millis(200);
+const OFFER_PAUSE_MAX: Duration = Duration::from_mins(1);
+/// When a member returns with an earlier ring, every other member waits for a random time before it sends the latest
+/// one: up to this long for each member of the cluster. So only a few have to send it.
+const OFFER_PACE: Duration = Duration::from_millis(5);
+/// Addresses of strangers for which the right form is remembered.
+const STRANGERS_MAX: usize = 1024;
+
+/// The cluster keys as gossip uses them.
+#[derive(Debug, Clone)]
+pub struct Secrets {
+    /// The keys.
+    pub ring: Arc<KeyRing>,
+    /// Whether agents without a key are heard.
+    pub hears_plain: bool,
+    /// Whether agents without a key are spoken to.
+    pub speaks_plain: bool,
+    /// 128 random bits that were never used before; otherwise the encryption can be broken.
+    pub random: u128,
+}
+
+/// Whom this member answers just now.
+#[derive(Debug, Clone, Copy)]
+struct Partner {
+    /// `None` on a connection.
+    address: Option<SocketAddr>,
+    /// `None`: it speaks in clear.
+    key: Option<KeyId>,
+}
+
+/// The keys of this member, and what it knows about strangers.
+#[derive(Debug)]
+pub(super) struct Security {
+    secrets: Option<(Secrets, Sealer)>,
+    partner: Option<Partner>,
+    /// Strangers that answered that a key is needed, with the place in the ring of the one to try next.
+    strangers: BTreeMap<SocketAddr, usize>,
+    /// When members with an earlier ring are told next.
+    offer_at: Option<Duration>,
+    offer_pause: Duration,
+    /// Separate from the other random numbers, so that keys do not change what the failure detector does.
+    chance: Chance,
+}
+
+impl Security {
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            secrets: None,
+            partner: None,
+            strangers: BTreeMap::new(),
+            offer_at: None,
+            offer_pause: OFFER_PAUSE_MIN,
+            chance: Chance::new(seed.rotate_left(16)),
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Duration> {
+        self.offer_at
+    }
+
+    /// Most bytes of a datagram before it is encrypted.
+    pub(super) fn datagram_bytes_max(&self) -> usize {
+        DATAGRAM_BYTES_MAX - if self.secrets.is_some() { EXTRA_BYTES } else { 0 }
+    }
+
+    fn ring(&self) -> Option<&KeyRing> {
+        self.secrets.as_ref().map(|(secrets, _)| &*secrets.ring)
+    }
+
+    fn hears_plain(&self) -> bool {
+        self.secrets.as_ref().is_none_or(|(secrets, _)| secrets.hears_plain)
+    }
+
+    fn speaks_plain(&self) -> bool {
+        self.secrets.as_ref().is_none_or(|(secrets, _)| secrets.speaks_plain)
+    }
+
+    /// Remembers that an address wants another key than the last one. False if there is none to try.
+    fn try_next_key(&mut self, address: SocketAddr) -> bool {
+        let count = self.ring().map_or(0, |ring| ring.keys().count());
+        let next = match self.strangers.get(&address) {
+            Some(place) => place + 1,
+            None if self.speaks_plain() => 0,
+            None => 1,
+        };
+        if next >= count {
+            self.strangers.remove(&address);
+            return false;
+        }
+        if self.strangers.len() >= STRANGERS_MAX {
+            self.strangers.clear();
+        }
+        self.strangers.insert(address, next);
+        true
+    }
+
+    /// Encrypts a packet, unless it is encrypted or is for somebody without a key.
+    fn seal(&mut self, key: Option<KeyId>, bytes: Vec<u8>) -> Vec<u8> {
+        let Some((secrets, sealer)) = &mut self.secrets else { return bytes };
+        match key.and_then(|id| secrets.ring.get(id)) {
+            Some(key) if !is_sealed(&bytes) => sealer.seal(key, &bytes),
+            _ => bytes,
+        }
+    }
+
+    /// Whether the message that is being processed came encrypted.
+    fn is_heard_encrypted(&self) -> bool {
+        self.partner.is_some_and(|partner| partner.key.is_some())
+    }
+}
+
+impl Swim {
+    pub(super) fn set_secrets(&mut self, secrets: Option<Secrets>) {
+        let changed = secrets.as_ref().map(|secrets| &secrets.ring)
+            != self.security.secrets.as_ref().map(|(secrets, _)| &secrets.ring);
+        self.security.secrets = secrets.map(|secrets| {
+            let sealer = Sealer::new(secrets.random);
+            (secrets, sealer)
+        });
+        if changed {
+            self.security.strangers.clear();
+            self.security.offer_pause = OFFER_PAUSE_MIN;
+            self.security.offer_at = self.security.secrets.is_some().then_some(self.now);
+        }
+    }
+
+    /// Takes in a datagram of any format.
+    pub(super) fn any_datagram(&mut self, from: SocketAddr, bytes: &[u8]) {
+        let opened = open(self.security.ring(), bytes);
+        let (key, content) = match &opened {
+            Opened::Sealed(key, content) => (Some(*key), &content[..]),
+            Opened::Plain if self.security.hears_plain() => (None, bytes),
+            // Dropped without an answer, because the sender may be forged. An agent that needs a key learns that over
+            // TCP.
+            Opened::Plain | Opened::Locked => return,
+        };
+        self.security.partner = Some(Partner { address: Some(from), key });
+        if content.first() == Some(&format_2::FORMAT) {
+            self.datagram_of_format_2(from, content);
+        } else {
+            self.datagram(from, content);
+        }
+    }
+
+    /// Answers a request over TCP. Without the right key one hears in clear that it is needed.
+    pub(super) fn any_stream_request(&mut self, stream: u64, bytes: &[u8]) {
+        let opened = open(self.security.ring(), bytes);
+        let refused = match &opened {
+            Opened::Sealed(key, content) => {
+                self.security.partner = Some(Partner { address: None, key: Some(*key) });
+                self.stream_request(stream, content);
+                return;
+            }
+            Opened::Plain if self.security.hears_plain() => {
+                self.stream_request(stream, bytes);
+                return;
+            }
+            Opened::Plain => match decode_frame(bytes) {
+                Ok(frame) => {
+                    self.report_keyless(frame);
+                    Some(Frame::KeyNeeded)
+                }
+                // Another program.
+                Err(_) => None,
+            },
+            Opened::Locked if self.security.secrets.is_some() => Some(Frame::KeyNeeded),
+            Opened::Locked => Some(Frame::NoKey),
+        };
+        let bytes = refused.as_ref().map(encode_frame);
+        self.outputs.push(Output::Reply { stream, bytes });
+    }
+
+    fn report_keyless(&mut self, frame: Frame) {
+        let Frame::Sync { from, entries } = frame else { return };
+        if let Some(own) = entries.iter().find(|entry| entry.name == from) {
+            self.refuse(&from, own.address, Refusal::NoKey);
+        }
+    }
+
+    /// Decodes a reply. If this member requires a key, the only clear text it accepts is that a key is missing.
+    pub(super) fn read_reply(&self, bytes: &[u8]) -> Result<Frame, CodecError> {
+        match open(self.security.ring(), bytes) {
+            Opened::Sealed(_, content) => decode_frame_for(&content, &self.members),
+            Opened::Locked => Ok(Frame::KeyNeeded),
+            Opened::Plain => match decode_frame_for(bytes, &self.members)? {
+                frame @ (Frame::KeyNeeded | Frame::NoKey) => Ok(frame),
+                frame if self.security.hears_plain() => Ok(frame),
+                _ => Ok(Frame::NoKey),
+            },
+        }
+    }
+
+    /// The other agent wants another key, or one at all: asks again with the next one.
+    pub(super) fn key_needed(&mut self, purpose: Exchange) {
+        let (Exchange::Look { to, .. } | Exchange::Join { to, .. }) = purpose else { return };
+        if !self.security.try_next_key(to) {
+            self.end_join(purpose, Err(JoinFailure::KeyNeeded));
+        } else if let Exchange::Look { to, join } = purpose {
+            self.approach(to, join);
+        } else {
+            self.start_sync(to, purpose);
+        }
+    }
+
+    /// Encrypts what the current input has led to.
+    pub(super) fn secure(&mut self, outputs: Vec<Output>) -> Vec<Output> {
+        let partner = self.security.partner.take();
+        if self.security.secrets.is_none() {
+            return outputs;
+        }
+        let secured = outputs.into_iter().map(|output| match output {
+            Output::Datagram { to, bytes } => {
+                let key = self.key_for(to, partner);
+                Output::Datagram { to, bytes: self.security.seal(key, bytes) }
+            }
+            Output::Exchange { exchange, to, bytes, timeout } => {
+                let key = self.key_for(to, partner);
+                Output::Exchange { exchange, to, bytes: self.security.seal(key, bytes), timeout }
+            }
+            Output::Reply { stream, bytes: Some(bytes) } => {
+                let key = partner.and_then(|partner| partner.key);
+                Output::Reply { stream, bytes: Some(self.security.seal(key, bytes)) }
+            }
+            other => other,
+        });
+        secured.collect()
+    }
+
+    /// The key for a packet to an address; `None` for clear text.
+    fn key_for(&self, to: SocketAddr, partner: Option<Partner>) -> Option<KeyId> {
+        if let Some(partner) = partner.filter(|partner| partner.address == Some(to)) {
+            return partner.key;
+        }
+        let ring = self.security.ring()?;
+        let primary = ring.primary().id();
+        match self.members.at(to) {
+            Some(Record { keys: Some(theirs), .. }) => {
+                Some(ring.keys().map(ClusterKey::id).find(|id| theirs.has(*id)).unwrap_or(primary))
+            }
+            Some(_) => (!self.security.speaks_plain()).then_some(primary),
+            None => match self.security.strangers.get(&to) {
+                Some(place) => ring.keys().nth(*place).map(ClusterKey::id),
+                None => (!self.security.speaks_plain()).then_some(primary),
+            },
+        }
+    }
+
+    /// Sees to it that a member which comes with an earlier ring is told soon.
+    pub(super) fn note_ring_of(&mut self, member: &Record) {
+        let Some(ring) = self.security.ring() else { return };
+        if member.keys.as_ref().is_none_or(|theirs| **theirs >= ring.state()) {
+            return;
+        }
+        let members = u32::try_from(self.members.len()).unwrap_or(u32::MAX);
+        let soon = self.now + OFFER_PACE.saturating_mul(members).mul_f64(self.security.chance.fraction());
+        self.security.offer_at = Some(self.security.offer_at.map_or(soon, |at| at.min(soon)));
+    }
+
+    /// Tells a few members with an earlier ring of this one.
+    pub(super) fn run_ring_offers(&mut self) {
+        if self.security.offer_at.is_none_or(|at| at > self.now) {
+            return;
+        }
+        self.security.offer_at = None;
+        let Some((secrets, sealer)) = &mut self.security.secrets else { return };
+        let state = secrets.ring.state();
+        let outdated = self.members.iter().filter(|(_, one)| one.is_live()).filter_map(|(_, one)| {
+            let theirs = one.keys.as_ref().filter(|theirs| ***theirs < state)?;
+            let common = secrets.ring.keys().find(|key| theirs.has(key.id()))?;
+            Some((one.address, common))
+        });
+        let outdated: Vec<(SocketAddr, &ClusterKey)> = outdated.collect();
+        if outdated.is_empty() {
+            return;
+        }
+        let messages = vec![Message::Ring((*secrets.ring).clone())];
+        let packet = Packet { datacenter: String::new(), from: self.name.clone(), messages };
+        let packet = format_2::encode(&packet);
+        for (to, key) in self.security.chance.choose(&outdated, self.config.gossip_fanout) {
+            self.outputs.push(Output::Datagram { to: *to, bytes: sealer.seal(key, &packet) });
+        }
+        self.security.offer_at = Some(self.now + self.security.offer_pause);
+        self.security.offer_pause = (self.security.offer_pause * 2).min(OFFER_PAUSE_MAX);
+    }
+
+    /// Another member's ring.
+    pub(super) fn hear_ring(&mut self, ring: KeyRing) {
+        if self.security.is_heard_encrypted()
+            && self.security.ring().is_some_and(|own| ring.is_later_than(own))
+        {
+            self.emit(Event::Ring(ring));
+        }
+    }
+}

@@ -1,0 +1,396 @@
+//! The state machine: takes inputs, returns outputs, and says when it needs the next tick.
+//!
+//! Its rules are in other files: probes in `probe`, claims of other members in `claims`, full exchanges in `sync`, leaving and
+//! removal in `departure`, round trips in `round_trip`, user events in `user_event`, encryption in `security`.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::awareness::Awareness;
+use super::broadcast::Broadcasts;
+use super::chance::Chance;
+use super::codec::{Datagram, decode_datagram, encode_claim};
+use super::config::Config;
+use super::departure::Departure;
+use super::interface::{Change, Event, Input, Output, Refusal};
+use super::mass_join::{RecentChanges, Source};
+use super::member::{Member, MemberStatus};
+use super::member_list::MemberList;
+use super::message::{Claim, Head, Message};
+use super::probe::{Probe, Relay};
+use super::roster::Roster;
+use super::round_trip::RoundTrips;
+use super::security::Security;
+use super::suspicion::Suspicion;
+use super::sync::{EncodedList, Exchange};
+use super::tags::Tags;
+use super::user_event::UserEvents;
+use crate::pace::MEMBERS_WITHOUT_PAUSE;
+
+/// Delay of this process's own timers that counts as normal imprecision.
+const LATENESS_TOLERATED: Duration = Duration::from_millis(20);
+/// Most sendings of a claim by one member; up to 63 members need no more. Each gets as many copies as each sends, whatever the
+/// cluster's size: with 18, one of a thousand members misses a claim once in 60,000 changes.
+pub(super) const SENDINGS_MAX: u32 = 18;
+/// Between two removals of members that have been remembered long enough.
+const REAP_INTERVAL: Duration = Duration::from_mins(1);
+/// Between two reports of refused agents, so that one misconfigured machine does not fill the log.
+const REFUSAL_REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// One member: its view of the cluster, and the protocol.
+#[derive(Debug)]
+pub struct Swim {
+    pub(super) config: Config,
+    pub(super) name: String,
+    pub(super) address: SocketAddr,
+    pub(super) tags: Tags,
+    pub(super) incarnation: u64,
+    pub(super) departure: Departure,
+    pub(super) now: Duration,
+    pub(super) chance: Chance,
+    pub(super) awareness: Awareness,
+    /// All other members, including failed and left ones that are still remembered.
+    pub(super) members: Roster,
+    pub(super) suspicions: BTreeMap<String, Suspicion>,
+    pub(super) news: Broadcasts,
+    pub(super) probes: BTreeMap<u32, Probe>,
+    pub(super) relays: BTreeMap<u32, Relay>,
+    pub(super) exchanges: BTreeMap<u64, Exchange>,
+    pub(super) rotation: Vec<String>,
+    /// Counts the times at which a periodic probe was due.
+    pub(super) probe_turns: u64,
+    pub(super) probe_at: Duration,
+    pub(super) sync_at: Duration,
+    pub(super) reconnect_at: Duration,
+    pub(super) stranger_at: Duration,
+    /// When an exchange was last started because lists differed.
+    pub(super) repaired: Option<Duration>,
+    /// The list that was last fetched from a server had nothing new.
+    pub(super) fetched_in_vain: bool,
+    pub(super) recent_changes: RecentChanges,
+    /// The last answer to an exchange, while it may be sent again.
+    pub(super) encoded_list: Option<EncodedList>,
+    /// Of the claims that are being taken in.
+    pub(super) source: Source,
+    pub(super) outputs: Vec<Output>,
+    /// The sender of the current input has an outdated state of this member.
+    pub(super) misjudged: bool,
+    pub(super) round_trips: RoundTrips,
+    pub(super) user_events: UserEvents,
+    pub(super) security: Security,
+    gossip_at: Duration,
+    reap_at: Duration,
+    refusal_report_at: Duration,
+    last_number: u64,
+    woken_by: Duration,
+}
+
+impl Swim {
+    /// A cluster of one. `address` is where other members reach it; `seed` determines all random choices.
+    pub fn new(config: Config, name: String, address: SocketAddr, tags: Tags, seed: u64) -> Self {
+        let mut chance = Chance::new(seed);
+        let probe_at = (config.probe_interval / 2).mul_f64(chance.fraction());
+        let sync_at = config.sync_interval.mul_f64(0.5 + chance.fraction());
+        let reconnect_at = config.reconnect_interval.mul_f64(0.5 + chance.fraction());
+        let round_trips = RoundTrips::new(&config, seed);
+        Self {
+            round_trips,
+            user_events: UserEvents::new(seed),
+            security: Security::new(seed),
+            config,
+            name,
+            address,
+            tags,
+            incarnation: 1,
+            departure: Departure::No,
+            now: Duration::ZERO,
+            last_number: chance.next() >> 34,
+            chance,
+            awareness: Awareness::default(),
+            members: Roster::default(),
+            suspicions: BTreeMap::new(),
+            news: Broadcasts::default(),
+            probes: BTreeMap::new(),
+            relays: BTreeMap::new(),
+            exchanges: BTreeMap::new(),
+            rotation: Vec::new(),
+            probe_turns: 0,
+            probe_at,
+            sync_at,
+            reconnect_at,
+            stranger_at: Duration::ZERO,
+            outputs: Vec::new(),
+            misjudged: false,
+            repaired: None,
+            fetched_in_vain: false,
+            recent_changes: RecentChanges::default(),
+            encoded_list: None,
+            source: Source::default(),
+            gossip_at: Duration::ZERO,
+            reap_at: REAP_INTERVAL,
+            refusal_report_at: Duration::ZERO,
+            woken_by: probe_at,
+        }
+    }
+
+    /// Processes an input at `now` (since any fixed moment before the start) and returns what to do.
+    ///
+    /// Also does everything that was due by `now`, so a late [`Input::Tick`] is not needed after other inputs.
+    pub fn step(&mut self, now: Duration, input: Input) -> Vec<Output> {
+        self.now = self.now.max(now);
+        self.forgive_our_own_lateness();
+        match input {
+            Input::Tick => {}
+            Input::Datagram { from, bytes } => self.any_datagram(from, &bytes),
+            Input::StreamRequest { stream, bytes } => self.any_stream_request(stream, &bytes),
+            Input::StreamConnected { exchange } => self.stream_connected(exchange),
+            Input::StreamReply { exchange, bytes } => self.stream_reply(exchange, &bytes),
+            Input::StreamFailed { exchange, failure } => self.stream_failed(exchange, failure),
+            Input::Join { request, to } => self.join(request, to),
+            Input::Leave => self.leave(),
+            Input::ForceLeave { name, prune } => self.force_leave(&name, prune),
+            Input::SetTags(tags) => self.set_tags(tags),
+            Input::SetNote(note) => self.round_trips.set_note(note),
+            Input::Fire(event) => self.fire(event),
+            Input::SetSecrets(secrets) => self.set_secrets(secrets),
+        }
+        self.run_due();
+        self.woken_by = self.next_deadline();
+        let outputs = std::mem::take(&mut self.outputs);
+        self.secure(outputs)
+    }
+
+    /// When the next [`Input::Tick`] is due. Periodic work other than probes can wait for the next step.
+    pub fn next_deadline(&self) -> Duration {
+        let gossip = (!self.news.is_empty()).then_some(self.gossip_at);
+        let others = self.members.unsuspected();
+        let suspicions = self
+            .suspicions
+            .values()
+            .map(|suspicion| suspicion.deadline(others, &self.config, self.awareness));
+        gossip
+            .into_iter()
+            .chain(self.user_events.deadline())
+            .chain(self.security.deadline())
+            .chain(self.departure.deadline())
+            .chain(self.probes.values().map(Probe::deadline))
+            .chain(self.relays.values().map(|relay| relay.until))
+            .chain(suspicions)
+            .fold(self.probe_at, Duration::min)
+    }
+
+    /// Whether there are so many members that the cost for all of them counts more than the last bit of speed.
+    pub(super) fn is_large(&self) -> bool {
+        self.members.living().len() >= MEMBERS_WITHOUT_PAUSE
+    }
+
+    /// All members by name, this one included.
+    pub fn members(&self) -> MemberList {
+        let mut members = self.members.shown().clone();
+        members.set(self.name.as_str().into(), self.me());
+        members
+    }
+
+    /// This member.
+    pub fn me(&self) -> Member {
+        Member {
+            name: self.name.clone(),
+            address: self.address.ip(),
+            port: self.address.port(),
+            tags: self.tags.as_map().clone(),
+            status: self.departure.status(),
+            incarnation: self.incarnation,
+        }
+    }
+
+    /// Lifeguard's score of this member's own health: 0 is healthy, 8 the worst.
+    pub fn health_score(&self) -> u32 {
+        self.awareness.score()
+    }
+
+    /// Extends all deadlines by the time that this process was stopped or starved, because answers may wait unread.
+    fn forgive_our_own_lateness(&mut self) {
+        let late = self.now.saturating_sub(self.woken_by);
+        self.awareness.advance(self.now);
+        if late <= LATENESS_TOLERATED {
+            return;
+        }
+        if self.is_large() && late >= self.config.probe_timeout / 4 {
+            self.awareness.starve(self.now);
+        }
+        self.round_trips.discard_pending();
+        for probe in self.probes.values_mut() {
+            probe.prolong(late);
+        }
+        for relay in self.relays.values_mut() {
+            relay.until += late;
+        }
+        for suspicion in self.suspicions.values_mut() {
+            suspicion.prolong(late);
+        }
+        if late >= self.config.probe_timeout / 2 {
+            self.awareness.worsen(1);
+        }
+    }
+
+    fn run_due(&mut self) {
+        self.run_probes();
+        self.run_suspicions();
+        self.run_syncs();
+        self.run_round_trips();
+        self.run_user_events();
+        self.run_ring_offers();
+        self.run_departure();
+        if self.reap_at <= self.now {
+            self.reap_at = self.now + REAP_INTERVAL;
+            self.reap();
+        }
+        if self.gossip_at <= self.now && !self.news.is_empty() {
+            self.gossip();
+        }
+    }
+
+    fn set_tags(&mut self, tags: Tags) {
+        if tags == self.tags {
+            return;
+        }
+        self.tags = tags;
+        self.incarnation += 1;
+        if !self.announce_to_servers() {
+            self.announce_self();
+        }
+        self.emit(Event::Member { change: Change::Updated, member: self.me() });
+        self.forget_strangers();
+    }
+
+    pub(super) fn datagram(&mut self, from: SocketAddr, bytes: &[u8]) {
+        // Anybody can send anything to an open port, so this is not logged.
+        let Ok((head, claims)) = decode_datagram(bytes, &self.members) else { return };
+        if head.from == self.name && from != self.address && from.ip() != self.address.ip() {
+            self.refuse(&head.from, from, Refusal::OwnName);
+            return;
+        }
+        self.misjudged = false;
+        let is_answer = matches!(head.message, Message::Ack { .. });
+        for claim in claims {
+            let is_direct = is_answer && claim.name() == head.from;
+            self.source = if is_direct { Source::Direct } else { Source::Gossip };
+            self.hear(claim);
+        }
+        let answered = self.message(from, head);
+        if self.misjudged && !answered {
+            let denial = self.own_claim();
+            self.send(from, Message::Gossip, Some(&denial));
+        }
+    }
+
+    /// Processes the message of a datagram. True when the sender got an answer.
+    fn message(&mut self, from: SocketAddr, head: Head) -> bool {
+        match head.message {
+            Message::Gossip => return false,
+            Message::Ping { sequence, target, digest } => {
+                if target != self.name {
+                    return false;
+                }
+                // If the sender is not alive in this member's list, it has to know, to refute that.
+                let accusation =
+                    self.members.get(&head.from).and_then(|sender| sender.accusation(&head.from));
+                // A sender that is not in the list may have this member in its own from before the cluster changed.
+                let unheard = self.misjudged || !self.members.contains(&head.from);
+                let first = accusation.or_else(|| unheard.then(|| self.own_claim()));
+                self.send(from, Message::Ack { sequence }, first.as_ref());
+                self.compare(&head.from, from, digest);
+                return true;
+            }
+            Message::Ack { sequence } => self.acked(sequence),
+            Message::PingRequest { sequence, target, address } => {
+                self.relay(from, sequence, target, address);
+            }
+            Message::Nack { sequence } => self.nacked(sequence),
+        }
+        false
+    }
+
+    /// Sends a message with the claim `first` and as many waiting claims as fit.
+    pub(super) fn send(&mut self, to: SocketAddr, message: Message, first: Option<&Claim>) {
+        let mut datagram = Datagram::new(&self.name, message).within(self.security.datagram_bytes_max());
+        if let Some(claim) = first {
+            datagram.add(&encode_claim(claim));
+        }
+        let limit = self.retransmit_limit();
+        self.news.fill(&mut datagram, limit);
+        self.outputs.push(Output::Datagram { to, bytes: datagram.into_bytes() });
+    }
+
+    fn gossip(&mut self) {
+        self.gossip_at = self.now + self.config.gossip_interval * self.awareness.slowdown();
+        let living = self.members.living();
+        if living.is_empty() {
+            // There is no receiver, and a new member gets everything by a full exchange.
+            self.news = Broadcasts::default();
+            return;
+        }
+        let chosen = self.chance.choose(living, self.config.gossip_fanout);
+        for to in chosen.into_iter().map(|member| member.address).collect::<Vec<_>>() {
+            if self.news.is_empty() {
+                break;
+            }
+            self.send(to, Message::Gossip, None);
+        }
+    }
+
+    pub(super) fn retransmit_limit(&self) -> u32 {
+        let doublings = (self.members.len() + 1).checked_ilog2().unwrap_or(0) + 1;
+        (self.config.retransmit_factor * doublings).min(SENDINGS_MAX)
+    }
+
+    /// Gossips a claim to all members.
+    pub(super) fn tell(&mut self, claim: &Claim) {
+        self.news.add(claim);
+    }
+
+    /// Gossips this member's own state to all members.
+    pub(super) fn announce_self(&mut self) {
+        let claim = self.own_claim();
+        self.tell(&claim);
+    }
+
+    pub(super) fn own_claim(&self) -> Claim {
+        if self.departure.status() == MemberStatus::Left {
+            let (name, address) = (self.name.clone(), self.address);
+            return Claim::Left { name, address, incarnation: self.incarnation };
+        }
+        Claim::Alive {
+            name: self.name.clone(),
+            address: self.address,
+            incarnation: self.incarnation,
+            tags: self.tags.clone(),
+            leaving: self.departure.status() == MemberStatus::Leaving,
+        }
+    }
+
+    pub(super) fn emit(&mut self, event: Event) {
+        self.outputs.push(Output::Event(event));
+    }
+
+    pub(super) fn emit_change(&mut self, change: Change, name: &str) {
+        if let Some(record) = self.members.get(name) {
+            let member = record.member(name);
+            self.emit(Event::Member { change, member });
+        }
+    }
+
+    pub(super) fn refuse(&mut self, name: &str, address: SocketAddr, refusal: Refusal) {
+        if self.refusal_report_at <= self.now {
+            self.refusal_report_at = self.now + REFUSAL_REPORT_INTERVAL;
+            self.emit(Event::Refused { name: name.to_owned(), address, refusal });
+        }
+    }
+
+    /// A number not used before by this member.
+    pub(super) fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+}

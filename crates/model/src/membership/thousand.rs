@@ -1,0 +1,229 @@
+//! How long a change takes to reach a thousand members, and what a large cluster saves.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use histories::say;
+
+use super::codec::{Datagram, encode_claim, encode_frame};
+use super::message::{Claim, Entry, Frame, Message, State};
+use super::simulator::Simulation;
+use super::{Change, Config, Input, MemberStatus, Output, ROLE_SERVER, Swim, TAG_ROLE, Tags};
+
+/// Size of the cluster.
+const MEMBERS: usize = 1000;
+/// Changes that are measured in all.
+const CHANGES: usize = 20;
+/// Time after which gossip of a change has ended.
+const SETTLED: Duration = Duration::from_millis(600);
+/// The limit for 99 of 100 members, over all changes.
+const HEARD_WITHIN: Duration = Duration::from_millis(500);
+
+/// The list of the members n1, n2, … as n1 sends it in a full exchange.
+fn list(count: usize) -> Vec<u8> {
+    let entry = |number: usize| Entry {
+        name: format!("n{number}"),
+        address: Simulation::address(number),
+        incarnation: 1,
+        tags: Tags::default(),
+        state: State::Alive,
+        leaving: false,
+        age: 0,
+    };
+    encode_frame(&Frame::Sync { from: "n1".to_owned(), entries: (1..=count).map(entry).collect() })
+}
+
+/// A settled cluster: each member got the whole list at once, as by a full exchange.
+fn thousand() -> Simulation {
+    let mut simulation = Simulation::new(21);
+    let names: Vec<String> = (1..=MEMBERS).map(|number| format!("n{number}")).collect();
+    for (name, number) in names.iter().zip(1..) {
+        simulation.start(name, number);
+    }
+    let bytes = list(MEMBERS);
+    for name in &names {
+        simulation.input(name, Input::StreamRequest { stream: 0, bytes: bytes.clone() });
+    }
+    simulation.run(SETTLED);
+    simulation
+}
+
+/// How long it took each of the others to see `wanted` of `changed`, in order.
+fn spread(simulation: &mut Simulation, changed: &str, wanted: Change) -> Vec<Duration> {
+    let began = simulation.now;
+    simulation.seen.clear();
+    simulation.run(SETTLED);
+    let others = simulation.running().iter().filter(|name| *name != changed).count();
+    let saw = simulation
+        .seen
+        .iter()
+        .filter(|seen| seen.name == changed && seen.by != changed && seen.change == wanted);
+    let mut times: Vec<Duration> = saw.map(|seen| seen.at.saturating_sub(began)).collect();
+    times.sort();
+    assert_eq!(times.len(), others, "all hear of {wanted:?} of {changed}, once");
+    times
+}
+
+/// Changes tags, or makes a machine join or leave. Gives the time that each of the other members needed to see it.
+fn change(simulation: &mut Simulation, number: usize) -> Vec<Duration> {
+    match number % 5 {
+        3 => {
+            let name = format!("new{number}");
+            simulation.start(&name, MEMBERS + 1 + number);
+            simulation.join(&name, &format!("n{}", 2 + number));
+            spread(simulation, &name, Change::Joined)
+        }
+        4 => {
+            let name = format!("n{}", MEMBERS - number);
+            simulation.input(&name, Input::Leave);
+            let times = spread(simulation, &name, Change::Leaving);
+            simulation.power_off(&name);
+            times
+        }
+        _ => {
+            let name = format!("n{}", 1 + number * 37 % (MEMBERS / 2));
+            let tags = BTreeMap::from([("version".to_owned(), number.to_string())]);
+            simulation.input(&name, Input::SetTags(tags.try_into().unwrap()));
+            spread(simulation, &name, Change::Updated)
+        }
+    }
+}
+
+#[test]
+fn a_thousand_members_hear_of_a_change_within_half_a_second() {
+    let mut simulation = thousand();
+    let (mut times, mut last) = (Vec::new(), Vec::new());
+    for number in 0..CHANGES {
+        let heard = change(&mut simulation, number);
+        last.push(*heard.last().unwrap());
+        times.extend(heard);
+    }
+    times.sort();
+    last.sort();
+    let (middle, most) = (times[times.len() / 2], times[times.len() * 99 / 100]);
+    let text = format!(
+        "{CHANGES} changes: half of the members heard within {middle:?}, 99 of 100 within {most:?}, all within {:?}",
+        last.last().unwrap()
+    );
+    say(&text);
+    assert!(most <= HEARD_WITHIN, "{text}");
+}
+
+/// Three servers, and clients that start within `time` and join them. Each sets a tag soon after, as agents do.
+fn started_together(count: usize, time: Duration, loss: f64) -> Simulation {
+    let tags = |role: &str, cluster: &str| {
+        let tags =
+            [(TAG_ROLE, role), ("cluster", cluster)].map(|(name, value)| (name.to_owned(), value.to_owned()));
+        Input::SetTags(BTreeMap::from(tags).try_into().unwrap())
+    };
+    let mut simulation = Simulation::cluster(22, 3);
+    for server in simulation.names() {
+        simulation.input(&server, tags(ROLE_SERVER, "1"));
+    }
+    simulation.run(SETTLED);
+    simulation.loss = loss;
+    simulation.datagrams = 0;
+    for number in 4..=count {
+        let name = format!("n{number}");
+        simulation.start(&name, number);
+        simulation.join(&name, &format!("n{}", 1 + number % 3));
+        simulation.run(time / u32::try_from(count).unwrap());
+        simulation.input(&name, tags("node", "1"));
+    }
+    simulation
+}
+
+/// Whether all have the same members, with the same tags.
+fn agree(simulation: &Simulation, count: usize) -> bool {
+    let wanted = simulation.members("n1");
+    wanted.len() == count && simulation.names().iter().all(|by| simulation.members(by) == wanted)
+}
+
+#[test]
+fn members_that_join_together_know_each_other_soon_and_each_sends_no_more_in_a_larger_cluster() {
+    let datagrams_of_one = |count: usize, loss: f64| {
+        let mut simulation = started_together(count, Duration::from_secs(4), loss);
+        simulation.run(Duration::from_secs(12));
+        assert!(agree(&simulation, count), "{count} members, {loss} of the datagrams lost");
+        simulation.datagrams / count
+    };
+    let [few, many] = [100, 300].map(|count| datagrams_of_one(count, 0.0));
+    assert!(many <= few, "{many} datagrams of each of 300 members, {few} of each of 100");
+    datagrams_of_one(150, 0.02);
+}
+
+#[test]
+fn a_death_is_gossiped_while_many_join() {
+    let mut simulation = started_together(150, Duration::from_secs(3), 0.0);
+    simulation.power_off("n5");
+    simulation.run_until(Duration::from_secs(3), |simulation| simulation.agreed("n5", MemberStatus::Failed));
+}
+
+#[test]
+fn members_that_are_stopped_again_and_again_are_not_suspected_in_a_large_cluster() {
+    let mut simulation = started_together(100, Duration::from_secs(1), 0.0);
+    simulation.run(Duration::from_secs(10));
+    simulation.seen.clear();
+    let names = simulation.names();
+    for round in 0..12 {
+        let stopped = || names.iter().skip(round % 3).step_by(3);
+        stopped().for_each(|name| simulation.pause(name));
+        simulation.run(Duration::from_millis(1500));
+        stopped().for_each(|name| simulation.resume(name));
+    }
+    simulation.run(Duration::from_secs(10));
+    assert_eq!(simulation.seen, []);
+
+    simulation.pause("n5");
+    simulation.run_until(Duration::from_secs(15), |simulation| simulation.agreed("n5", MemberStatus::Failed));
+}
+
+#[test]
+fn a_calm_large_cluster_sends_three_datagrams_a_second_and_finds_a_dead_member_within_three_seconds() {
+    let mut simulation = started_together(100, Duration::from_secs(1), 0.0);
+    simulation.run(Duration::from_secs(20));
+    simulation.datagrams = 0;
+    simulation.run(Duration::from_secs(10));
+    assert!(simulation.datagrams <= 3 * 10 * 100, "{}", simulation.datagrams);
+    for number in 10..30 {
+        let name = format!("n{number}");
+        simulation.power_off(&name);
+        simulation.run(Duration::from_secs(3));
+        assert!(simulation.agreed(&name, MemberStatus::Failed), "{name}");
+        simulation.run(Duration::from_millis(1100));
+    }
+}
+
+/// Whether a member that knows `count` others asks an unknown one for its list when it is pinged by it: while there is news to
+/// tell, and when all is told.
+fn asks_a_stranger(count: usize) -> [bool; 2] {
+    let stranger = Simulation::address(MEMBERS + 1);
+    let mut swim =
+        Swim::new(Config::default(), "me".to_owned(), Simulation::address(MEMBERS), Tags::default(), 1);
+    swim.step(Duration::ZERO, Input::StreamRequest { stream: 0, bytes: list(count) });
+
+    let mut news = Datagram::new("n1", Message::Gossip);
+    let (name, address, tags) = ("late".to_owned(), Simulation::address(MEMBERS + 2), Tags::default());
+    assert!(news.add(&encode_claim(&Claim::Alive { name, address, incarnation: 1, tags, leaving: false })));
+    let news = Input::Datagram { from: Simulation::address(1), bytes: news.into_bytes() };
+    swim.step(Duration::ZERO, news);
+
+    let is_asked = |at: Duration| {
+        let ping = Message::Ping { sequence: 1, target: "me".to_owned(), digest: 0 };
+        let bytes = Datagram::new("stranger", ping).into_bytes();
+        let outputs = swim.step(at, Input::Datagram { from: stranger, bytes });
+        let asked = |output: &Output| matches!(output, Output::Exchange { to, .. } if *to == stranger);
+        let asked = outputs.iter().any(asked);
+        for round in 1..=6 {
+            swim.step(at + Duration::from_millis(50) * round, Input::Tick);
+        }
+        asked
+    };
+    [Duration::ZERO, Duration::from_millis(320)].map(is_asked)
+}
+
+#[test]
+fn many_new_members_do_not_make_a_large_cluster_exchange_all_members() {
+    assert_eq!(asks_a_stranger(3), [true, false], "one that has just started asks, once a second");
+    assert_eq!(asks_a_stranger(100), [false, true], "gossip will soon tell of a new member");
+}

@@ -1,0 +1,293 @@
+//! User events: small messages that gossip brings to every member, at most once each.
+//!
+//! A member passes on each event that it hears for the first time, a few times to random members. Events travel in
+//! format 2, so members of release 0.1 neither get nor fire any. Whoever is away while an event goes around misses it.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::fmt;
+use std::time::Duration;
+
+use super::chance::Chance;
+use super::format_2::{self, Message};
+use super::interface::{Event, Output};
+use super::swim::Swim;
+use super::tags::encoded_bytes;
+
+/// Largest event in bytes, counted as Consul does ([`UserEvent::size`]).
+pub const USER_EVENT_BYTES_MAX: usize = 512;
+/// Ids that are remembered, so that an event is heard once. Far more than can be on their way at a time.
+const IDS_MAX: usize = 4096;
+/// Events that wait to be passed on. Of more, those that were passed on most are dropped.
+const WAITING_MAX: usize = 256;
+
+/// The id of an event: a random UUID.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct UserEventId(pub [u8; 16]);
+
+impl UserEventId {
+    /// The index of an event for blocking queries, as Consul's clients compute it: both halves of the id, combined by
+    /// exclusive or. It does not grow from event to event.
+    pub fn index(self) -> u64 {
+        let number = u128::from_be_bytes(self.0);
+        let [high, low] = [number >> 64, number & u128::from(u64::MAX)];
+        u64::try_from(high ^ low).unwrap_or_default()
+    }
+}
+
+impl fmt::Display for UserEventId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        uuid::Uuid::from_bytes(self.0).fmt(f)
+    }
+}
+
+impl fmt::Debug for UserEventId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// An event. The filters are regular expressions; each receiver decides by them whether the event concerns it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct UserEvent {
+    /// Its id.
+    pub id: UserEventId,
+    /// Its logical time: later than that of every event that the sender had heard.
+    pub time: u64,
+    /// Its name.
+    pub name: String,
+    /// Any bytes.
+    pub payload: Vec<u8>,
+    /// For nodes with a matching name.
+    pub node_filter: String,
+    /// For nodes with a matching service.
+    pub service_filter: String,
+    /// For nodes where such a service has a matching tag.
+    pub tag_filter: String,
+}
+
+impl UserEvent {
+    /// The size in bytes as Consul counts it, so that the same events are refused: its name with Consul's prefix, then
+    /// the event in `MessagePack`, where the name stands again.
+    pub fn size(&self) -> usize {
+        const PREFIX: usize = "consul:event:".len();
+        // A map with the id (`ID`) and the version (`v`).
+        const ALWAYS: usize = 1 + 3 + 2 + 36 + 2 + 1;
+        let optional = |key: usize, length: usize| if length == 0 { 0 } else { key + encoded_bytes(length) };
+        let filters = [&self.node_filter, &self.service_filter, &self.tag_filter];
+        let filters: usize = filters.iter().map(|filter| optional(3, filter.len())).sum();
+        let name = PREFIX + self.name.len() + 2 + encoded_bytes(self.name.len());
+        name + ALWAYS + optional(2, self.payload.len()) + filters
+    }
+}
+
+/// An event that this member passes on.
+#[derive(Debug)]
+struct Waiting {
+    encoded: Vec<u8>,
+    sent: u32,
+}
+
+/// What a member knows of user events.
+#[derive(Debug)]
+pub(super) struct UserEvents {
+    /// The latest logical time.
+    time: u64,
+    heard: BTreeSet<UserEventId>,
+    /// The same ids, the oldest first.
+    order: VecDeque<UserEventId>,
+    waiting: Vec<Waiting>,
+    next_at: Duration,
+    /// Separate from the other random numbers, so that events do not change what the failure detector does.
+    chance: Chance,
+}
+
+impl UserEvents {
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            // In Consul the first event of a cluster, which users do not see, has the time 1.
+            time: 1,
+            heard: BTreeSet::new(),
+            order: VecDeque::new(),
+            waiting: Vec::new(),
+            next_at: Duration::ZERO,
+            chance: Chance::new(seed.rotate_left(32)),
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Duration> {
+        (!self.waiting.is_empty()).then_some(self.next_at)
+    }
+
+    /// Remembers an id. False if it was known.
+    fn is_new(&mut self, id: UserEventId) -> bool {
+        if !self.heard.insert(id) {
+            return false;
+        }
+        self.order.push_back(id);
+        if self.order.len() > IDS_MAX
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.heard.remove(&oldest);
+        }
+        true
+    }
+
+    /// The events that were passed on least come first.
+    fn sort(&mut self) {
+        self.waiting.sort_by_key(|event| event.sent);
+        self.waiting.truncate(WAITING_MAX);
+    }
+}
+
+impl Swim {
+    /// Sends an event of this member, which hears it too.
+    pub(super) fn fire(&mut self, mut event: UserEvent) {
+        event.time = self.user_events.time.saturating_add(1);
+        self.hear_event(event);
+    }
+
+    /// Takes in an event and passes it on, unless it is known.
+    pub(super) fn hear_event(&mut self, event: UserEvent) {
+        let state = &mut self.user_events;
+        if !state.is_new(event.id) {
+            return;
+        }
+        state.time = state.time.max(event.time);
+        let encoded = format_2::encode_message(&Message::Event(event.clone()));
+        state.waiting.push(Waiting { encoded, sent: 0 });
+        state.sort();
+        self.emit(Event::User(event));
+    }
+
+    /// Passes on the waiting events to a few members, each with as many as fit into a datagram.
+    pub(super) fn run_user_events(&mut self) {
+        if self.user_events.deadline().is_none_or(|at| at > self.now) {
+            return;
+        }
+        let limit = self.retransmit_limit();
+        let length_max = self.security.datagram_bytes_max();
+        let members = self.members.iter().filter(|(_, one)| one.is_live() && one.reads_format_2);
+        let receivers: Vec<_> = members.map(|(_, one)| one.address).collect();
+        let state = &mut self.user_events;
+        state.next_at = self.now + self.config.gossip_interval;
+        if receivers.is_empty() {
+            state.waiting.clear();
+        }
+        for to in state.chance.choose(&receivers, self.config.gossip_fanout) {
+            let mut bytes = format_2::encode_head("", &self.name);
+            state.sort();
+            for event in &mut state.waiting {
+                if bytes.len() + event.encoded.len() <= length_max {
+                    bytes.extend(&event.encoded);
+                    event.sent += 1;
+                }
+            }
+            state.waiting.retain(|event| event.sent < limit);
+            self.outputs.push(Output::Datagram { to: *to, bytes });
+            if state.waiting.is_empty() {
+                break;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::time::Duration;
+
+    use super::{IDS_MAX, USER_EVENT_BYTES_MAX, UserEvent, UserEventId, UserEvents};
+    use crate::membership::simulator::Simulation;
+    use crate::membership::{Event, Input, Tags};
+    use crate::protocol;
+
+    fn event(number: u8) -> UserEvent {
+        let (id, name) = (UserEventId([number; 16]), format!("e{number}"));
+        UserEvent { id, name, payload: vec![number; 300], ..UserEvent::default() }
+    }
+
+    /// Members of which the last one is of release 0.1.
+    fn cluster(count: usize) -> Simulation {
+        let mut simulation = Simulation::cluster(9, count);
+        for name in simulation.names() {
+            if name != format!("n{count}") {
+                let tags = BTreeMap::from([(protocol::TAG.to_owned(), "2".to_owned())]);
+                simulation.input(&name, Input::SetTags(Tags::try_from(tags).unwrap()));
+            }
+        }
+        simulation.run(Duration::from_secs(2));
+        simulation.events.clear();
+        simulation
+    }
+
+    /// Who heard which event, at which logical time.
+    fn heard(simulation: &Simulation) -> Vec<(&str, &str, u64)> {
+        let heard = simulation.events.iter().filter_map(|(by, event)| match event {
+            Event::User(event) => Some((by.as_str(), event.name.as_str(), event.time)),
+            _ => None,
+        });
+        let mut heard: Vec<_> = heard.collect();
+        heard.sort_unstable();
+        heard
+    }
+
+    #[test]
+    fn every_member_of_protocol_2_hears_every_event_once() {
+        let mut simulation = cluster(5);
+        simulation.loss = 0.1;
+        simulation.input("n1", Input::Fire(event(1)));
+        simulation.run(Duration::from_secs(3));
+        simulation.input("n2", Input::Fire(event(2)));
+        simulation.run(Duration::from_secs(30));
+        let everybody = ["n1", "n2", "n3", "n4"];
+        let wanted: Vec<_> = everybody.iter().flat_map(|by| [(*by, "e1", 2), (*by, "e2", 3)]).collect();
+        assert_eq!(heard(&simulation), wanted);
+        assert!(!simulation.format_2_receivers.contains("n5"), "release 0.1 never gets format 2");
+    }
+
+    #[test]
+    fn many_events_at_once_reach_a_large_cluster_within_seconds() {
+        let mut simulation = cluster(60);
+        for number in 1..=40 {
+            simulation.input("n7", Input::Fire(event(number)));
+        }
+        simulation.run(Duration::from_secs(5));
+        assert_eq!(heard(&simulation).len(), 59 * 40);
+        simulation.run(Duration::from_secs(10));
+        let before = simulation.datagrams;
+        simulation.run(Duration::from_secs(1));
+        assert!(simulation.datagrams - before < 60 * 20, "they are passed on for a limited time");
+    }
+
+    #[test]
+    fn a_lone_member_hears_its_own_events_and_keeps_nothing_to_send() {
+        let mut simulation = cluster(1);
+        simulation.input("n1", Input::Fire(event(1)));
+        let before = simulation.datagrams;
+        simulation.run(Duration::from_secs(5));
+        assert_eq!(heard(&simulation), [("n1", "e1", 2)]);
+        assert_eq!(simulation.datagrams, before);
+    }
+
+    #[test]
+    fn the_ids_that_are_remembered_are_limited() {
+        let mut events = UserEvents::new(1);
+        let id = |number: usize| UserEventId((number as u128).to_be_bytes());
+        assert!((0..=IDS_MAX).all(|number| events.is_new(id(number))));
+        assert!(!events.is_new(id(IDS_MAX)) && !events.is_new(id(1)));
+        assert_eq!((events.heard.len(), events.order.len()), (IDS_MAX, IDS_MAX));
+    }
+
+    #[test]
+    fn size_and_index_are_those_of_consul() {
+        let id: uuid::Uuid = "b54fe110-7af5-cafc-d1fb-afc8ba432b1c".parse().unwrap();
+        let id = UserEventId(id.into_bytes());
+        assert_eq!(id.to_string(), "b54fe110-7af5-cafc-d1fb-afc8ba432b1c");
+        assert_eq!(id.index(), 0xb54f_e110_7af5_cafc ^ 0xd1fb_afc8_ba43_2b1c);
+        let small = UserEvent { name: "deploy".to_owned(), ..UserEvent::default() };
+        // 13 + 6 for the name with its prefix; 1 for the map; 41, 9 and 3 for the fields ID, n and v.
+        assert_eq!(small.size(), 73);
+        let full = |length| UserEvent { payload: vec![0; length], ..small.clone() };
+        assert_eq!(full(USER_EVENT_BYTES_MAX - 73 - 5).size(), USER_EVENT_BYTES_MAX);
+    }
+}

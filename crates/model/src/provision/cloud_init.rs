@@ -1,0 +1,172 @@
+//! Writes user-data for cloud-init, for Debian, Ubuntu and other systems with systemd and apt.
+//!
+//! cloud-init writes files and runs commands only at the first boot. Whatever has to happen at every boot is in the units.
+
+use serde::Serialize;
+
+use super::binary::{Binary, link_line};
+use super::render::{RenderError, indented, render};
+use super::spec::Spec;
+use super::units::{INSTALL, Manager, RESOLVED, UnitFile, unit_files};
+use crate::resolved::{KEEP_SERVERS, PACKAGES as PACKAGES_RESOLVER};
+
+/// The unit that installs missing packages. Only cloud-init machines have it, because it needs apt.
+pub(super) const PACKAGES: &str = "corediscover-packages.service";
+/// Longest pause between two attempts, in seconds.
+const PAUSE_MAX: u8 = 60;
+/// Indentation of a unit's text, which is under `content:` in `write_files`.
+const CONTENT_INDENT: usize = 6;
+
+#[derive(Serialize)]
+struct Values {
+    servers: u8,
+    /// First version of systemd that the units work with.
+    since: u32,
+    /// A command that puts the program on the `PATH`.
+    link: Option<String>,
+    files: Vec<FileValues>,
+    units: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct FileValues {
+    name: &'static str,
+    content: String,
+}
+
+/// A program that must be installed.
+#[derive(Serialize)]
+struct Need {
+    program: &'static str,
+    /// What the program was called before systemd 239.
+    old_name: Option<&'static str>,
+    /// Debian packages with the program and its dependencies. They are installed only if the program is missing, because older
+    /// systems have it in another package.
+    packages: &'static str,
+    /// A command to run before the installation.
+    before: Option<&'static str>,
+}
+
+#[derive(Serialize)]
+struct PackagesValues {
+    needs: Vec<Need>,
+    /// The unit to restart after the installation. It does not wait for this one, because without a network it would wait for
+    /// ever.
+    awaited_by: &'static str,
+    pause_max: u8,
+    ending: &'static str,
+}
+
+/// `corediscover-packages.service`.
+fn packages_unit(spec: &Spec) -> Result<UnitFile, RenderError> {
+    let need = |program, packages| Need { program, old_name: None, packages, before: None };
+    let mut needs = match spec.binary {
+        Binary::Download { .. } => {
+            vec![need("dockerd", "docker.io ca-certificates"), need("curl", "curl ca-certificates")]
+        }
+        Binary::Path(_) | Binary::Image(_) => vec![need("dockerd", "docker.io")],
+    };
+    if spec.proxy {
+        needs.push(need("haproxy", "haproxy"));
+    }
+    // This comes last, because it replaces the resolver that the downloads need.
+    needs.push(Need {
+        before: Some(KEEP_SERVERS),
+        old_name: spec.systemd.is_old().then_some("systemd-resolve"),
+        ..need("resolvectl", PACKAGES_RESOLVER)
+    });
+    let values = PackagesValues {
+        needs,
+        awaited_by: RESOLVED,
+        pause_max: PAUSE_MAX,
+        ending: Manager::Systemd.ending(),
+    };
+    Ok(UnitFile { name: PACKAGES, text: render("packages", &values)? })
+}
+
+/// The user-data of `spec`.
+///
+/// # Errors
+/// Only if one of this program's templates is broken.
+pub fn cloud_init(spec: &Spec) -> Result<String, RenderError> {
+    let mut files = vec![packages_unit(spec)?];
+    files.extend(unit_files(spec, Manager::Systemd)?);
+    render(
+        "cloud-init",
+        &Values {
+            servers: spec.servers.count(),
+            since: spec.systemd.units_since(),
+            link: link_line(spec.binary_path()),
+            // The agent's unit starts the unit that downloads the binary, and waits for it.
+            units: files
+                .iter()
+                .filter(|file| file.name != INSTALL)
+                .map(|file| file.name.to_owned())
+                .collect(),
+            files: files
+                .into_iter()
+                .map(|file| FileValues { name: file.name, content: indented(&file.text, CONTENT_INDENT) })
+                .collect(),
+        },
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::cloud_init;
+    use crate::provision::Spec;
+
+    #[test]
+    fn units_are_written_enabled_and_started_without_waiting() {
+        let text = cloud_init(&Spec::default()).unwrap();
+        let read: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
+        assert_eq!(read["write_files"].as_array().unwrap().len(), 5);
+        let commands = read["runcmd"].as_array().unwrap();
+        let start = commands.last().unwrap().as_array().unwrap();
+        assert_eq!(start[..3], ["systemctl", "--no-block", "start"], "{text}");
+        assert!(start.contains(&"corediscover-agent.service".into()), "{text}");
+        assert!(!text.contains("curl"), "nothing is downloaded: {text}");
+        assert!(commands[0].as_str().unwrap().contains("ln -sf /opt/bin/corediscover "), "{text}");
+        let installed = Spec { binary: "path=/usr/bin/corediscover".parse().unwrap(), ..Spec::default() };
+        assert!(!cloud_init(&installed).unwrap().contains("ln -sf"), "it is on the PATH");
+    }
+
+    #[test]
+    fn a_missing_resolver_is_installed_and_then_configured() {
+        let text = cloud_init(&Spec::default()).unwrap();
+        let line = "command -v resolvectl >/dev/null || {";
+        let line = text.lines().find(|found| found.contains(line)).unwrap();
+        let (kept, asked_for) = line.split_once("resolved.conf.d/50-kept.conf; fi ); ").unwrap();
+        assert!(kept.contains("/etc/resolv.conf"), "the machine's DNS servers are kept: {kept}");
+        assert!(asked_for.contains("$$missing systemd-resolved libnss-resolve\""), "{asked_for}");
+        // An installed resolver is configured at once, even without a network; a missing one after its installation.
+        let (_, later) = text.split_once("test -z \"$$installed\" || ").unwrap();
+        assert!(
+            later.starts_with("systemctl --no-block restart corediscover-resolved.service || :'"),
+            "{later}"
+        );
+        assert!(
+            !text.contains("Before=corediscover-resolved.service"),
+            "no unit waits for the network: {text}"
+        );
+    }
+
+    #[test]
+    fn the_proxy_needs_haproxy() {
+        let text = cloud_init(&Spec { proxy: true, ..Spec::default() }).unwrap();
+        assert!(
+            text.contains("command -v haproxy >/dev/null || { missing=\"$$missing haproxy\"; }; "),
+            "{text}"
+        );
+        assert!(text.contains("    - \"corediscover-proxy.service\"\n"), "{text}");
+    }
+
+    #[test]
+    fn a_machine_that_downloads_the_binary_gets_curl() {
+        let binary = format!("url=https://a.example/c,sha512={}", "0".repeat(128)).parse().unwrap();
+        let text = cloud_init(&Spec { binary, ..Spec::default() }).unwrap();
+        assert!(text.contains("command -v curl"), "{text}");
+        let read: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
+        assert_eq!(read["write_files"].as_array().unwrap().len(), 6);
+    }
+}

@@ -1,0 +1,167 @@
+//! Writes a compose file that runs the agent and the registrator as containers, on any machine with Docker.
+//!
+//! Values that differ between machines are `${NAME}` variables, which compose takes from its environment. If one is missing,
+//! compose does not start, and prints the command to use.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use serde::Serialize;
+
+use super::binary::Binary;
+use super::render::{RenderError, render};
+use super::spec::{AddressSource, NodeSource, Spec};
+use super::units::etcd_files;
+use super::yaml::quoted;
+
+/// The default image, which `make image` builds.
+pub const IMAGE_DEFAULT: &str = "corediscover:latest";
+/// The node name, as a variable of compose.
+const MACHINE_ID: &str = "${MACHINE_ID:?set it to the content of /etc/machine-id}";
+
+#[derive(Serialize)]
+struct Values<'a> {
+    servers: u8,
+    image: &'a str,
+    command: Vec<String>,
+    /// Files on the machine that the agent reads.
+    files: Vec<String>,
+    registry: String,
+}
+
+/// The compose file of `spec`.
+///
+/// # Errors
+/// Only if one of this program's templates is broken.
+pub fn compose(spec: &Spec) -> Result<String, RenderError> {
+    let image = match &spec.binary {
+        Binary::Image(name) => name.as_str(),
+        // `Draft::into_spec` refuses these for compose files.
+        Binary::Path(_) | Binary::Download { .. } => IMAGE_DEFAULT,
+    };
+    render(
+        "compose",
+        &Values {
+            servers: spec.servers.count(),
+            image,
+            command: command(spec).iter().map(|word| quoted(word)).collect(),
+            files: etcd_files(spec)
+                .into_iter()
+                .map(|file| file.path)
+                .chain(spec.encrypt_file.as_ref().map(ToString::to_string))
+                .collect(),
+            registry: format!("consul://{}", spec.agent_http()),
+        },
+    )
+}
+
+/// The agent's arguments. They repeat all settings of the image's own configuration, because that is for a container with its own
+/// network.
+fn command(spec: &Spec) -> Vec<String> {
+    let advertise = match &spec.address {
+        // The container cannot read /etc/environment on the machine.
+        AddressSource::Private | AddressSource::Public => {
+            let name = spec.address.variable();
+            format!("${{{name}:?run docker compose --env-file /etc/environment up -d}}")
+        }
+        seen => seen.to_string().replace('$', "$$"),
+    };
+    let servers = spec.servers.count().to_string();
+    let mut words: Vec<String> = Vec::new();
+    let mut add = |more: &[&str]| words.extend(more.iter().map(|&word| word.to_owned()));
+    if let Some(etcd) = spec.etcd.endpoints() {
+        add(&["bootstrap", "--etcd", &etcd]);
+        for file in etcd_files(spec) {
+            add(&[file.flag, &file.path]);
+        }
+        add(&["--machine-id-file", "/etc/machine-id", "--advertise", &advertise]);
+        add(&["--expect", &servers, "--data-dir", "/data", "--"]);
+    } else {
+        add(&["agent", "-bootstrap-expect", &servers]);
+        for server in spec.etcd.servers(spec.servers) {
+            add(&["-server-at", &server.to_string()]);
+        }
+        for peer in spec.etcd.join() {
+            add(&["-join", &peer.to_string()]);
+        }
+        add(&["-advertise", &advertise, "-data-dir", "/data"]);
+    }
+    add(&["-datacenter", spec.datacenter.as_str()]);
+    if spec.node == NodeSource::MachineId {
+        add(&["-node", MACHINE_ID]);
+    }
+    add(&["-domain", spec.domain.as_str(), "-dns-port", &spec.dns_port.number().to_string()]);
+    let client: Vec<String> = match spec.client.as_slice() {
+        [] => vec![IpAddr::V4(Ipv4Addr::LOCALHOST).to_string()],
+        addresses => addresses.iter().map(ToString::to_string).collect(),
+    };
+    add(&["-client", &client.join(" ")]);
+    if let Some(path) = &spec.encrypt_file {
+        add(&["-encrypt-file", &path.to_string()]);
+    }
+    words
+}
+
+#[cfg(test)]
+mod tests {
+    use super::compose;
+    use crate::provision::draft::Draft;
+    use crate::provision::etcd::TlsFiles;
+    use crate::provision::format::Format;
+
+    fn agent(draft: Draft) -> Vec<String> {
+        let text = compose(&draft.into_spec(Format::Compose).unwrap()).unwrap();
+        let read: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
+        serde_json::from_value(read["services"]["agent"]["command"].clone()).unwrap()
+    }
+
+    #[test]
+    fn the_agents_addresses_come_from_the_spec_and_not_from_the_image() {
+        let words = agent(Draft::default());
+        assert_eq!(words[..3], ["bootstrap", "--etcd", "http://127.0.0.1:2379"]);
+        assert_eq!(words[words.len() - 4..], ["-dns-port", "8600", "-client", "127.0.0.1"]);
+    }
+
+    #[test]
+    fn the_machines_tls_files_are_mounted_into_the_agents_container() {
+        let files = ["ca", "cert", "key"].map(|name| Some(format!("/etc/etcd/{name}.pem").parse().unwrap()));
+        let [ca, cert, key] = files;
+        let etcd = vec!["https://10.0.0.9".parse().unwrap()];
+        let draft = Draft { etcd, etcd_files: TlsFiles { ca, cert, key }, ..Draft::default() };
+        let words = agent(draft.clone()).join(" ");
+        let flags = "--etcd-ca /etc/etcd/ca.pem --etcd-cert /etc/etcd/cert.pem --etcd-key /etc/etcd/key.pem";
+        assert!(words.contains(flags), "{words}");
+        let text = compose(&draft.into_spec(Format::Compose).unwrap()).unwrap();
+        assert!(text.contains("      - \"/etc/etcd/key.pem:/etc/etcd/key.pem:ro\"\n"), "{text}");
+        // Without it, root in the container may not read a key of mode 0600 that belongs to etcd's user.
+        assert!(text.contains("      - \"DAC_OVERRIDE\"\n"), "{text}");
+        let open = compose(&Draft::default().into_spec(Format::Compose).unwrap()).unwrap();
+        assert!(!open.contains("DAC_OVERRIDE"), "{open}");
+    }
+
+    #[test]
+    fn without_etcd_the_agents_join_each_other() {
+        let join = ["10.0.0.1", "10.0.0.2"].map(|address| address.parse().unwrap()).to_vec();
+        let words = agent(Draft { join, servers: Some("1".parse().unwrap()), ..Draft::default() });
+        let wanted = "agent -bootstrap-expect 1 -server-at 10.0.0.1 -join 10.0.0.1 -join 10.0.0.2";
+        assert_eq!(words[..9].join(" "), wanted);
+    }
+
+    #[test]
+    fn a_template_is_passed_to_the_agent_unchanged() {
+        let template = r#"{{ GetAllInterfaces | include "name" "^eth\\d$" | attr "address" }}"#;
+        let words = agent(Draft { advertise: Some(template.parse().unwrap()), ..Draft::default() });
+        assert!(words.contains(&template.replace('$', "$$")), "{words:?}");
+    }
+
+    #[test]
+    fn values_that_differ_between_machines_are_variables() {
+        let draft = Draft {
+            advertise: Some("private".parse().unwrap()),
+            node: Some("machine-id".parse().unwrap()),
+            ..Draft::default()
+        };
+        let words = agent(draft);
+        assert!(words.iter().any(|word| word.starts_with("${COREOS_PRIVATE_IPV4:?")), "{words:?}");
+        assert!(words.iter().any(|word| word.starts_with("${MACHINE_ID:?")), "{words:?}");
+    }
+}

@@ -1,0 +1,268 @@
+//! Which directives of systemd the units may use: those that the oldest systemd among the machines knows.
+//!
+//! An older systemd ignores a directive that it does not know. Without `DynamicUser` the unit then runs as root, and without
+//! `StateDirectory` its folder is missing. So old units do without both: they create a user and the folder themselves, and the
+//! program changes to that user.
+
+use serde::Serialize;
+
+use super::spec::Spec;
+use super::system::Systemd;
+use super::units::Manager;
+
+/// The variable that names the user to whom the program changes when root starts it.
+pub const USER_VARIABLE: &str = "COREDISCOVER_USER";
+/// The user of old units.
+const USER: &str = "corediscover";
+/// System calls that old units refuse. Groups of calls only exist since systemd 231, and the names must be known to the library of
+/// 2015.
+const REFUSED_CALLS: &str = "acct add_key adjtimex chroot clock_adjtime clock_settime delete_module finit_module init_module \
+     ioperm iopl kexec_load keyctl lookup_dcookie mount open_by_handle_at perf_event_open pivot_root process_vm_readv \
+     process_vm_writev ptrace quotactl reboot request_key setdomainname sethostname settimeofday swapoff swapon syslog umount2 \
+     uselib ustat vhangup";
+
+/// Values for the templates of units.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub(super) struct Directives {
+    /// Whether the unit must work with every supported version.
+    old: bool,
+    /// The first version that it works with.
+    #[serde(skip)]
+    since: u32,
+    user: &'static str,
+    user_variable: &'static str,
+    refused_calls: &'static str,
+    /// Whether the unit may create network namespaces, to test DNS from there as a container would.
+    creates_networks: bool,
+    /// Whether a program that the unit starts may change to another user.
+    changes_user: bool,
+}
+
+impl Directives {
+    /// For units of these machines. fleet only runs with old versions.
+    pub(super) fn new(spec: &Spec, manager: Manager) -> Self {
+        let systemd = if manager == Manager::Fleet { Systemd::OLDEST } else { spec.systemd };
+        Self {
+            old: systemd.is_old(),
+            since: systemd.units_since(),
+            user: USER,
+            user_variable: USER_VARIABLE,
+            refused_calls: REFUSED_CALLS,
+            creates_networks: false,
+            changes_user: false,
+        }
+    }
+
+    pub(super) fn allow_network_namespaces(&mut self) {
+        self.creates_networks = true;
+    }
+
+    pub(super) fn allow_other_users(&mut self) {
+        self.changes_user = true;
+    }
+
+    /// First comment in units that are the same on all machines.
+    pub(super) fn head(&self) -> String {
+        format!(
+            "Written by corediscover, for systemd {} and later. The same text serves every machine of the cluster.",
+            self.since
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::provision::Spec;
+    use crate::provision::draft::Draft;
+    use crate::provision::etcd::TlsFiles;
+    use crate::provision::format::Format;
+    use crate::provision::system::Systemd;
+    use crate::provision::units::{Manager, packaged_unit_files, unit_files};
+    use crate::provision::{reboot, template};
+
+    /// Directives that all supported versions of systemd know.
+    const ALWAYS: &[&str] = &[
+        "After=",
+        "AssertFileIsExecutable=",
+        "AssertPathIsDirectory=",
+        "Before=",
+        "CapabilityBoundingSet=",
+        "ConditionFileIsExecutable=",
+        "ConditionPathIsDirectory=",
+        "Description=",
+        "Environment=",
+        "EnvironmentFile=",
+        "ExecReload=",
+        "ExecStart=",
+        "ExecStartPre=",
+        "ExecStopPost=",
+        "Global=",
+        "KillMode=",
+        "LimitNOFILE=",
+        "NoNewPrivileges=",
+        "PartOf=",
+        "PermissionsStartOnly=",
+        "PrivateDevices=",
+        "PrivateTmp=",
+        "ProtectHome=yes",
+        "ProtectSystem=yes",
+        "RemainAfterExit=",
+        "Requires=",
+        "Restart=",
+        "RestartSec=",
+        "RestrictAddressFamilies=",
+        "RuntimeDirectory=",
+        "RuntimeDirectoryMode=",
+        "StartLimitInterval=",
+        "SuccessExitStatus=",
+        "SupplementaryGroups=",
+        "SystemCallArchitectures=",
+        "SystemCallErrorNumber=",
+        "SystemCallFilter=~",
+        "TimeoutStartSec=",
+        "TimeoutStopSec=",
+        "Type=",
+        "UMask=",
+        "WantedBy=",
+        "Wants=",
+    ];
+
+    /// The others, and values that came later than their directive: the first version that knows them.
+    const SINCE: &[(&str, u32)] = &[
+        ("AmbientCapabilities=", 229),
+        ("StartLimitIntervalSec=", 230),
+        ("ExecStartPre=+", 231),
+        ("MemoryDenyWriteExecute=", 231),
+        ("ReadWritePaths=", 231),
+        ("RestrictRealtime=", 231),
+        ("SystemCallFilter=~@", 231),
+        ("DynamicUser=", 232),
+        ("ProtectControlGroups=", 232),
+        ("ProtectKernelModules=", 232),
+        ("ProtectKernelTunables=", 232),
+        ("ProtectSystem=strict", 232),
+        ("RestrictNamespaces=", 233),
+        ("ConfigurationDirectory=", 235),
+        ("LockPersonality=", 235),
+        ("StateDirectory=", 235),
+        ("StateDirectoryMode=", 235),
+        ("SystemCallFilter=@setuid", 235),
+        ("SystemCallFilter=@system-service", 239),
+        ("Upholds=", 249),
+    ];
+
+    /// Restrictions that an older systemd may ignore: without them the unit works too.
+    const OPTIONAL: &[(&str, u32)] = &[
+        ("ProtectHostname=", 242),
+        ("RestrictSUIDSGID=", 242),
+        ("ProtectKernelLogs=", 244),
+        ("ProtectClock=", 245),
+    ];
+
+    /// The first version that knows this line, and whether the unit needs it.
+    fn since(line: &str) -> (u32, bool) {
+        let always = ALWAYS.iter().map(|start| (*start, Systemd::OLDEST.number(), true));
+        let later = SINCE.iter().map(|(start, since)| (*start, *since, true));
+        let optional = OPTIONAL.iter().map(|(start, since)| (*start, *since, false));
+        let known = always.chain(later).chain(optional).filter(|(start, ..)| line.starts_with(start));
+        let (_, since, needed) = known
+            .max_by_key(|(start, ..)| start.len())
+            .unwrap_or_else(|| panic!("add the first version of systemd that knows `{line}` to the table"));
+        (since, needed)
+    }
+
+    /// The lines of a document that are directives of its units.
+    fn directives(text: &str) -> Vec<String> {
+        let json: Option<serde_json::Value> = serde_json::from_str(text).ok();
+        let units = json.iter().flat_map(|json| json["systemd"]["units"].as_array().into_iter().flatten());
+        let contents: Vec<&str> = units.filter_map(|unit| unit["contents"].as_str()).collect();
+        let text = if contents.is_empty() { text.to_owned() } else { contents.join("\n") };
+        let is_directive = |line: &&str| {
+            let key = line.split_once('=').map_or("", |(key, _)| key);
+            key.starts_with(|first: char| first.is_ascii_uppercase())
+                && key.bytes().all(|byte| byte.is_ascii_alphabetic())
+                // Not a variable, such as `ID` of an extension.
+                && key.bytes().any(|byte| byte.is_ascii_lowercase())
+        };
+        text.lines().map(str::trim_start).filter(is_directive).map(str::to_owned).collect()
+    }
+
+    #[track_caller]
+    fn works_since(name: &str, text: &str, version: u32) {
+        let found = directives(text);
+        for line in &found {
+            let (since, needed) = since(line);
+            assert!(since <= version || !needed, "{name}: systemd {version} does not know `{line}`");
+            // An old systemd warns at each line that it does not know.
+            assert!(since <= version || version >= 239, "{name}: `{line}`");
+        }
+        // Before @system-service, an allow-list would refuse calls that the program needs.
+        let allows = found.iter().any(|line| line.starts_with("SystemCallFilter=@"));
+        assert!(!allows || version >= 239, "{name}");
+    }
+
+    /// Settings that together use all parts of the templates.
+    fn drafts() -> Vec<Draft> {
+        let path = |name: &str| Some(format!("/etc/etcd/{name}").parse().unwrap());
+        let files = TlsFiles { ca: path("ca"), cert: path("cert"), key: path("key") };
+        let etcd = vec!["https://10.0.0.9:2379".parse().unwrap()];
+        let download = format!("url=https://a.example/b,sha512={}", "0".repeat(128)).parse().unwrap();
+        vec![
+            Draft::default(),
+            Draft { etcd, etcd_files: files, etcd_user: path("user"), ..Draft::default() },
+            Draft { binary: Some(download), ..Draft::default() },
+            Draft { binary: Some("image=a/b:1".parse().unwrap()), ..Draft::default() },
+            Draft { proxy: Some(true), ..Draft::default() },
+        ]
+    }
+
+    #[test]
+    fn every_form_uses_only_what_its_systemd_knows() {
+        for format in Format::ALL {
+            for systemd in [None, Some("219"), Some("237"), Some("239")] {
+                let version = match (format, systemd) {
+                    (Format::CloudConfig, None) | (_, Some("219" | "237")) => 219,
+                    _ => 239,
+                };
+                // The target of a system extension starts units in a way that came later.
+                let version = if format == Format::Sysext { 249 } else { version };
+                for draft in drafts() {
+                    let systemd = systemd.map(|number| number.parse().unwrap());
+                    // Containers have the binary in their image, whatever the machine would do, and no HAProxy.
+                    let binary = draft.binary.clone().filter(|_| format != Format::Compose);
+                    let proxy = draft.proxy.filter(|_| format != Format::Compose);
+                    let spec = Draft { proxy, binary, systemd, ..draft }.into_spec(format).unwrap();
+                    for file in format.files(&spec).unwrap() {
+                        works_since(&format!("{format:?} {}", file.path), &file.text, version);
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn units_for_fleet_and_of_the_package_use_only_what_their_systemd_knows() {
+        for draft in drafts() {
+            let spec = draft.into_spec(Format::Units).unwrap();
+            let others =
+                [reboot::unit_file, template::unit_file].map(|make| make(&spec, Manager::Fleet).unwrap());
+            for file in unit_files(&spec, Manager::Fleet).unwrap().into_iter().chain(others) {
+                works_since(file.name, &file.text, 219);
+                assert!(!file.text.contains("DynamicUser"), "{}", file.text);
+            }
+        }
+        for file in packaged_unit_files().unwrap() {
+            works_since(file.name, &file.text, 239);
+        }
+    }
+
+    #[test]
+    fn units_say_from_which_systemd_on_they_work() {
+        for (manager, since) in [(Manager::Systemd, 239), (Manager::Fleet, 219)] {
+            for file in unit_files(&Spec::default(), manager).unwrap() {
+                let said = format!("for systemd {since} and later");
+                assert!(file.text.lines().next().unwrap().contains(&said), "{}", file.text);
+            }
+        }
+    }
+}

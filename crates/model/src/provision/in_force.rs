@@ -1,0 +1,146 @@
+//! The settings file of a machine that is set up already. Its units name the file in an environment variable, and what it says takes
+//! precedence over their flags. So a setting is changed without new units; those of earlier releases, and those that user-data
+//! writes again at each boot, only get a drop-in.
+
+use std::net::IpAddr;
+
+use super::draft::Draft;
+use super::proxy::PROXY;
+use super::reboot::REBOOT;
+use super::resolved::serves_containers;
+use super::spec::{DnsPort, Domain, Spec};
+use super::template::TEMPLATE;
+use super::units::{AGENT, REGISTRATOR, RESOLVED};
+use super::yaml::quoted;
+
+/// Path of the file. It has the format of a spec file.
+pub const FILE: &str = "/etc/corediscover/corediscover.yaml";
+/// Where a new version of it waits until the units restart.
+pub const NEW_FILE: &str = "/etc/corediscover/.corediscover.yaml.new";
+/// The environment variable that names it.
+pub const VARIABLE: &str = "COREDISCOVER_SETTINGS";
+/// Name of the drop-in that sets the variable for a unit.
+pub const DROP_IN: &str = "corediscover-settings.conf";
+/// The units that read the file.
+pub const READERS: [&str; 6] = [AGENT, REGISTRATOR, RESOLVED, PROXY, TEMPLATE, REBOOT];
+
+/// The settings that a restart of the units changes. All other settings of a spec count only while a machine is set up.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct InForce {
+    /// The DNS domain.
+    pub domain: Domain,
+    /// The agent's DNS port.
+    pub dns_port: DnsPort,
+    /// Addresses for HTTP and DNS; empty for loopback.
+    pub client: Vec<IpAddr>,
+}
+
+impl InForce {
+    /// These settings, where `file` says nothing else.
+    #[must_use]
+    pub fn under(self, file: &Draft) -> Self {
+        Self {
+            domain: file.domain.clone().unwrap_or(self.domain),
+            dns_port: file.dns_port.unwrap_or(self.dns_port),
+            client: if file.client.is_empty() { self.client } else { file.client.clone() },
+        }
+    }
+
+    /// Names and values, as in a spec file.
+    pub fn pairs(&self) -> [(&'static str, String); 3] {
+        let addresses: Vec<String> = self.client.iter().map(ToString::to_string).collect();
+        let client = if addresses.is_empty() { "127.0.0.1".to_owned() } else { addresses.join(",") };
+        [
+            ("domain", self.domain.as_str().to_owned()),
+            ("dns_port", self.dns_port.number().to_string()),
+            ("client", client),
+        ]
+    }
+
+    /// The text of the file.
+    pub fn text(&self) -> String {
+        let mut text = "# Settings of this machine, written by corediscover. They take precedence over the flags in its units.\n\
+                        # `corediscover fleet apply` changes them on all machines, one after the other.\n"
+            .to_owned();
+        for (name, value) in self.pairs() {
+            text.extend([name, ": ", &quoted(&value), "\n"]);
+        }
+        text
+    }
+
+    /// A spec with these settings.
+    pub fn spec(&self) -> Spec {
+        let Self { domain, dns_port, client } = self.clone();
+        Spec { domain, dns_port, client, ..Spec::default() }
+    }
+
+    /// Whether the resolver has to answer containers, and not the agent.
+    pub fn needs_resolver_for_containers(&self) -> bool {
+        serves_containers(&self.spec())
+    }
+}
+
+/// The text of the drop-in.
+pub fn drop_in() -> String {
+    format!(
+        "# Written by corediscover: the settings in this file take precedence over the unit's flags.\n\
+         [Service]\nEnvironment={VARIABLE}={FILE}\n"
+    )
+}
+
+/// The settings in `draft` that only count while a machine is set up, by their names in a spec file.
+pub fn only_at_setup(draft: &Draft) -> Vec<&'static str> {
+    let files = &draft.etcd_files;
+    let said = [
+        ("servers", draft.servers.is_some()),
+        ("etcd", !draft.etcd.is_empty()),
+        ("etcd_ca", files.ca.is_some()),
+        ("etcd_cert", files.cert.is_some()),
+        ("etcd_key", files.key.is_some()),
+        ("etcd_user_file", draft.etcd_user.is_some()),
+        ("discovery", draft.discovery.is_some()),
+        ("join", !draft.join.is_empty()),
+        ("encrypt_file", draft.encrypt_file.is_some()),
+        ("fleet", draft.fleet.is_some()),
+        ("proxy", draft.proxy.is_some()),
+        ("binary", draft.binary.is_some()),
+        ("datacenter", draft.datacenter.is_some()),
+        ("advertise", draft.advertise.is_some()),
+        ("node", draft.node.is_some()),
+        ("oldest_systemd", draft.systemd.is_some()),
+    ];
+    said.into_iter().filter(|(_, is_said)| *is_said).map(|(name, _)| name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{InForce, only_at_setup};
+    use crate::provision::draft::Draft;
+    use crate::provision::format::Format;
+    use crate::provision::spec_file;
+
+    #[test]
+    fn the_file_is_read_as_the_settings_that_it_was_written_from() {
+        let own = InForce {
+            domain: "corp.example".parse().unwrap(),
+            dns_port: "53".parse().unwrap(),
+            client: vec!["127.0.0.1".parse().unwrap(), "fd00::7".parse().unwrap()],
+        };
+        let file = spec_file::read(&own.text()).unwrap();
+        assert_eq!(only_at_setup(&file), [""; 0]);
+        assert_eq!(InForce::default().under(&file), own);
+        assert_eq!(own.clone().under(&Draft::default()), own, "an empty file changes nothing");
+        let usual = spec_file::read(&InForce::default().text()).unwrap();
+        assert_eq!(own.under(&usual).pairs(), InForce::default().pairs(), "the defaults are written too");
+    }
+
+    #[test]
+    fn a_printed_spec_names_what_only_counts_at_setup() {
+        let spec = Draft::default().into_spec(Format::CloudInit).unwrap();
+        let printed = spec_file::read(&spec_file::print(&spec, Format::CloudInit).unwrap()).unwrap();
+        assert_eq!(
+            only_at_setup(&printed),
+            ["servers", "fleet", "binary", "datacenter", "advertise", "node"]
+        );
+    }
+}

@@ -1,0 +1,214 @@
+//! The documents that `serve-provision` offers to booting machines besides the binary: user-data in all formats that a machine
+//! can download, and a page with instructions.
+
+use super::binary::Binary;
+use super::draft::Draft;
+use super::format::Format;
+use super::render::RenderError;
+use super::spec::{NodeSource, SpecError};
+use super::system::System;
+use super::{butane, cloud_config, cloud_init, explain, ignition, units};
+
+/// Path of the binary. With `/` and its sha512 appended, it is only valid for this version.
+pub const BINARY_PATH: &str = "/corediscover";
+/// Path of the binary's digest, in the format of `sha512sum -c`.
+pub const DIGEST_PATH: &str = "/corediscover.sha512";
+/// cloud-init runs again if the instance id changes, so it is always the same.
+const META_DATA: &str = "instance-id: corediscover\n";
+
+/// The Ignition config for Fedora `CoreOS`.
+const FEDORA_COREOS: &str = "/ignition-fedora-coreos";
+/// The formats, with their paths.
+const DOCUMENTS: [(Format, &str); 6] = [
+    (Format::CloudConfig, "/cloud-config"),
+    (Format::CloudInit, "/cloud-init/user-data"),
+    (Format::Ignition, "/ignition"),
+    (Format::Ignition, FEDORA_COREOS),
+    (Format::Butane, "/butane"),
+    (Format::Units, "/units/"),
+];
+
+/// A document.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Document {
+    /// Its path on the server.
+    pub path: String,
+    /// Its content type for HTTP.
+    pub content_type: &'static str,
+    /// The text, or why this format does not support the settings.
+    pub text: Result<String, SpecError>,
+}
+
+const TEXT: &str = "text/plain; charset=utf-8";
+const YAML: &str = "text/yaml; charset=utf-8";
+
+/// Makes all documents for the settings in `draft`. `binary` is used unless the draft has its own.
+///
+/// # Errors
+/// Only if one of this program's templates is broken.
+pub fn documents(draft: &Draft, binary: &Binary, explained: bool) -> Result<Vec<Document>, RenderError> {
+    let mut documents = Vec::new();
+    for (format, path) in DOCUMENTS {
+        let binary = Some(draft.binary.clone().unwrap_or_else(|| binary.clone()));
+        let system = if path == FEDORA_COREOS { System::FedoraCoreos } else { System::default() };
+        let spec = Draft { binary, system: Some(system), ..draft.clone() }.into_spec(format);
+        let text = |text: String| if explained { explain::explain(&text) } else { text };
+        let one = |path: &str, content_type, made: Result<String, SpecError>| Document {
+            path: path.to_owned(),
+            content_type,
+            text: made,
+        };
+        let spec = match spec {
+            Ok(spec) => spec,
+            Err(error) => {
+                documents.push(one(path, TEXT, Err(error)));
+                continue;
+            }
+        };
+        match format {
+            Format::CloudConfig => {
+                documents.push(one(path, YAML, Ok(text(cloud_config::cloud_config(&spec)?))));
+            }
+            Format::CloudInit => {
+                documents.push(one(path, YAML, Ok(text(cloud_init::cloud_init(&spec)?))));
+                documents.push(one("/cloud-init/meta-data", YAML, Ok(META_DATA.to_owned())));
+                documents.push(one("/cloud-init/vendor-data", YAML, Ok(String::new())));
+            }
+            Format::Ignition => {
+                let made = ignition::ignition(&spec, ignition::Version::default())?;
+                documents.push(one(path, "application/vnd.coreos.ignition+json", Ok(made)));
+            }
+            Format::Butane => {
+                let made = butane::butane(&spec, butane::Variant::default())?;
+                documents.push(one(path, YAML, Ok(text(made))));
+            }
+            _ => {
+                for file in units::unit_files(&spec, units::Manager::Systemd)? {
+                    let path = format!("{path}{}", file.name);
+                    documents.push(one(&path, TEXT, Ok(text(file.text))));
+                }
+            }
+        }
+    }
+    Ok(documents)
+}
+
+/// Note on the page for machines without their own host names.
+const NAMES: &str = "Machines are named by their host names. If DHCP gives them none, all are `localhost` or `ubuntu`, and \
+                     cannot form a cluster. Then use:\n  serve-provision --node machine-id";
+
+/// The page at `/`: the available documents, and the commands to use them. `base` is the server's URL without a final slash.
+pub fn index(base: &str, documents: &[Document], digest: &str, names: NodeSource) -> String {
+    let is_there =
+        |path: &str| documents.iter().any(|document| document.path == path && document.text.is_ok());
+    let mut lines = vec![
+        "corediscover offers these files to booting machines.".to_owned(),
+        String::new(),
+        format!("The binary, sha512 {digest}:"),
+        format!(
+            "  curl -fsSLO {base}{BINARY_PATH} && curl -fsSL {base}{DIGEST_PATH} | sha512sum -c && chmod 0755 corediscover"
+        ),
+    ];
+    if names == NodeSource::Hostname {
+        lines.extend([String::new(), NAMES.to_owned()]);
+    }
+    let ways = [
+        (
+            "Debian, Ubuntu: cloud-init, by the kernel's command line or as the machine's SMBIOS serial number",
+            "/cloud-init/user-data",
+            format!("ds=nocloud;s={base}/cloud-init/"),
+        ),
+        (
+            "Flatcar, by the kernel's command line",
+            "/ignition",
+            format!("flatcar.first_boot=1 ignition.config.url={base}/ignition"),
+        ),
+        (
+            "Fedora CoreOS, when it is installed",
+            FEDORA_COREOS,
+            format!(
+                "coreos-installer install /dev/sda --insecure-ignition --ignition-url {base}{FEDORA_COREOS}"
+            ),
+        ),
+        (
+            "CoreOS, by the kernel's command line",
+            "/cloud-config",
+            format!("cloud-config-url={base}/cloud-config"),
+        ),
+        ("Butane, to be merged with your own config", "/butane", format!("curl -fsSL {base}/butane")),
+    ];
+    for (title, path, line) in ways {
+        if is_there(path) {
+            lines.extend([String::new(), format!("{title}:"), format!("  {line}")]);
+        }
+    }
+    let units: Vec<&str> = documents
+        .iter()
+        .filter(|document| document.text.is_ok())
+        .filter_map(|document| document.path.strip_prefix("/units/"))
+        .collect();
+    if !units.is_empty() {
+        lines.extend([String::new(), "Any machine with systemd and Docker, as root:".to_owned()]);
+        lines.extend(
+            units
+                .iter()
+                .map(|name| format!("  curl -fsSL -o /etc/systemd/system/{name} {base}/units/{name}")),
+        );
+        lines.push(format!(
+            "  systemctl daemon-reload && systemctl enable --now --no-block {}",
+            units.join(" ")
+        ));
+    }
+    lines.extend([String::new(), "All paths:".to_owned()]);
+    lines.extend([BINARY_PATH, DIGEST_PATH].map(|path| format!("  {path}")));
+    lines.push(format!("  {BINARY_PATH}/{digest}"));
+    lines.extend(documents.iter().map(|document| match &document.text {
+        Ok(_) => format!("  {}", document.path),
+        Err(error) => format!("  {} is not available: {error}", document.path),
+    }));
+    lines.push(String::new());
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NodeSource, documents, index};
+    use crate::provision::draft::Draft;
+
+    #[test]
+    fn documents_use_the_served_binary_unless_the_settings_name_another() {
+        let binary =
+            format!("url=http://10.0.0.1:8080/corediscover,sha512={}", "ab".repeat(64)).parse().unwrap();
+        let all = documents(&Draft::default(), &binary, false).unwrap();
+        let with_binary = all.iter().filter(|document| {
+            document.text.as_ref().is_ok_and(|text| text.contains("http://10.0.0.1:8080/corediscover"))
+        });
+        let paths: Vec<&str> = with_binary.map(|document| document.path.as_str()).collect();
+        let expected = [
+            "/cloud-config",
+            "/cloud-init/user-data",
+            "/ignition",
+            "/ignition-fedora-coreos",
+            "/butane",
+            "/units/corediscover-install.service",
+        ];
+        assert_eq!(paths, expected);
+        let own = Draft { binary: Some("image=a/b:1".parse().unwrap()), ..Draft::default() };
+        let all = documents(&own, &binary, false).unwrap();
+        assert!(all.iter().all(|document| !document.text.as_ref().unwrap().contains("10.0.0.1:8080")));
+    }
+
+    #[test]
+    fn a_format_that_does_not_support_the_settings_is_reported_on_the_page() {
+        let join = ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(|peer| peer.parse().unwrap()).to_vec();
+        let draft = Draft { join, fleet: Some(true), ..Draft::default() };
+        let all = documents(&draft, &"image=a".parse().unwrap(), false).unwrap();
+        let page = index("http://a:1", &all, "ab", NodeSource::Hostname);
+        assert!(page.contains("/cloud-config is not available: fleet needs etcd"), "{page}");
+        assert!(page.contains("ds=nocloud;s=http://a:1/cloud-init/\n"), "{page}");
+        assert!(!page.contains("cloud-config-url="), "{page}");
+        assert!(page.contains("serve-provision --node machine-id\n"), "{page}");
+        let page = index("http://a:1", &all, "ab", NodeSource::MachineId);
+        assert!(!page.contains("--node"), "{page}");
+    }
+}

@@ -1,0 +1,432 @@
+//! The settings that all provisioning output is made from. They are validated when a [`Spec`] is built.
+//!
+//! They are the same for all machines. For values that differ, such as the address, the host name and the machine-id, they only
+//! say where a machine finds them. So one text works for all machines.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::str::FromStr;
+
+use super::binary::{BINARY_PATH, Binary, IMAGE_BINARY_PATH, SHA512_DIGITS};
+use super::endpoint::{MachineFile, TlsError};
+use super::etcd::{ENDPOINTS_MAX, Etcd, PEERS_MAX};
+use super::system::{System, Systemd};
+pub use crate::address::AddressSource;
+use crate::names::{DNS_LABEL_BYTES_MAX, Datacenter, NameError};
+use crate::resolved::STANDARD_PORT;
+use crate::sync::servers::SERVERS_MAX;
+
+/// Default number of servers. With three, one may fail.
+pub const SERVERS_DEFAULT: u8 = 3;
+/// Longest domain in bytes, also for the agent's `domain`. A DNS name has at most 253 bytes, and some are needed for the names of
+/// nodes and services.
+pub const DOMAIN_BYTES_MAX: usize = 199;
+/// Longest DNS name, in bytes, without the final dot.
+const NAME_BYTES_MAX: usize = 253;
+/// Consul's default port for DNS. It can be used without root privileges.
+pub const DNS_PORT_DEFAULT: u16 = 8600;
+/// The agent's HTTP port.
+const HTTP_PORT: u16 = 8500;
+
+/// Why a value cannot be used in a [`Spec`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SpecError {
+    /// An even number of servers tolerates no more failures than one server less.
+    #[error("{0} servers are not possible: use an odd number up to {SERVERS_MAX}, usually 3 or 5")]
+    Servers(String),
+    /// Not a URL, or it needs escapes in unit files and YAML.
+    #[error("`{0}` is not a usable URL: it needs http:// or https:// and a host, and no spaces or quotes")]
+    Url(String),
+    /// etcd's URL may have no path, user or query.
+    #[error(
+        "`{0}` is not a URL of etcd (hint: use http://HOST:PORT or https://HOST:PORT, with nothing after the port)"
+    )]
+    Endpoint(String),
+    /// The port is not between 1 and 65535.
+    #[error("`{0}` has an invalid port `{1}`: use a number between 1 and 65535; etcd's default is 2379")]
+    EndpointPort(String, String),
+    /// The endpoints do not match the TLS files.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// Not an absolute path, or it needs quotes in units or shells.
+    #[error("`{0}` is not a usable path on the machines: use an absolute path of letters, digits and `/._-`")]
+    MachineFile(String),
+    /// No endpoint, or so many that the line in the unit is too long for fleet.
+    #[error("{0} etcd endpoints are not possible: use 1 to {ENDPOINTS_MAX}")]
+    EndpointCount(usize),
+    /// The settings name two different etcd clusters.
+    #[error(
+        "a discovery URL is only for the machines' own etcd2: use either that or the URLs of another etcd"
+    )]
+    DiscoveryWithEndpoints,
+    /// Neither an address nor a host name.
+    #[error("`{0}` cannot be joined: use an address or a host name, without a port")]
+    Peer(String),
+    /// Too many machines to join.
+    #[error("{0} machines to join are not possible: use 1 to {PEERS_MAX}; one that answers is enough")]
+    PeerCount(usize),
+    /// The machines find each other either in etcd or by gossip.
+    #[error("the machines find each other either with --etcd or with --join: use only one of them")]
+    JoinWithEtcd,
+    /// `--join` has to name all servers, because the first machines in it become the servers.
+    #[error(
+        "--join names only {peers} of {servers} servers: name all servers, and put them first; all other machines \
+         become clients"
+    )]
+    FewPeers {
+        /// Number of machines to join.
+        peers: usize,
+        /// Number of servers.
+        servers: u8,
+    },
+    /// Only an etcd asks for a user.
+    #[error("--etcd-user-file is for machines that meet in an etcd: leave it out with --join")]
+    UserWithoutEtcd,
+    /// fleet needs etcd for its units.
+    #[error("fleet needs etcd: use --etcd, or omit fleet and use plain units")]
+    FleetWithoutEtcd,
+    /// The binary is part of the container image.
+    #[error("containers have the binary in their image: use image=NAME, or omit the binary")]
+    NeedsImage,
+    /// The proxy starts HAProxy, which the image of the containers does not have.
+    #[error(
+        "the image of these containers has no HAProxy: omit --proxy, or `proxy` in the spec file, and start the proxy beside \
+         them, as root on each machine: `docker cp corediscover-agent:{IMAGE_BINARY_PATH} /usr/local/bin/ && corediscover proxy`"
+    )]
+    ProxyInContainer,
+    /// The binary is part of this output.
+    #[error("this output contains the binary, at {0}: omit the source of the binary")]
+    HoldsBinary(&'static str),
+    /// Not a supported version of Ignition.
+    #[error("version `{0}` of Ignition is not supported: use 3.3.0 or 3.4.0")]
+    IgnitionVersion(String),
+    /// Not a supported variant of Butane.
+    #[error("`{0}` is not a supported variant of Butane: use flatcar-1.0, flatcar-1.1 or fcos-1.5")]
+    ButaneVariant(String),
+    /// Not a valid system for `extension-release`.
+    #[error(
+        "`{0}` is not a valid system for an extension: use flatcar, another system as ID=SYSEXT_LEVEL, or _any"
+    )]
+    SysextHost(String),
+    /// No machines, or more than there are addresses for.
+    #[error("`{0}` machines are not possible: use 1 to {1}")]
+    Machines(String, u8),
+    /// With fewer machines than servers, the machines would wait for each other for ever.
+    #[error(
+        "{machines} machines are not enough for {servers} servers: use more --machines or fewer --servers"
+    )]
+    FewMachines {
+        /// Number of machines.
+        machines: u8,
+        /// Number of servers.
+        servers: u8,
+    },
+    /// Not a name of a Vagrant box.
+    #[error("`{0}` is not a name of a box: use letters, digits and `/._-`, as in `ubuntu/jammy64`")]
+    BoxName(String),
+    /// Not a valid source of the binary.
+    #[error(
+        "`{0}` is not a valid source of the binary: use url=URL,sha512=DIGEST or image=NAME or path=/PATH"
+    )]
+    Binary(String),
+    /// Without the digest, the download could be replaced on the network.
+    #[error(
+        "the sha512 of the binary must have {SHA512_DIGITS} hexadecimal digits: use the output of `sha512sum corediscover`"
+    )]
+    Digest,
+    /// Not an absolute path, or it needs quotes in units or shells.
+    #[error("`{0}` is not a usable path of the binary: use an absolute path of letters, digits and `/._-`")]
+    Path(String),
+    /// systemd deletes the files in `/tmp` at boot.
+    #[error(
+        "`{0}` is not a usable path of the binary: /tmp is emptied at boot, and may not allow programs to run; use {BINARY_PATH}"
+    )]
+    TemporaryPath(String),
+    /// Not a valid image name.
+    #[error("`{0}` is not an image name: use [REGISTRY/]NAME[:TAG] or NAME@sha256:DIGEST")]
+    Image(String),
+    /// Not a valid domain.
+    #[error(
+        "`{0}` is not a domain: use labels of letters, digits and inner hyphens, separated by dots, of at most \
+         {DOMAIN_BYTES_MAX} bytes"
+    )]
+    Domain(String),
+    /// Not a valid datacenter name.
+    #[error(transparent)]
+    Datacenter(#[from] NameError),
+    /// Not a valid source of a node name.
+    #[error("`{0}` is not a valid source of the node name: use hostname or machine-id")]
+    NodeSource(String),
+    /// Not a version of systemd that units can be written for.
+    #[error(
+        "`{0}` is not a version of systemd that the units support: use the number that `systemctl --version` prints, {oldest} or \
+         later",
+        oldest = Systemd::OLDEST
+    )]
+    Systemd(String),
+    /// Not a system that Ignition sets up.
+    #[error("`{0}` is not a system for Ignition: use flatcar or fedora-coreos")]
+    System(String),
+    /// `SELinux` would refuse to start the units.
+    #[error(
+        "Fedora CoreOS does not let units execute {0}, because it is below /opt: use path={usual}",
+        usual = System::FedoraCoreos.binary_path()
+    )]
+    NotExecutable(String),
+    /// Not a valid port. 0 would mean any port.
+    #[error("this is not a valid port: use {DNS_PORT_DEFAULT}, or 53 for systemd older than 246")]
+    DnsPort,
+}
+
+/// An odd number of servers, 1 to [`SERVERS_MAX`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Servers(u8);
+
+impl Servers {
+    /// The number.
+    pub fn count(self) -> u8 {
+        self.0
+    }
+
+    /// A single server, for clusters of fewer than three machines.
+    pub fn one() -> Self {
+        Self(1)
+    }
+}
+
+impl Default for Servers {
+    fn default() -> Self {
+        Self(SERVERS_DEFAULT)
+    }
+}
+
+impl FromStr for Servers {
+    type Err = SpecError;
+    fn from_str(text: &str) -> Result<Self, SpecError> {
+        match text.parse::<u8>() {
+            Ok(count) if count % 2 == 1 && count <= SERVERS_MAX => Ok(Self(count)),
+            _ => Err(SpecError::Servers(text.to_owned())),
+        }
+    }
+}
+
+/// The domain that the agents' DNS serves, without a final dot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Domain(String);
+
+impl Domain {
+    /// The domain as text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Whether it is the agent's default.
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl Default for Domain {
+    fn default() -> Self {
+        Self("consul".to_owned())
+    }
+}
+
+impl FromStr for Domain {
+    type Err = SpecError;
+    fn from_str(text: &str) -> Result<Self, SpecError> {
+        let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+        if name.len() <= DOMAIN_BYTES_MAX && is_domain_name(&name) {
+            Ok(Self(name))
+        } else {
+            Err(SpecError::Domain(text.to_owned()))
+        }
+    }
+}
+
+/// Whether the text is a DNS name: labels of letters, digits and inner hyphens.
+pub(super) fn is_domain_name(text: &str) -> bool {
+    let is_label = |label: &str| {
+        (1..=DNS_LABEL_BYTES_MAX).contains(&label.len())
+            && !label.starts_with('-')
+            && !label.ends_with('-')
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    let name = text.strip_suffix('.').unwrap_or(text);
+    name.len() <= NAME_BYTES_MAX && name.split('.').all(is_label)
+}
+
+/// Source of a machine's node name in the catalog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum NodeSource {
+    /// The host name, which is the agent's default.
+    #[default]
+    Hostname,
+    /// The machine-id, for machines that are all named `localhost`.
+    MachineId,
+}
+
+impl NodeSource {
+    /// The value of `--node`.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Hostname => "hostname",
+            Self::MachineId => "machine-id",
+        }
+    }
+}
+
+impl FromStr for NodeSource {
+    type Err = SpecError;
+    fn from_str(text: &str) -> Result<Self, SpecError> {
+        match text {
+            "hostname" => Ok(Self::Hostname),
+            "machine-id" => Ok(Self::MachineId),
+            _ => Err(SpecError::NodeSource(text.to_owned())),
+        }
+    }
+}
+
+/// All settings for provisioning output. Their types make sure that they are valid.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Spec {
+    /// Number of servers in the cluster.
+    pub servers: Servers,
+    /// How the machines find each other.
+    pub etcd: Etcd,
+    /// File on the machines with `USER:PASSWORD` for an etcd with users.
+    pub etcd_user: Option<MachineFile>,
+    /// File on the machines with the cluster key.
+    pub encrypt_file: Option<MachineFile>,
+    /// Whether the machines run fleet.
+    pub fleet: bool,
+    /// Whether the machines run the reverse proxy.
+    pub proxy: bool,
+    /// How the machines get the binary.
+    pub binary: Binary,
+    /// The datacenter's name.
+    pub datacenter: Datacenter,
+    /// The DNS domain.
+    pub domain: Domain,
+    /// Source of a machine's address.
+    pub address: AddressSource,
+    /// Source of a machine's node name.
+    pub node: NodeSource,
+    /// The agent's DNS port.
+    pub dns_port: DnsPort,
+    /// Addresses for HTTP and DNS. If empty, the agent uses its default, which is loopback.
+    pub client: Vec<IpAddr>,
+    /// The oldest systemd among the machines.
+    pub systemd: Systemd,
+    /// The machines' operating system, where Ignition sets it up.
+    pub system: System,
+}
+
+impl Spec {
+    /// Path of the binary on the machines.
+    pub fn binary_path(&self) -> &str {
+        match &self.binary {
+            Binary::Path(path) => path,
+            Binary::Download { .. } | Binary::Image(_) => self.system.binary_path(),
+        }
+    }
+
+    /// The agent's address for programs on the same machine: loopback if the agent listens there.
+    pub fn agent_address(&self) -> IpAddr {
+        let local = |address: &IpAddr| match address {
+            IpAddr::V4(v4) if v4.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
+            IpAddr::V6(v6) if v6.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
+            address => *address,
+        };
+        let reachable: Vec<IpAddr> = self.client.iter().map(local).collect();
+        let loopback = reachable.iter().find(|address| address.is_loopback());
+        loopback.or(reachable.first()).copied().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
+    }
+
+    /// Where programs on the same machine reach the agent's HTTP API.
+    pub fn agent_http(&self) -> SocketAddr {
+        SocketAddr::new(self.agent_address(), HTTP_PORT)
+    }
+}
+
+impl Default for Spec {
+    fn default() -> Self {
+        Self {
+            servers: Servers::default(),
+            etcd: Etcd::Local { discovery: None },
+            etcd_user: None,
+            encrypt_file: None,
+            fleet: true,
+            proxy: false,
+            binary: Binary::default(),
+            datacenter: Datacenter::default(),
+            domain: Domain::default(),
+            address: AddressSource::default(),
+            node: NodeSource::default(),
+            dns_port: DnsPort::default(),
+            client: Vec::new(),
+            systemd: Systemd::default(),
+            system: System::default(),
+        }
+    }
+}
+
+/// The port of the agent's DNS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DnsPort(u16);
+
+impl DnsPort {
+    /// The default port of DNS.
+    pub const STANDARD: Self = Self(STANDARD_PORT);
+
+    /// The number.
+    pub fn number(self) -> u16 {
+        self.0
+    }
+
+    /// The default for these machines: one that their resolver can ask. It listens on 127.0.0.53 itself, and the agent on 127.0.0.1.
+    pub(super) fn usual(systemd: Systemd, system: System) -> Self {
+        let only_standard = systemd.needs_standard_port() || system == System::FedoraCoreos;
+        if only_standard { Self::STANDARD } else { Self::default() }
+    }
+}
+
+impl Default for DnsPort {
+    fn default() -> Self {
+        Self(DNS_PORT_DEFAULT)
+    }
+}
+
+impl FromStr for DnsPort {
+    type Err = SpecError;
+    fn from_str(text: &str) -> Result<Self, SpecError> {
+        match text.parse::<u16>() {
+            Ok(port) if port > 0 => Ok(Self(port)),
+            _ => Err(SpecError::DnsPort),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Domain, Servers, SpecError};
+
+    #[test]
+    fn servers_are_an_odd_number() {
+        assert_eq!("3".parse::<Servers>().unwrap().count(), 3);
+        for wrong in ["0", "2", "11", "-1", "three", ""] {
+            assert!(matches!(wrong.parse::<Servers>(), Err(SpecError::Servers(_))), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_domain_is_made_of_labels() {
+        assert_eq!("Corp.Example.".parse::<Domain>().unwrap().as_str(), "corp.example");
+        for wrong in ["", ".", "a..b", "-a", "a b", "~consul"] {
+            assert!(wrong.parse::<Domain>().is_err(), "{wrong}");
+        }
+        let long = |bytes: usize| format!("{}.example", vec!["a"; (bytes - 7) / 2].join("."));
+        assert_eq!(long(199).len(), 199);
+        assert!(long(199).parse::<Domain>().is_ok());
+        assert!(long(201).parse::<Domain>().is_err(), "the agent refuses 200 bytes and more");
+    }
+}

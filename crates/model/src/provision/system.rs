@@ -1,0 +1,115 @@
+//! The system that the machines run: the version of its systemd, and where its units may execute a binary.
+
+use std::fmt;
+use std::str::FromStr;
+
+use super::binary::BINARY_PATH;
+use super::spec::SpecError;
+use crate::resolved::PORTS_SINCE;
+
+/// First version of systemd that knows all directives of our usual units; the last of them is the group `@system-service` of system
+/// calls. An older one ignores this name but keeps the allow-list, which then refuses almost every call.
+const USUAL_SINCE: u32 = 239;
+
+/// The oldest version of systemd among the machines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Systemd(u32);
+
+impl Systemd {
+    /// The oldest version that units are written for: `CoreOS` of 2015, RHEL 7.
+    pub const OLDEST: Self = Self(219);
+
+    /// The version that a machine has; the default if it is not known.
+    pub fn found(version: Option<u32>) -> Self {
+        version.map_or_else(Self::default, Self)
+    }
+
+    /// The number.
+    pub fn number(self) -> u32 {
+        self.0
+    }
+
+    /// Whether the units may only use what every version from [`OLDEST`](Self::OLDEST) on knows.
+    pub fn is_old(self) -> bool {
+        self.0 < USUAL_SINCE
+    }
+
+    /// The first version that the units work with.
+    pub(super) fn units_since(self) -> u32 {
+        if self.is_old() { Self::OLDEST.0 } else { USUAL_SINCE }
+    }
+
+    /// Whether the resolver can only ask the agent on port 53.
+    pub(super) fn needs_standard_port(self) -> bool {
+        self.0 < PORTS_SINCE
+    }
+}
+
+/// The first version that needs no special settings.
+impl Default for Systemd {
+    fn default() -> Self {
+        Self(PORTS_SINCE)
+    }
+}
+
+impl fmt::Display for Systemd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl FromStr for Systemd {
+    type Err = SpecError;
+    fn from_str(text: &str) -> Result<Self, SpecError> {
+        match text.parse::<u32>() {
+            Ok(number) if number >= Self::OLDEST.0 => Ok(Self(number)),
+            _ => Err(SpecError::Systemd(text.to_owned())),
+        }
+    }
+}
+
+/// An operating system that Ignition sets up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum System {
+    /// Flatcar. All other systems have the same settings.
+    #[default]
+    Flatcar,
+    /// Fedora `CoreOS`. `SELinux` does not let systemd execute files in /opt there, and lets the resolver use TCP only on port 53.
+    FedoraCoreos,
+}
+
+impl System {
+    /// Path of the binary, in a writable folder whose files units may execute.
+    pub fn binary_path(self) -> &'static str {
+        match self {
+            Self::Flatcar => BINARY_PATH,
+            // The folder that Fedora's documentation uses for programs of units.
+            Self::FedoraCoreos => "/usr/local/bin/corediscover",
+        }
+    }
+}
+
+impl FromStr for System {
+    type Err = SpecError;
+    fn from_str(text: &str) -> Result<Self, SpecError> {
+        match text {
+            "flatcar" => Ok(Self::Flatcar),
+            "fedora-coreos" | "fcos" => Ok(Self::FedoraCoreos),
+            _ => Err(SpecError::System(text.to_owned())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{System, Systemd};
+
+    #[test]
+    fn versions_before_the_oldest_one_are_refused() {
+        assert_eq!("219".parse(), Ok(Systemd::OLDEST));
+        for wrong in ["218", "", "v219", "-1"] {
+            assert!(wrong.parse::<Systemd>().unwrap_err().to_string().contains("219"), "{wrong}");
+        }
+        assert!("coreos".parse::<System>().unwrap_err().to_string().contains("fedora-coreos"));
+    }
+}

@@ -1,0 +1,300 @@
+//! Writes the configuration of HAProxy, 2.4 or later.
+//!
+//! Names of backends and the beginnings of URLs have only plain characters ([`super::tags`]). Other text is in quotes.
+
+use std::fmt::{self, Write as _};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+
+use super::groups::Kind;
+use super::runtime::server;
+use super::site::{Backend, Site};
+use super::tags::Wire;
+use super::{Limits, Settings};
+
+/// The address of places without a server. Nothing is sent there.
+const NOWHERE: &str = "127.0.0.1:1";
+/// The backend for URLs that lead nowhere. No other name ends so.
+const UNKNOWN: &str = "unknown:";
+/// Files that HAProxy opens beside two for each connection: sockets to listen on, pipes between its threads.
+const OTHER_FILES: u64 = 100;
+/// The user and group to which HAProxy changes when root starts it: `nobody`, by number, because an image may not know it.
+const NOBODY: u32 = 65_534;
+
+/// How HAProxy runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Process {
+    /// Path of its socket for commands.
+    pub socket: String,
+    /// Path of the map with the URLs.
+    pub map: String,
+    /// Whether root starts it.
+    pub is_root: bool,
+    /// How many files it may open.
+    pub files_max: u64,
+    /// User and group who may use the socket, if they differ from those who start it.
+    pub owner: Option<(u32, u32)>,
+}
+
+/// The map of a site: the beginnings of URLs, and the backends that they lead to.
+pub fn map(site: &Site) -> String {
+    site.urls.iter().map(|(url, backend)| format!("{url} {backend}\n")).collect()
+}
+
+/// The configuration for a site.
+pub fn config(site: &Site, settings: &Settings, limits: &Limits, process: &Process) -> String {
+    let mut text = String::new();
+    // Writing to a string cannot fail.
+    let _infallible = write(&mut text, site, settings, limits, process);
+    text
+}
+
+fn write(
+    text: &mut String,
+    site: &Site,
+    settings: &Settings,
+    limits: &Limits,
+    process: &Process,
+) -> fmt::Result {
+    global(text, limits, process)?;
+    http(text, settings, limits)?;
+    routes(text, site, &quoted(&process.map))?;
+    statistics(text, settings.stats)?;
+    let (mut http, mut tcp) = (Vec::new(), Vec::new());
+    for (name, backend) in &site.backends {
+        match backend.kind {
+            Kind::Http { strip } => http.push((name, backend, strip)),
+            Kind::Tcp(port) => tcp.push((name, backend, port)),
+        }
+    }
+    for (name, backend, strip) in http {
+        writeln!(text, "\nbackend {name}")?;
+        if strip > 0 {
+            // With the slash, which is put back: a path that is cut off as a whole leaves one.
+            writeln!(text, "    http-request set-path /%[path,bytes({})]", strip + 1)?;
+        }
+        servers(text, backend)?;
+    }
+    if !tcp.is_empty() {
+        let Limits { connect, .. } = limits;
+        write!(
+            text,
+            "\ndefaults\n    mode tcp\n    option redispatch 1\n    retries 3\n    timeout connect {connect}\n    \
+             timeout client 1h\n    timeout server 1h\n"
+        )?;
+    }
+    for (name, backend, port) in tcp {
+        writeln!(text, "\nfrontend {name}")?;
+        binds(text, settings, port, "")?;
+        writeln!(text, "    default_backend {name}\n\nbackend {name}")?;
+        servers(text, backend)?;
+    }
+    Ok(())
+}
+
+fn global(text: &mut String, limits: &Limits, process: &Process) -> fmt::Result {
+    let Process { socket, is_root, owner, files_max, .. } = process;
+    let connections = u64::from(limits.connections).min(files_max.saturating_sub(OTHER_FILES) / 2).max(1);
+    let owner = owner.map_or_else(String::new, |(user, group)| format!(" uid {user} gid {group}"));
+    write!(
+        text,
+        "# Written by `corediscover proxy`, which replaces it when services come or go.\n\
+         global\n    \
+         stats socket {}{owner} mode 600 level admin expose-fd listeners\n    \
+         maxconn {connections}\n    \
+         no strict-limits\n    \
+         hard-stop-after 1h\n    \
+         ssl-default-bind-options ssl-min-ver TLSv1.2\n",
+        quoted(socket)
+    )?;
+    if *is_root {
+        write!(text, "    uid {NOBODY}\n    gid {NOBODY}\n")?;
+    }
+    Ok(())
+}
+
+fn http(text: &mut String, settings: &Settings, limits: &Limits) -> fmt::Result {
+    let Limits { connect, client, server, .. } = limits;
+    let resend = if settings.resends { " empty-response" } else { "" };
+    write!(
+        text,
+        "\ndefaults\n    \
+         mode http\n    \
+         balance static-rr\n    \
+         option forwardfor\n    \
+         option idle-close-on-response\n    \
+         option redispatch 1\n    \
+         retries 3\n    \
+         retry-on conn-failure{resend}\n    \
+         timeout connect {connect}\n    \
+         timeout client {client}\n    \
+         timeout server {server}\n    \
+         timeout tunnel 1h\n    \
+         timeout http-keep-alive 10s\n    \
+         timeout http-request 10s\n    \
+         http-error status 503 content-type text/plain string \"No healthy instance of this service answers.\\n\"\n\
+         \nfrontend http:\n"
+    )?;
+    let header = if settings.accept_proxy { " accept-proxy" } else { "" };
+    binds(text, settings, settings.http_port, header)?;
+    if let Some(certificate) = &settings.certificate {
+        let tls = format!(" ssl crt {} alpn h2,http/1.1{header}", quoted(certificate));
+        binds(text, settings, settings.https_port, &tls)?;
+        if settings.only_https {
+            writeln!(text, "    http-request redirect scheme https unless {{ ssl_fc }}")?;
+        }
+    }
+    if settings.resends {
+        writeln!(text, "    http-request disable-l7-retry unless METH_GET")?;
+    }
+    forwarded(text, settings)
+}
+
+/// The header fields that tell instances how the client has asked. What is the same for all requests is not looked up for each.
+fn forwarded(text: &mut String, settings: &Settings) -> fmt::Result {
+    const SET: &str = "    http-request set-header X-Forwarded";
+    if settings.certificate.is_some() {
+        write!(text, "{SET}-Proto http unless {{ ssl_fc }}\n{SET}-Proto https if {{ ssl_fc }}\n")?;
+    } else {
+        writeln!(text, "{SET}-Proto http")?;
+    }
+    if settings.certificate.is_some() || settings.accept_proxy {
+        writeln!(text, "{SET}-Port %[dst_port]")
+    } else {
+        writeln!(text, "{SET}-Port {}", settings.http_port)
+    }
+}
+
+/// The end of the frontend for HTTP. The key in the map is `HOST./PATH/`, in which a name without a domain ends with a dot too.
+fn routes(text: &mut String, site: &Site, map: &str) -> fmt::Result {
+    const HOST: &str = "req.hdr(host),field(1,:),lower,rtrim(.)";
+    if site.reads_paths {
+        write!(
+            text,
+            "    http-request set-var(txn.path) path\n    \
+             http-request set-var(txn.backend) {HOST},concat(.,txn.path,/),map_beg({map})\n    \
+             http-request set-var(txn.backend) path,concat(/),map_beg({map}) unless {{ var(txn.backend) -m found }}\n    \
+             use_backend %[var(txn.backend)] if {{ var(txn.backend) -m found }}\n"
+        )?;
+    } else {
+        writeln!(text, "    use_backend %[{HOST},concat(./),map_beg({map},{UNKNOWN})]")?;
+    }
+    write!(
+        text,
+        "    default_backend {UNKNOWN}\n\
+         \nbackend {UNKNOWN}\n    \
+         http-request return status 404 content-type text/plain string \"No service has this name.\\n\"\n"
+    )
+}
+
+fn statistics(text: &mut String, address: SocketAddr) -> fmt::Result {
+    write!(
+        text,
+        "\nfrontend statistics:\n    \
+         bind {address}\n    \
+         stats enable\n    \
+         stats uri /\n    \
+         stats refresh 5s\n    \
+         stats show-legends\n\
+         .if feature(PROMEX)\n    \
+         http-request use-service prometheus-exporter if {{ path /metrics }}\n\
+         .endif\n"
+    )
+}
+
+fn binds(text: &mut String, settings: &Settings, port: u16, options: &str) -> fmt::Result {
+    for ip in &settings.bind {
+        let address = SocketAddr::new(*ip, port);
+        // As other programs do, `::` listens for IPv4 too.
+        let both = if *ip == IpAddr::V6(Ipv6Addr::UNSPECIFIED) { " v4v6" } else { "" };
+        writeln!(text, "    bind {address}{both}{options}")?;
+    }
+    Ok(())
+}
+
+fn servers(text: &mut String, backend: &Backend) -> fmt::Result {
+    for (number, slot) in backend.slots.iter().enumerate() {
+        let options = match slot.wire {
+            Wire::Plain => "",
+            Wire::Http2 => " proto h2",
+            Wire::Tls => " ssl verify none",
+            Wire::ProxyHeader => " send-proxy",
+        };
+        let name = server(number);
+        match &slot.holds {
+            Some((_, address)) => writeln!(text, "    server {name} {address}{options}")?,
+            None => writeln!(text, "    server {name} {NOWHERE}{options} disabled")?,
+        }
+    }
+    Ok(())
+}
+
+/// A word in which no character is special.
+fn quoted(word: &str) -> String {
+    format!("'{}'", word.replace('\'', "'\\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Process, config, map, quoted};
+    use crate::proxy::tests::{instance, services, settings, tagged};
+    use crate::proxy::{Limits, Settings, Site, groups};
+
+    fn written(settings: &Settings, is_root: bool) -> (String, String) {
+        let database = tagged(&["urlprefix-:5432 proto=tcp pxyproto=true", "urlprefix-a.b/x/y strip=/x"]);
+        let all = services(&[("web", vec![instance("m1:web:80", 32768)]), ("db", vec![database])]);
+        let site = Site::new(&groups(&all, settings).groups);
+        let process = Process {
+            socket: "/run/a/1.sock".to_owned(),
+            map: "/run/a/1.map".to_owned(),
+            is_root,
+            files_max: 1024,
+            owner: is_root.then_some((7, 8)),
+        };
+        (config(&site, settings, &Limits::default(), &process), map(&site))
+    }
+
+    #[track_caller]
+    fn has(text: &str, part: &str) {
+        assert!(text.contains(part), "`{part}` is not in: {text}");
+    }
+
+    #[test]
+    fn a_backend_has_its_instances_and_free_places() {
+        let (text, map) = written(&settings(), false);
+        assert_eq!(map, "a.b./x/y/ a.b:x:y\ndb-80. db\ndb. db\nweb-80. web\nweb. web\n");
+        for part in [
+            "\n    maxconn 462\n",
+            "\n    stats socket '/run/a/1.sock' mode 600 level admin expose-fd listeners\n",
+            "\nfrontend http:\n    bind 0.0.0.0:80\n    http-request disable-l7-retry unless METH_GET\n",
+            "\nbackend web\n    server s1 10.0.0.1:32768\n    server s2 127.0.0.1:1 disabled\n    server s3 127.0.0.1:1 disabled\n",
+            "\nbackend a.b:x:y\n    http-request set-path /%[path,bytes(3)]\n    server s1 10.0.0.1:80\n",
+            "\nfrontend tcp:5432\n    bind 0.0.0.0:5432\n    default_backend tcp:5432\n",
+            "\nbackend tcp:5432\n    server s1 10.0.0.1:80 send-proxy\n    server s2 127.0.0.1:1 send-proxy disabled\n",
+            "\nfrontend statistics:\n    bind 127.0.0.1:1936\n",
+        ] {
+            has(&text, part);
+        }
+        assert!(!text.contains("\n    uid ") && !text.contains(" ssl crt "), "{text}");
+    }
+
+    #[test]
+    fn a_certificate_opens_the_port_for_https() {
+        let settings = Settings {
+            certificate: Some("/etc/it's.pem".to_owned()),
+            only_https: true,
+            accept_proxy: true,
+            bind: vec!["::".parse().unwrap()],
+            ..settings()
+        };
+        let (text, _) = written(&settings, true);
+        has(&text, "'/run/a/1.sock' uid 7 gid 8 mode 600 ");
+        has(&text, "\n    uid 65534\n    gid 65534\n");
+        has(
+            &text,
+            "\n    bind [::]:80 v4v6 accept-proxy\n    \
+             bind [::]:443 v4v6 ssl crt '/etc/it'\\''s.pem' alpn h2,http/1.1 accept-proxy\n    \
+             http-request redirect scheme https unless { ssl_fc }\n",
+        );
+        assert_eq!(quoted("a b"), "'a b'");
+    }
+}

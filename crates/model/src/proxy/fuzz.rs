@@ -1,0 +1,53 @@
+//! For `corediscover::fuzz`: any bytes as what an agent and a running HAProxy answer.
+
+use std::hint::black_box;
+use std::net::Ipv4Addr;
+
+use super::{
+    COMMANDS_MAX, Change, Groups, Limits, Process, Services, Settings, Site, config, groups, instances, map,
+    refusal, request,
+};
+
+const MAP: &str = "/run/1.map";
+
+/// The first line has the instances of a service, the second the keys with limits, the others what HAProxy says to commands.
+/// Nothing in them becomes a line of its own in what HAProxy reads.
+pub fn answers(bytes: &[u8]) {
+    let mut lines = bytes.splitn(3, |byte| *byte == b'\n');
+    let [rows, keys, said] = [(); 3].map(|()| lines.next().unwrap_or_default());
+    let services = Services::from([("web".to_owned(), instances(rows).unwrap_or_default().into())]);
+    let limits = Limits::read(keys).map_or_else(|_| Limits::default(), |(limits, _)| limits);
+    let settings = Settings {
+        domains: Vec::new(),
+        only_tag: None,
+        bind: vec![Ipv4Addr::UNSPECIFIED.into()],
+        http_port: 80,
+        https_port: 443,
+        certificate: None,
+        only_https: false,
+        accept_proxy: false,
+        resends: true,
+        stats: ([127, 0, 0, 1], 1936).into(),
+    };
+    let process = Process {
+        socket: "/run/1.sock".to_owned(),
+        map: MAP.to_owned(),
+        is_root: false,
+        files_max: 1024,
+        owner: None,
+    };
+    let wanted = groups(&services, &settings).groups;
+    let mut site = Site::new(&wanted);
+    let written = config(&site, &settings, &limits, &process);
+    let backends = written.lines().filter(|line| line.starts_with("backend ")).count();
+    assert_eq!(backends, wanted.len() + 1, "one for each group, and one for unknown names: {written}");
+    assert!(map(&site).lines().all(|line| line.split(' ').count() == 2), "a URL and its backend");
+    assert_eq!(site.change(&wanted), Change::default(), "a new configuration has all");
+    let mut commands = site.change(&Groups::new()).commands;
+    commands.extend(site.change(&wanted).commands);
+    let said = String::from_utf8_lossy(said);
+    for some in commands.chunks(COMMANDS_MAX) {
+        assert!(!request(some, MAP).contains('\n'), "a request is one line");
+        black_box(refusal(some, &said));
+    }
+}

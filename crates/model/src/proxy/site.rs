@@ -1,0 +1,275 @@
+//! What a running HAProxy has: backends with places for servers, and URLs that lead to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use super::groups::{Group, Groups, InstanceId, Kind, Member};
+use super::runtime::Command;
+use super::tags::Wire;
+
+/// Free places of a backend, at least. With two, a new instance fits beside the one that it replaces.
+const FREE_MIN: usize = 2;
+
+/// A place for a server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Slot {
+    /// What HAProxy speaks there. Only a new configuration changes that.
+    pub(super) wire: Wire,
+    /// The instance that is there.
+    pub(super) holds: Option<(InstanceId, SocketAddr)>,
+}
+
+/// A backend.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Backend {
+    pub(super) kind: Kind,
+    pub(super) slots: Vec<Slot>,
+}
+
+/// The state of a running HAProxy.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Site {
+    pub(super) backends: BTreeMap<String, Backend>,
+    /// How URLs begin, and the backends that they lead to.
+    pub(super) urls: BTreeMap<String, String>,
+    /// Whether it looks at the paths of requests. Where all URLs are whole hosts it saves that time.
+    pub(super) reads_paths: bool,
+}
+
+/// How a running HAProxy follows the catalog.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Change {
+    /// What it is told.
+    pub commands: Vec<Command>,
+    /// Whether something needs a new configuration.
+    pub is_partial: bool,
+    /// Whether there are backends that nothing needs any more.
+    pub has_leftovers: bool,
+}
+
+impl Site {
+    /// The state with a new configuration for these groups.
+    pub fn new(groups: &Groups) -> Self {
+        let backends = groups.iter().map(|(name, group)| (name.clone(), Backend::new(group)));
+        let urls = groups
+            .iter()
+            .flat_map(|(name, group)| group.urls.iter().map(move |url| (url.clone(), name.clone())));
+        Self { backends: backends.collect(), urls: urls.collect(), reads_paths: has_paths(groups) }
+    }
+
+    /// The TCP ports that are open.
+    pub fn ports(&self) -> BTreeSet<u16> {
+        let port = |backend: &Backend| match backend.kind {
+            Kind::Tcp(port) => Some(port),
+            Kind::Http { .. } => None,
+        };
+        self.backends.values().filter_map(port).collect()
+    }
+
+    /// Makes the state that of these groups, as far as the configuration allows it, and tells how.
+    pub fn change(&mut self, groups: &Groups) -> Change {
+        let mut change = Change { is_partial: !self.reads_paths && has_paths(groups), ..Change::default() };
+        let mut leaving = Vec::new();
+        let mut urls = BTreeMap::new();
+        for (name, group) in groups {
+            let backend = self.backends.get_mut(name).filter(|backend| backend.kind == group.kind);
+            let Some(backend) = backend else {
+                change.is_partial = true;
+                // Until then, these URLs lead to where they did.
+                let old =
+                    group.urls.iter().filter_map(|url| Some((url.clone(), self.urls.get(url)?.clone())));
+                urls.extend(old);
+                continue;
+            };
+            urls.extend(group.urls.iter().map(|url| (url.clone(), name.clone())));
+            change.is_partial |= !backend.fit(name, group, &mut change.commands, &mut leaving);
+        }
+        for (name, backend) in self.backends.iter_mut().filter(|(name, _)| !groups.contains_key(*name)) {
+            change.has_leftovers = true;
+            for (slot, place) in backend.slots.iter_mut().enumerate() {
+                if place.holds.take().is_some() {
+                    leaving.push(Command::Rest { backend: name.clone(), slot });
+                }
+            }
+        }
+        self.lead(urls, &mut change.commands);
+        // Last, so that there is always a server that can answer.
+        change.commands.extend(leaving);
+        change
+    }
+
+    fn lead(&mut self, urls: BTreeMap<String, String>, commands: &mut Vec<Command>) {
+        for (url, backend) in &urls {
+            let command = match self.urls.get(url) {
+                Some(old) if old == backend => continue,
+                Some(_) => Command::Turn { url: url.clone(), backend: backend.clone() },
+                None => Command::Lead { url: url.clone(), backend: backend.clone() },
+            };
+            commands.push(command);
+        }
+        let gone = self.urls.keys().filter(|url| !urls.contains_key(*url));
+        commands.extend(gone.map(|url| Command::Forget { url: url.clone() }));
+        self.urls = urls;
+    }
+}
+
+/// Whether any URL is more than a host (`NAME.` or `HOST./`).
+fn has_paths(groups: &Groups) -> bool {
+    let is_host =
+        |url: &str| url.split_once('/').is_none_or(|(host, path)| !host.is_empty() && path.is_empty());
+    !groups.values().flat_map(|group| &group.urls).all(|url| is_host(url))
+}
+
+impl Backend {
+    fn new(group: &Group) -> Self {
+        let wires: BTreeSet<Wire> = group.members.values().map(|member| member.wire).collect();
+        let mut slots = Vec::new();
+        for wire in wires {
+            let members: Vec<_> = group.members.iter().filter(|(_, member)| member.wire == wire).collect();
+            let healthy = members.iter().filter(|(_, member)| member.healthy);
+            let held = healthy.map(|(id, member)| Some(((*id).clone(), member.address)));
+            let places = members.len() + FREE_MIN.max(members.len() / 2);
+            let all = held.chain(std::iter::repeat_with(|| None)).take(places);
+            slots.extend(all.map(|holds| Slot { wire, holds }));
+        }
+        Self { kind: group.kind, slots }
+    }
+
+    /// Gives the healthy instances of the group a place; false if there are too few.
+    fn fit(
+        &mut self,
+        name: &str,
+        group: &Group,
+        commands: &mut Vec<Command>,
+        leaving: &mut Vec<Command>,
+    ) -> bool {
+        let serve =
+            |slot: usize, address: SocketAddr| Command::Serve { backend: name.to_owned(), slot, address };
+        let healthy = group.members.iter().filter(|(_, member)| member.healthy);
+        let mut arriving: BTreeMap<&InstanceId, &Member> = healthy.collect();
+        let mut vacated = Vec::new();
+        for (number, slot) in self.slots.iter_mut().enumerate() {
+            let Some((id, address)) = &mut slot.holds else { continue };
+            match arriving.get(&*id) {
+                Some(member) if member.wire == slot.wire => {
+                    if *address != member.address {
+                        *address = member.address;
+                        commands.push(serve(number, member.address));
+                    }
+                    arriving.remove(&*id);
+                }
+                _ => vacated.push(number),
+            }
+        }
+        let mut is_enough = true;
+        for (id, member) in arriving {
+            let fits = |slot: &Slot| slot.wire == member.wire;
+            let free = self.slots.iter().position(|slot| fits(slot) && slot.holds.is_none());
+            let taken_over = || {
+                let position = vacated.iter().position(|number| fits(&self.slots[*number]))?;
+                Some(vacated.remove(position))
+            };
+            let Some(number) = free.or_else(taken_over) else {
+                is_enough = false;
+                continue;
+            };
+            self.slots[number].holds = Some((id.clone(), member.address));
+            commands.push(serve(number, member.address));
+        }
+        for slot in vacated {
+            self.slots[slot].holds = None;
+            leaving.push(Command::Rest { backend: name.to_owned(), slot });
+        }
+        is_enough
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Change, Command, Site};
+    use crate::proxy::tests::{instance, services, settings, tagged};
+    use crate::proxy::{Groups, Instance, groups};
+
+    fn web(instances: Vec<Instance>) -> Groups {
+        groups(&services(&[("web", instances)]), &settings()).groups
+    }
+
+    fn serve(slot: usize, port: u16) -> Command {
+        Command::Serve { backend: "web".to_owned(), slot, address: ([10, 0, 0, 1], port).into() }
+    }
+
+    fn rest(slot: usize) -> Command {
+        Command::Rest { backend: "web".to_owned(), slot }
+    }
+
+    #[test]
+    fn instances_come_and_go_by_commands_and_the_new_ones_first() {
+        let container = |number: u16| instance(&format!("m1:web-{number}:80"), 32000 + number);
+        let mut site = Site::new(&web(vec![container(1), container(2)]));
+        assert_eq!(site.change(&web(vec![container(1), container(2)])), Change::default());
+        let change = site.change(&web(vec![container(2), container(3)]));
+        assert_eq!(change.commands, [serve(2, 32003), rest(0)]);
+        // One that is not well has a place as soon as it is.
+        let ill = Instance { healthy: false, ..container(4) };
+        assert_eq!(site.change(&web(vec![container(2), container(3), ill])), Change::default());
+        let change = site.change(&web(vec![container(2), container(3), container(4)]));
+        assert_eq!(change.commands, [serve(0, 32004)]);
+        // The same instance at another port.
+        let moved = Instance { port: 9, ..container(2) };
+        let change = site.change(&web(vec![moved, container(3), container(4)]));
+        assert_eq!(change.commands, [serve(1, 9)]);
+    }
+
+    #[test]
+    fn only_what_does_not_fit_needs_a_new_configuration() {
+        let all = |count: u16| (1..=count).map(|port| instance(&format!("m1:web-{port}:80"), port)).collect();
+        let mut site = Site::new(&web(all(1)));
+        let change = site.change(&web(all(3)));
+        assert_eq!((change.commands, change.is_partial), (vec![serve(1, 2), serve(2, 3)], false));
+        let change = site.change(&web(all(4)));
+        assert_eq!((change.commands, change.is_partial), (Vec::new(), true));
+        // All are replaced at once: the places are taken over.
+        let others = (1..=3).map(|port| instance(&format!("m1:new-{port}:80"), port + 100)).collect();
+        let change = site.change(&web(others));
+        assert_eq!(
+            (change.commands, change.is_partial),
+            (vec![serve(0, 101), serve(1, 102), serve(2, 103)], false)
+        );
+        assert!(site.change(&web(vec![tagged(&["grpc"])])).is_partial, "no place speaks HTTP/2");
+    }
+
+    #[test]
+    fn the_first_url_with_a_path_needs_a_new_configuration() {
+        for (tag, is_partial) in [("urlprefix-a.b/", false), ("urlprefix-a.b/x", true), ("urlprefix-/", true)]
+        {
+            let mut site = Site::new(&web(vec![tagged(&[])]));
+            assert_eq!(site.change(&web(vec![tagged(&[tag])])).is_partial, is_partial, "{tag}");
+        }
+        let mut site = Site::new(&web(vec![tagged(&["urlprefix-/x"])]));
+        assert!(!site.change(&web(vec![tagged(&["urlprefix-/x", "urlprefix-/y"])])).is_partial);
+    }
+
+    #[test]
+    fn a_service_that_is_gone_has_no_urls_until_it_is_back() {
+        let mut site = Site::new(&web(vec![instance("m1:web:80", 1)]));
+        let forget = |url: &str| Command::Forget { url: url.to_owned() };
+        let change = site.change(&Groups::new());
+        assert_eq!(change.commands, [forget("web-80."), forget("web."), rest(0)]);
+        assert!(change.has_leftovers && !change.is_partial);
+        let lead = |url: &str| Command::Lead { url: url.to_owned(), backend: "web".to_owned() };
+        let change = site.change(&web(vec![instance("m1:web:80", 2)]));
+        assert_eq!(change.commands, [serve(0, 2), lead("web-80."), lead("web.")]);
+        assert!(!change.has_leftovers);
+    }
+
+    #[test]
+    fn urls_of_a_new_group_lead_to_the_old_one_until_there_is_a_configuration() {
+        let staging = || Instance { id: "m1:new:80".to_owned(), ..tagged(&["staging_example_com"]) };
+        let mut site = Site::new(&web(vec![staging()]));
+        let change = site.change(&web(vec![staging(), instance("m1:old:80", 81)]));
+        assert_eq!((change.commands, change.is_partial), (vec![serve(1, 81)], true));
+        // With the other instance gone, the URLs lead to the same again.
+        let change = site.change(&web(vec![staging()]));
+        assert_eq!((change.commands, change.is_partial), (vec![rest(1)], false));
+    }
+}

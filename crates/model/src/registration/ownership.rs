@@ -1,0 +1,154 @@
+//! Decides which registered services belong to this registrator, and may be removed when no container stands for them.
+//!
+//! An agent has one registrator for each machine name. The engine's id alone does not tell whose a service is: it changes with an
+//! upgrade from 20.10 or a moved data directory, and Podman gives another one at each call.
+
+use std::collections::BTreeSet;
+
+use super::diff::RegisteredService;
+use super::service::{META_HOSTNAME, META_OWNER, OWNER_UNKNOWN};
+use crate::fleet::requirements::template_of;
+
+/// What this registrator knows about itself, its containers and other registrators.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Ownership {
+    /// The owner in the metadata of our services: the engine's id, and `/HOSTNAME` if the hostname was configured.
+    pub owner: String,
+    /// First part of the service ids on this machine.
+    pub hostname: String,
+    /// This machine's address.
+    pub machine_address: Option<String>,
+    /// Owners that are other running registrators, although they have our hostname.
+    pub others: BTreeSet<String>,
+    /// `-cleanup`: also remove services that gliderlabs/registrator left behind. It did not mark them, so they are recognised by
+    /// the form of their ids.
+    pub cleanup: bool,
+    /// Short ids of stopped or unreadable containers, and names of unreadable units, whose services must stay registered. That of
+    /// a unit's template stands for all its instances.
+    pub kept_containers: BTreeSet<String>,
+    /// Whether only units are known, because no engine answers. Then the services of all containers must stay registered.
+    pub only_units: bool,
+    /// Names of the running containers. Their services never count as left behind.
+    pub running_names: BTreeSet<String>,
+}
+
+impl Ownership {
+    /// Whether this machine's registrator has registered the service, with today's engine id or an earlier one.
+    pub fn has(&self, id: &str, held: &RegisteredService) -> bool {
+        let Some(owner) = held.meta.get(META_OWNER) else { return false };
+        if *owner == self.owner {
+            return true;
+        }
+        if self.others.contains(owner) {
+            return false;
+        }
+        // Only this machine's registrator registers at this machine's address.
+        let is_at_our_address = self.machine_address.as_ref() == Some(&held.address);
+        if owner == OWNER_UNKNOWN {
+            // The registry is shared by all machines, and other programs may write there too.
+            return is_at_our_address && parts_of(id).is_some_and(|(hostname, _)| hostname == self.hostname);
+        }
+        match hostname_of(id, owner, held) {
+            Some(hostname) => hostname == self.hostname,
+            None => is_at_our_address,
+        }
+    }
+
+    /// Whether the services of this container or unit must stay registered. `None` if the registry does not show whose they are.
+    pub(super) fn keeps(&self, container: Option<&str>) -> bool {
+        let Some(container) = container else { return self.only_units };
+        let has = |name: &str| self.kept_containers.contains(name);
+        let is_unit = container.ends_with(".service");
+        (self.only_units && !is_unit)
+            || has(container)
+            || template_of(container).is_some_and(|template| has(&template))
+    }
+}
+
+/// The hostname of the registrator that has registered the service. Releases without [`META_HOSTNAME`] show it in the owner, if it
+/// was configured, or in the id, if `SERVICE_ID` has not replaced that.
+fn hostname_of<'a>(id: &'a str, owner: &'a str, held: &'a RegisteredService) -> Option<&'a str> {
+    let stored = held.meta.get(META_HOSTNAME).map(String::as_str);
+    let configured = || owner.split_once('/').map(|(_, hostname)| hostname);
+    stored.or_else(configured).or_else(|| Some(parts_of(id)?.0))
+}
+
+/// The hostname and the container's name in an id of the form `hostname:name:port[:udp]`, as gliderlabs/registrator makes them.
+pub fn parts_of(id: &str) -> Option<(&str, &str)> {
+    let rest = [":udp", ":sctp"].into_iter().find_map(|protocol| id.strip_suffix(protocol)).unwrap_or(id);
+    let (rest, port) = rest.rsplit_once(':')?;
+    let (hostname, name) = rest.rsplit_once(':')?;
+    let is_name = name.len() > 1
+        && name.as_bytes()[0].is_ascii_alphanumeric()
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
+    let is_port = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
+    (!hostname.is_empty() && is_name && is_port).then_some((hostname, name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{META_HOSTNAME, META_OWNER, OWNER_UNKNOWN, Ownership, RegisteredService};
+
+    #[test]
+    fn services_of_an_earlier_engine_id_are_ours_and_those_of_other_machines_are_not() {
+        let default = Ownership {
+            owner: "NEW".to_owned(),
+            hostname: "vm".to_owned(),
+            machine_address: Some("10.0.0.1".to_owned()),
+            others: ["PODMAN".to_owned()].into(),
+            ..Ownership::default()
+        };
+        let named =
+            Ownership { owner: "NEW/blue".to_owned(), hostname: "blue".to_owned(), ..default.clone() };
+        // Id, owner, stored hostname, address; whether it is ours without and with `-hostname blue`.
+        for (id, owner, hostname, address, ours) in [
+            ("vm:web:80", "NEW", "vm", "10.0.0.1", (true, false)),
+            ("vm:web:80", "OLD", "vm", "172.17.0.2", (true, false)),
+            ("vm:web:80", "OLD", "", "172.17.0.2", (true, false)),
+            ("vm:dns:53:udp", "OLD", "", "172.17.0.2", (true, false)),
+            ("mine", "OLD", "vm", "172.17.0.2", (true, false)),
+            ("vm:web:80", "PODMAN", "vm", "10.0.0.1", (false, false)),
+            ("other:web:80", "OLD", "", "10.0.0.2", (false, false)),
+            ("mine", "OLD", "other", "10.0.0.1", (false, false)),
+            ("mine", "OLD", "", "10.0.0.2", (false, false)),
+            ("mine", "OLD", "", "10.0.0.1", (true, true)),
+            ("blue:web:80", "OLD/blue", "", "10.0.0.1", (false, true)),
+            ("mine", "OLD/blue", "", "10.0.0.1", (false, true)),
+            ("vm:web:80", "", "", "10.0.0.1", (false, false)),
+        ] {
+            let given = |(key, value): (&str, &str)| {
+                Some((key.to_owned(), value.to_owned())).filter(|(_, value)| !value.is_empty())
+            };
+            let meta = [(META_OWNER, owner), (META_HOSTNAME, hostname)].into_iter().filter_map(given);
+            let held = RegisteredService {
+                address: address.to_owned(),
+                meta: meta.collect(),
+                ..RegisteredService::default()
+            };
+            assert_eq!((default.has(id, &held), named.has(id, &held)), ours, "{id} of {owner} on {hostname}");
+        }
+    }
+
+    #[test]
+    fn without_an_owner_both_the_id_and_the_address_must_be_ours() {
+        let ownership = Ownership {
+            owner: "ME".to_owned(),
+            hostname: "vm".to_owned(),
+            machine_address: Some("10.0.0.1".to_owned()),
+            ..Ownership::default()
+        };
+        for (id, address, ours) in [
+            ("vm:web:80", "10.0.0.1", true),
+            ("vm:web:80", "10.0.0.2", false),
+            ("other:web:80", "10.0.0.1", false),
+            ("by-hand", "10.0.0.1", false),
+        ] {
+            let held = RegisteredService {
+                address: address.to_owned(),
+                meta: [(META_OWNER.to_owned(), OWNER_UNKNOWN.to_owned())].into(),
+                ..RegisteredService::default()
+            };
+            assert_eq!(ownership.has(id, &held), ours, "{id} at {address}");
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! The file of `/v1/snapshot`, in the form of Consul's: a compressed archive of three files.
+//!
+//! `state.bin` is the whole catalog, `meta.json` describes it, `SHA256SUMS` has the checksums of both.
+
+use std::io::{self, Read as _};
+
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::{Catalog, SnapshotError};
+
+/// Largest content of a snapshot in bytes; a small file can unpack to a large one.
+const UNPACKED_BYTES_MAX: u64 = 1 << 30;
+/// Bytes in front of the compressed data.
+const GZIP_HEADER_BYTES: usize = 10;
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// The version of this form.
+const VERSION: u32 = 1;
+
+const META: &str = "meta.json";
+const STATE: &str = "state.bin";
+const SUMS: &str = "SHA256SUMS";
+
+/// The description of a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Meta {
+    /// Term, index and time.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Size of the catalog in bytes.
+    #[serde(default)]
+    pub size: u64,
+    /// Log index of the last change in it.
+    pub index: u64,
+    /// Raft term when it was made.
+    pub term: u64,
+    /// Version of the form.
+    pub version: u32,
+}
+
+/// A snapshot that was read and found whole.
+#[derive(Debug, Clone)]
+pub struct SnapshotFile {
+    /// Its description.
+    pub meta: Meta,
+    /// The encoded catalog.
+    pub state: Bytes,
+    /// The same, decoded.
+    pub catalog: Catalog,
+}
+
+/// Why a file is not a snapshot that can be restored. The first texts are Consul's.
+#[derive(Debug, thiserror::Error)]
+pub enum SnapshotFileError {
+    /// Not compressed, or cut off.
+    #[error("failed to decompress snapshot: {0}")]
+    Compression(String),
+    /// Not an archive with the three files.
+    #[error("failed to read snapshot file: {0}")]
+    Archive(String),
+    /// A newer version wrote the catalog.
+    #[error(transparent)]
+    TooNew(SnapshotError),
+    /// Whole, but of another program.
+    #[error(
+        "the snapshot does not hold a catalog of corediscover. Snapshots of HashiCorp's Consul cannot be restored here: take keys over with `consul kv export` and `corediscover kv import`"
+    )]
+    Foreign,
+}
+
+impl Meta {
+    /// Describes the catalog `state`; `millis` is the time since 1970.
+    pub fn new(state: &[u8], index: u64, term: u64, millis: u128) -> Self {
+        Self {
+            id: format!("{term}-{index}-{millis}"),
+            size: state.len() as u64,
+            index,
+            term,
+            version: VERSION,
+        }
+    }
+}
+
+/// The file with a catalog that [`Catalog::to_bytes`] wrote.
+///
+/// # Errors
+/// If encoding fails, which means a defect in this program.
+pub fn write(meta: &Meta, state: &[u8]) -> io::Result<Vec<u8>> {
+    let meta = serde_json::to_vec(meta)?;
+    let sums = format!("{}  {META}\n{}  {STATE}\n", sum(&meta), sum(state));
+    let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
+    for (name, content) in [(META, &meta[..]), (STATE, state), (SUMS, sums.as_bytes())] {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        header.set_mode(0o600);
+        archive.append_data(&mut header, name, content)?;
+    }
+    archive.into_inner()?.finish()
+}
+
+/// Reads such a file and checks all of it.
+///
+/// # Errors
+/// If it is damaged, or was written by another program or a newer version.
+pub fn read(bytes: &[u8]) -> Result<SnapshotFile, SnapshotFileError> {
+    let unpacked = decompress(bytes).map_err(SnapshotFileError::Compression)?;
+    let broken = SnapshotFileError::Archive;
+    let [meta, state, sums] = files(&unpacked).map_err(|error| broken(error.to_string()))?;
+    let sums = String::from_utf8_lossy(&sums);
+    for (name, content) in [(META, &meta), (STATE, &state)] {
+        let line = format!("{}  {name}", sum(content));
+        if !sums.lines().any(|known| known == line) {
+            return Err(broken(format!("hash check failed for {name:?}")));
+        }
+    }
+    let meta = serde_json::from_slice(&meta).map_err(|error| broken(format!("{META}: {error}")))?;
+    let catalog = Catalog::from_bytes(&state).map_err(|error| match error {
+        SnapshotError::TooNew { .. } => SnapshotFileError::TooNew(error),
+        _ => SnapshotFileError::Foreign,
+    })?;
+    Ok(SnapshotFile { meta, state: state.into(), catalog })
+}
+
+/// Errors are in Go's words.
+fn decompress(bytes: &[u8]) -> Result<Vec<u8>, String> {
+    if bytes.is_empty() {
+        return Err("EOF".to_owned());
+    }
+    if bytes.len() < GZIP_HEADER_BYTES {
+        return Err("unexpected EOF".to_owned());
+    }
+    if !bytes.starts_with(&GZIP_MAGIC) {
+        return Err("gzip: invalid header".to_owned());
+    }
+    let mut unpacked = Vec::new();
+    let read = GzDecoder::new(bytes).take(UNPACKED_BYTES_MAX + 1).read_to_end(&mut unpacked);
+    match read {
+        Ok(length) if length as u64 > UNPACKED_BYTES_MAX => {
+            Err(format!("it has more than {UNPACKED_BYTES_MAX} bytes"))
+        }
+        Ok(_) => Ok(unpacked),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err("unexpected EOF".to_owned()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// The contents of the three files, in the order of their constants.
+fn files(archive: &[u8]) -> io::Result<[Vec<u8>; 3]> {
+    let names = [META, STATE, SUMS];
+    let mut found = [None, None, None];
+    for entry in tar::Archive::new(archive).entries()? {
+        let mut entry = entry?;
+        let name = entry.path()?.to_string_lossy().into_owned();
+        let Some(position) = names.iter().position(|known| *known == name) else {
+            return Err(io::Error::other(format!("unexpected file {name:?} in snapshot")));
+        };
+        let mut content = Vec::new();
+        // A file with holes could claim to be much longer than the archive.
+        entry.by_ref().take(archive.len() as u64).read_to_end(&mut content)?;
+        found[position] = Some(content);
+    }
+    let [Some(meta), Some(state), Some(sums)] = found else {
+        return Err(io::Error::other(format!("it needs the files {}", names.join(", "))));
+    };
+    Ok([meta, state, sums])
+}
+
+fn sum(content: &[u8]) -> String {
+    digest(&SHA256, content).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// For `corediscover::fuzz`: what is read can be written and read again.
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz(bytes: &[u8]) {
+    if let Ok(file) = read(bytes) {
+        let written = write(&file.meta, &file.state).expect("a snapshot can be written");
+        let again = read(&written).expect("what we write we read");
+        assert_eq!((again.meta, again.state), (file.meta, file.state));
+    }
+    // Damaged copies of a compressed file hardly ever get further than its checksum.
+    drop(files(bytes));
+}
+
+/// A file that was made with `tar` and `gzip`.
+#[cfg(any(test, feature = "testing"))]
+const STORED: &[u8] = include_bytes!("../../../tests/fixtures/snapshot/form-1.snap");
+
+/// A whole file, and the archive in it without compression.
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz_seeds() -> Vec<Vec<u8>> {
+    vec![STORED.to_vec(), decompress(STORED).expect("it is whole")]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Meta, STORED, SnapshotFileError, decompress, read, write};
+    use crate::catalog::{Catalog, Depth};
+
+    #[test]
+    fn a_file_is_read_as_it_was_written_and_every_damage_is_noticed() {
+        let mut catalog = Catalog::default();
+        catalog.skip_to(82);
+        let state = catalog.to_bytes(Depth::Full).unwrap();
+        let meta = Meta::new(&state, 82, 2, 1_608_000_000_000);
+        assert_eq!(meta.id, "2-82-1608000000000");
+        let file = write(&meta, &state).unwrap();
+        let found = read(&file).unwrap();
+        assert_eq!((found.meta, &found.state[..], found.catalog), (meta, &state[..], catalog));
+        for length in 0..file.len() {
+            assert!(read(&file[..length]).is_err(), "the first {length} bytes");
+        }
+        // The bytes before are fields of the header that have no meaning here.
+        for at in 10..file.len() {
+            let mut bad = file.clone();
+            bad[at] ^= 0x10;
+            // The last bits of the compressed text may mean nothing.
+            let is_noticed = read(&bad).map_or(true, |found| found.state == state);
+            assert!(is_noticed, "byte {at}");
+        }
+    }
+
+    #[test]
+    fn a_stored_file_stays_readable() {
+        let file = read(STORED).unwrap();
+        assert_eq!((file.meta.index, file.meta.version, file.catalog.node_count()), (1, 1, 1));
+    }
+
+    #[test]
+    fn what_is_no_snapshot_is_refused_with_the_cause() {
+        for (bytes, want) in [
+            (&b""[..], "failed to decompress snapshot: EOF"),
+            (b"garbage\n", "failed to decompress snapshot: unexpected EOF"),
+            (b"a text that is long enough", "failed to decompress snapshot: gzip: invalid header"),
+        ] {
+            assert_eq!(read(bytes).unwrap_err().to_string(), want);
+        }
+        let foreign = write(&Meta::new(b"\x03raft", 5, 2, 0), b"\x03raft").unwrap();
+        assert!(matches!(read(&foreign), Err(SnapshotFileError::Foreign)));
+        assert!(decompress(&foreign).unwrap().starts_with(b"meta.json\0"));
+    }
+}

@@ -1,0 +1,37 @@
+//! Commands that change one check of a node, and leave the rest of the node as it is in the catalog.
+
+use crate::catalog::{Check, Command, Deregistration, NodeRegistration, NodeRow, Registration};
+
+/// Adds a check, or replaces the one with its id.
+pub(super) fn put(row: &NodeRow, check: Check) -> Command {
+    Command::Register(Box::new(Registration {
+        node: present(row),
+        skip_node_update: true,
+        service: None,
+        checks: vec![check],
+    }))
+}
+
+/// Removes a check; there is no command if the node does not have it.
+pub(super) fn remove(row: &NodeRow, id: &str) -> Option<Command> {
+    row.checks.get(id).is_some().then(|| {
+        Command::Deregister(Deregistration {
+            node: row.node.node.clone(),
+            service_id: None,
+            check_id: Some(id.to_owned()),
+        })
+    })
+}
+
+/// The node as it is.
+pub(super) fn present(row: &NodeRow) -> NodeRegistration {
+    let node = &row.node;
+    NodeRegistration {
+        id: node.id.clone(),
+        node: node.node.clone(),
+        address: node.address.clone(),
+        datacenter: node.datacenter.clone(),
+        tagged_addresses: node.tagged_addresses.clone(),
+        meta: node.meta.clone(),
+    }
+}

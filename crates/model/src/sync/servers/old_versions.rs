@@ -1,0 +1,208 @@
+//! Servers of earlier releases during a rolling upgrade: when the cluster may use features that they do not know.
+//!
+//! The first request that needs a higher protocol number raises it, if every server speaks that number. Features that
+//! no request asks for wait until all servers have spoken the number for [`ROLL_BACK_WINDOW`], because an upgrade can
+//! be undone only until the number is raised. A new cluster does not wait: it has no earlier release to go back to.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::steward::{Steward, View};
+use super::{ServerMember, TAG_NODE_ID};
+use crate::membership::{Member, MemberStatus};
+use crate::protocol;
+
+/// How long an upgrade can be undone, if no request raises the protocol number before.
+pub(super) const ROLL_BACK_WINDOW: Duration = Duration::from_hours(1);
+
+impl View<'_> {
+    /// Names of the servers that do not speak this protocol number: voters, learners, and the client that is becoming
+    /// a server. A server that gossip does not know counts as one of the first release.
+    pub fn servers_below(&self, number: u32) -> Vec<String> {
+        let speaks = |is_it: &dyn Fn(&Member) -> bool| {
+            let found = self.members.iter().filter(|member| is_it(member));
+            found.map(|member| protocol::of_tags(&member.tags)).min().unwrap_or(protocol::FIRST)
+        };
+        let mut below: Vec<String> = self
+            .configured
+            .iter()
+            .filter(|server| {
+                let is_it = |member: &Member| ServerMember::of(member).is_some_and(|one| one.id == server.id);
+                speaks(&is_it) < number
+            })
+            .map(|server| server.name.clone())
+            .collect();
+        if let Some(nomination) = &self.catalog.servers().nomination {
+            let is_it =
+                |member: &Member| member.tags.get(TAG_NODE_ID) == Some(nomination.incarnation.as_str());
+            if speaks(&is_it) < number && !below.contains(&nomination.node) {
+                below.push(nomination.node.clone());
+            }
+        }
+        below
+    }
+}
+
+impl Steward {
+    /// The protocol number to raise the cluster to, if it is time to do so without a request that needs it.
+    pub(super) fn due_protocol(&mut self, now: Duration, view: &View<'_>) -> Option<u32> {
+        if view.catalog.protocol() >= protocol::CURRENT || !view.servers_below(protocol::CURRENT).is_empty() {
+            self.all_upgraded = None;
+            return None;
+        }
+        let since = *self.all_upgraded.get_or_insert(now);
+        let due = self.newborn || now.saturating_sub(since) >= ROLL_BACK_WINDOW;
+        due.then_some(protocol::CURRENT)
+    }
+}
+
+/// The members as the leader may rely on them. A server that does not speak the catalog's protocol number cannot
+/// follow the log, so it is marked as failed and gets replaced.
+pub fn usable(mut members: Vec<Member>, number: u32) -> Arc<Vec<Member>> {
+    let is_outdated = |member: &Member| {
+        member.is_server() && member.status == MemberStatus::Alive && protocol::of_tags(&member.tags) < number
+    };
+    for member in members.iter_mut().filter(|member| is_outdated(member)) {
+        member.status = MemberStatus::Failed;
+    }
+    Arc::new(members)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::time::Duration;
+
+    use super::{ROLL_BACK_WINDOW, usable};
+    use crate::catalog::{Catalog, Command, Purpose, ServersCommand};
+    use crate::membership::{Member, MemberStatus};
+    use crate::names::ClusterId;
+    use crate::protocol::{self, CURRENT, FIRST};
+    use crate::sync::servers::{Action, ConfiguredServer, Mode, Policy, Steward, View};
+
+    fn member(number: u8, speaks: u32) -> Member {
+        let mut tags = BTreeMap::from([
+            ("role".to_owned(), "consul".to_owned()),
+            ("rid".to_owned(), number.to_string()),
+            ("port".to_owned(), "8300".to_owned()),
+            ("id".to_owned(), format!("i{number}")),
+        ]);
+        if speaks > FIRST {
+            tags.insert(protocol::TAG.to_owned(), speaks.to_string());
+        }
+        let address = [10, 0, 0, number].into();
+        Member {
+            name: format!("m{number}"),
+            address,
+            port: 8301,
+            tags: tags.into(),
+            status: MemberStatus::Alive,
+            incarnation: 0,
+        }
+    }
+
+    fn voter(number: u8) -> ConfiguredServer {
+        ConfiguredServer {
+            id: number.into(),
+            name: format!("m{number}"),
+            address: format!("10.0.0.{number}:8300"),
+            incarnation: format!("i{number}"),
+            voter: true,
+            caught_up: true,
+            leader: number == 1,
+            last_index: None,
+            heard: Some(Duration::ZERO),
+        }
+    }
+
+    struct World {
+        catalog: Catalog,
+        cluster: ClusterId,
+        configured: Vec<ConfiguredServer>,
+        members: Vec<Member>,
+    }
+
+    impl World {
+        /// An established cluster of three servers, with the protocol number that each of them speaks.
+        fn new(speak: [u32; 3]) -> Self {
+            let cluster = ClusterId::from_random(1);
+            let mut catalog = Catalog::default();
+            catalog.apply(1, &Command::ClusterBorn { cluster_id: cluster.clone() });
+            catalog.apply(2, &Command::Servers(ServersCommand::Born { servers: 3 }));
+            let members = (1..).zip(speak).map(|(number, speaks)| member(number, speaks)).collect();
+            Self { catalog, cluster, configured: [1, 2, 3].map(voter).to_vec(), members }
+        }
+
+        fn view(&self) -> View<'_> {
+            View {
+                configured: &self.configured,
+                joint: false,
+                members: &self.members,
+                cluster: &self.cluster,
+                catalog: &self.catalog,
+                policy: Policy { mode: Mode::Auto, replace_after: Duration::from_secs(30) },
+                wall: 0,
+            }
+        }
+    }
+
+    #[test]
+    fn a_server_that_is_too_old_is_listed_even_if_gossip_does_not_know_it_or_it_is_only_nominated() {
+        let mut world = World::new([CURRENT, FIRST, CURRENT]);
+        assert_eq!(world.view().servers_below(CURRENT), ["m2"]);
+        assert_eq!(world.view().servers_below(FIRST), [""; 0]);
+        world.members.remove(1);
+        assert_eq!(world.view().servers_below(CURRENT), ["m2"], "gossip does not know it");
+        world.members.push(member(2, CURRENT));
+        let nominate = |node: &str, incarnation: &str| {
+            let (node, incarnation) = (node.to_owned(), incarnation.to_owned());
+            Command::Servers(ServersCommand::Nominate { node, incarnation, purpose: Purpose::Grow })
+        };
+        assert_eq!(world.view().servers_below(CURRENT), [""; 0]);
+        world.catalog.apply(3, &nominate("m4", "i4"));
+        assert_eq!(world.view().servers_below(CURRENT), ["m4"]);
+        world.members.push(member(4, CURRENT));
+        assert_eq!(world.view().servers_below(CURRENT), [""; 0]);
+    }
+
+    #[test]
+    fn an_upgrade_can_be_undone_for_an_hour_after_the_last_server_was_upgraded() {
+        let mut world = World::new([CURRENT, CURRENT, FIRST]);
+        let mut steward = Steward::default();
+        let step = |steward: &mut Steward, world: &World, now| steward.step(now, &world.view());
+        let upgraded = Duration::from_hours(5);
+        assert_eq!(step(&mut steward, &world, Duration::ZERO), None);
+        assert_eq!(step(&mut steward, &world, upgraded), None, "one is still old");
+        world.members[2] = member(3, CURRENT);
+        assert_eq!(step(&mut steward, &world, upgraded), None);
+        let soon = upgraded + ROLL_BACK_WINDOW.mul_f64(0.999);
+        assert_eq!(step(&mut steward, &world, soon), None);
+        let later = upgraded + ROLL_BACK_WINDOW;
+        assert_eq!(step(&mut steward, &world, later), Some(Action::RaiseProtocol(CURRENT)));
+        world.catalog.apply(9, &Command::Protocol { number: CURRENT });
+        assert_eq!(step(&mut steward, &world, later), None);
+    }
+
+    #[test]
+    fn a_new_cluster_uses_all_features_of_its_servers_at_once() {
+        for (speak, raised) in [([CURRENT; 3], true), ([CURRENT, FIRST, CURRENT], false)] {
+            let mut world = World::new(speak);
+            world.catalog = Catalog::default();
+            world.catalog.apply(1, &Command::ClusterBorn { cluster_id: world.cluster.clone() });
+            let mut steward = Steward::default();
+            let Some(Action::Write(born)) = steward.step(Duration::ZERO, &world.view()) else { panic!() };
+            world.catalog.apply(2, &Command::Servers(born));
+            let next = steward.step(Duration::ZERO, &world.view());
+            assert_eq!(next, raised.then_some(Action::RaiseProtocol(CURRENT)));
+        }
+    }
+
+    #[test]
+    fn a_server_below_the_protocol_number_of_the_cluster_counts_as_down() {
+        let members = [member(1, CURRENT), member(2, FIRST)];
+        let status =
+            |number| usable(members.to_vec(), number).iter().map(|one| one.status).collect::<Vec<_>>();
+        assert_eq!(status(FIRST), [MemberStatus::Alive; 2]);
+        assert_eq!(status(CURRENT), [MemberStatus::Alive, MemberStatus::Failed]);
+    }
+}

@@ -1,0 +1,172 @@
+//! The leader's report about the servers, for people and for `/v1/operator`.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Mode;
+use super::candidate::Proof;
+use super::holdings::Holdings;
+use super::replacement_limit::Replacement;
+use super::steward::{Need, Steward, View};
+use crate::catalog::{Nomination, ServerTable, Swap};
+use crate::names::ClusterId;
+
+/// The servers, and what the leader does about missing ones.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// What the leader is set to do about missing servers.
+    pub mode: Mode,
+    /// How many milliseconds a server must have been dead before it is replaced.
+    pub replace_after_ms: u64,
+    /// How many servers there should be.
+    pub wanted: usize,
+    /// Whether an operator set that number.
+    pub wanted_by_operator: bool,
+    /// The servers of the raft configuration.
+    pub servers: Vec<ServerReport>,
+    /// The machine that is becoming a server.
+    pub pending: Option<Nomination>,
+    /// The change that the leader proposes to an operator instead of carrying it out.
+    pub proposal: Option<Proposal>,
+    /// The last change that was carried out.
+    pub last: Option<Swap>,
+    /// Why nothing is done about missing servers.
+    pub reason: Option<String>,
+    /// How often the cluster was recovered after it had lost its quorum for good.
+    pub epoch: u64,
+    /// The clusters that this one is the successor of.
+    pub predecessors: Vec<ClusterId>,
+    /// Dead servers that were replaced lately; empty if the leader runs an earlier version.
+    #[serde(default)]
+    pub replacements: Vec<Replacement>,
+    /// What the cluster holds; `None` if the leader runs release 0.1.
+    #[serde(default)]
+    pub holds: Option<Holdings>,
+}
+
+/// One server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerReport {
+    /// Its raft id.
+    pub id: u64,
+    /// Its node name.
+    pub name: String,
+    /// The incarnation of its disk.
+    pub incarnation: String,
+    /// Address of its RPC.
+    pub address: String,
+    /// Whether it votes.
+    pub voter: bool,
+    /// Whether it leads.
+    pub leader: bool,
+    /// Whether gossip or raft reaches it.
+    pub up: bool,
+    /// How many milliseconds it has been dead.
+    pub dead_for_ms: Option<u64>,
+    /// How many milliseconds it has been up or down without a change, as far as this leader knows.
+    pub stable_for_ms: u64,
+    /// The last log entry that it is known to have.
+    pub last_index: Option<u64>,
+    /// How many milliseconds ago it last answered the leader.
+    pub heard_ms: Option<u64>,
+}
+
+/// A change that waits for an operator's order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Proposal {
+    /// Node name of the dead server; `None` if a server is added and none replaced.
+    pub old: Option<String>,
+    /// Node name of the client that becomes a server.
+    pub new: String,
+}
+
+impl Steward {
+    /// Describes the servers as they are now.
+    pub fn report(&self, now: Duration, view: &View<'_>) -> Report {
+        let table = view.catalog.servers();
+        let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        let servers = view.configured.iter().map(|server| ServerReport {
+            id: server.id,
+            name: server.name.clone(),
+            incarnation: server.incarnation.clone(),
+            address: server.address.clone(),
+            voter: server.voter,
+            leader: server.leader,
+            up: view.is_up(server),
+            dead_for_ms: self.dead_for(now, server.id).map(millis),
+            stable_for_ms: self
+                .state
+                .get(&server.id)
+                .map_or(0, |(_, since)| millis(now.saturating_sub(*since))),
+            last_index: server.last_index,
+            heard_ms: server.heard.map(millis),
+        });
+        let (proposal, reason) = self.outlook(now, view, table);
+        Report {
+            mode: view.mode(),
+            replace_after_ms: millis(view.policy.replace_after),
+            wanted: view.wanted(),
+            wanted_by_operator: table.wanted.is_some(),
+            servers: servers.collect(),
+            pending: table.nomination.clone(),
+            proposal,
+            last: table.history.last().cloned(),
+            reason,
+            epoch: table.epoch,
+            predecessors: table.predecessors.clone(),
+            replacements: self.replacement_limit.tell(now),
+            holds: Some(self.activity.holdings(now, view.catalog)),
+        }
+    }
+
+    /// The change that waits for an operator, and why nothing is done about missing servers.
+    fn outlook(
+        &self,
+        now: Duration,
+        view: &View<'_>,
+        table: &ServerTable,
+    ) -> (Option<Proposal>, Option<String>) {
+        if table.nomination.is_some() {
+            return (None, None);
+        }
+        if !view.has_quorum() {
+            return (None, Some("a majority of the servers is down".to_owned()));
+        }
+        let Some(need) = self.need(now, view) else { return (None, self.not_yet(now, view)) };
+        let (old, ordered) = match &need {
+            Need::Shrink(_) => return (None, None),
+            Need::Replace(_, node) => (Some(node.clone()), false),
+            Need::Grow => (None, table.wanted.is_some()),
+        };
+        let missing = match &old {
+            Some(node) => format!("{node} is dead"),
+            None => format!("{} of {} servers are there", view.voters().count(), view.wanted()),
+        };
+        let failure = table.failure.as_ref().map(|text| format!("; {text}")).unwrap_or_default();
+        match self.candidate(now, view, None, Proof::Stable) {
+            Err(why) => (None, Some(format!("{missing}, and {why}{failure}"))),
+            Ok(_) if ordered => (None, None),
+            Ok(candidate) => match view.mode() {
+                Mode::Off => (None, Some(format!("{missing}, and replacement is switched off"))),
+                Mode::Propose => (Some(Proposal { old, new: candidate.node }), Some(missing)),
+                Mode::Auto => {
+                    let hold = old.and_then(|_| self.replacement_limit.hold(now));
+                    (None, hold.map(|hold| format!("{missing}; {hold}")))
+                }
+            },
+        }
+    }
+
+    fn not_yet(&self, now: Duration, view: &View<'_>) -> Option<String> {
+        let down = view.voters().filter_map(|server| Some((self.dead_for(now, server.id)?, server)));
+        let (dead, server) = down.max_by_key(|(dead, _)| *dead)?;
+        let after = view.policy.replace_after;
+        Some(format!(
+            "{} has been dead for {}s; it may be replaced after {}s",
+            server.name,
+            dead.as_secs(),
+            after.as_secs()
+        ))
+    }
+}

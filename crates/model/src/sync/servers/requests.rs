@@ -1,0 +1,173 @@
+//! Requests of operators and servers to the steward: to replace or remove a server, to leave, and to learn a server's
+//! standing.
+
+use std::time::Duration;
+
+use super::candidate::Proof;
+use super::change::has_place;
+use super::steward::{Action, Steward, View, nominate};
+use super::{ConfiguredServer, Mode, ROLE_CLIENT, ServerMember, TAG_ROLE, TAG_SPARE, can_spare};
+use crate::catalog::{Departure, Nomination, Purpose, ServersCommand};
+use crate::membership::{Member, MemberStatus};
+
+/// What a server is to the running cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Standing {
+    /// It is in raft's configuration.
+    Configured,
+    /// It is not in raft's configuration yet; the leader will add it.
+    Expected,
+    /// It is no longer a server.
+    Retired,
+    /// It is neither needed nor nominated as a server.
+    Unknown,
+}
+
+/// Why a request cannot be carried out now.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
+#[error("{0}")]
+pub struct NotNow(pub String);
+
+impl Steward {
+    /// An operator's order to replace the server `old` (by default the one that has been dead longest) by the client
+    /// `new` (by default the best candidate). The limits on the speed of replacements and the configured mode do not
+    /// apply; the safety checks do.
+    ///
+    /// # Errors
+    /// The reason why it cannot be done now.
+    pub fn order_replacement(
+        &self,
+        now: Duration,
+        view: &View<'_>,
+        old: Option<&str>,
+        new: Option<&str>,
+    ) -> Result<Action, NotNow> {
+        check_free(view)?;
+        let down = || {
+            let down = view.voters().filter(|server| self.dead_for(now, server.id).is_some());
+            down.max_by_key(|server| self.dead_for(now, server.id))
+        };
+        let server = match old {
+            Some(name) => {
+                let named = |server: &&ConfiguredServer| server.name == name || server.address == name;
+                view.voters().find(named).ok_or_else(|| NotNow(format!("{name} is no voting server")))?
+            }
+            None => match down() {
+                Some(server) => server,
+                None if view.voters().count() < view.wanted() => {
+                    let candidate = self.candidate(now, view, new, Proof::Alive).map_err(NotNow)?;
+                    return Ok(nominate(candidate, Purpose::Grow));
+                }
+                None => return Err(NotNow("no server is dead; name the one to replace".to_owned())),
+            },
+        };
+        if server.leader {
+            return Err(NotNow(format!("{} leads: transfer the leadership first", server.name)));
+        }
+        let why = if view.is_up(server) { Departure::Ordered } else { Departure::Dead };
+        let candidate = self.candidate(now, view, new, Proof::Alive).map_err(NotNow)?;
+        Ok(nominate(candidate, Purpose::Replace { id: server.id, node: server.name.clone(), why }))
+    }
+
+    /// A server announces that it is about to leave. Returns the nomination of the client that takes its place, or
+    /// `None` if the server may leave at once, for example because no client can take its place.
+    ///
+    /// # Errors
+    /// If the server has to wait.
+    pub fn order_departure(&self, now: Duration, view: &View<'_>, id: u64) -> Result<Option<Action>, NotNow> {
+        let Some(server) = view.voters().find(|server| server.id == id) else { return Ok(None) };
+        let wanted = view.catalog.servers().wanted.unwrap_or(0) as usize;
+        if view.policy.mode == Mode::Off || (wanted > 0 && view.voters().count() > wanted) {
+            return Ok(None);
+        }
+        if let Some(Nomination { purpose: Purpose::Replace { id: going, .. }, .. }) =
+            &view.catalog.servers().nomination
+            && *going == id
+        {
+            return Err(NotNow("its place is being taken".to_owned()));
+        }
+        check_free(view)?;
+        let purpose = Purpose::Replace { id, node: server.name.clone(), why: Departure::Leaving };
+        match self.candidate(now, view, None, Proof::Alive) {
+            Ok(candidate) => Ok(Some(nominate(candidate, purpose))),
+            Err(_) if is_last(view, server) => Ok(None),
+            Err(_) => check_spare(view, server).map(|()| None),
+        }
+    }
+
+    /// An operator's order to remove a server.
+    ///
+    /// # Errors
+    /// If the server leads, or if the others cannot go on without it.
+    pub fn order_retirement(&self, view: &View<'_>, server: &ConfiguredServer) -> Result<Action, NotNow> {
+        if server.leader {
+            return Err(NotNow(format!("{} leads: transfer the leadership first", server.name)));
+        }
+        check_spare(view, server)?;
+        Ok(Action::Write(ServersCommand::Retire { id: server.id }))
+    }
+
+    /// What the server with this raft id is to the cluster.
+    pub fn standing(&self, view: &View<'_>, id: u64, nomination: Option<u64>) -> Standing {
+        let table = view.catalog.servers();
+        if view.configured.iter().any(|server| server.id == id) {
+            return Standing::Configured;
+        }
+        #[cfg(any(test, feature = "testing"))]
+        if histories::mutants::is(histories::mutants::Mutant::RetiredTakenIn) {
+            return Standing::Expected;
+        }
+        if table.retired.contains(&id) {
+            return Standing::Retired;
+        }
+        match nomination {
+            None => {
+                let newcomer =
+                    view.members.iter().filter_map(ServerMember::of).find(|server| server.id == id);
+                let unwanted =
+                    newcomer.is_some_and(|server| !has_place(&server, view.configured, view.members, table));
+                if unwanted { Standing::Unknown } else { Standing::Expected }
+            }
+            Some(serial) if table.nomination.as_ref().is_some_and(|known| known.serial == serial) => {
+                Standing::Expected
+            }
+            Some(_) => Standing::Unknown,
+        }
+    }
+}
+
+/// Whether no other machine is, or could become, a server: waiting for a replacement would be in vain.
+fn is_last(view: &View<'_>, server: &ConfiguredServer) -> bool {
+    let could_serve = |member: &Member| {
+        let is_client = member.tags.get(TAG_ROLE).is_some_and(|role| role == ROLE_CLIENT);
+        let is_spare = member.tags.get(TAG_SPARE).is_some_and(|spare| !spare.is_empty());
+        member.name != server.name && member.status == MemberStatus::Alive && (!is_client || is_spare)
+    };
+    view.voters().count() == 1 && !view.members.iter().any(could_serve)
+}
+
+fn check_spare(view: &View<'_>, server: &ConfiguredServer) -> Result<(), NotNow> {
+    if can_spare(server.id, view.configured, view.members) {
+        return Ok(());
+    }
+    Err(NotNow(format!(
+        "without {} a majority of the servers would be down: bring the others back or replace them first",
+        server.name
+    )))
+}
+
+fn check_free(view: &View<'_>) -> Result<(), NotNow> {
+    if let Some(nomination) = &view.catalog.servers().nomination {
+        return Err(NotNow(format!(
+            "{} is becoming a server just now ({}); one change at a time",
+            nomination.node, nomination.purpose
+        )));
+    }
+    if view.has_quorum() {
+        Ok(())
+    } else {
+        Err(NotNow(
+            "a majority of the servers is down; if they are lost for good, see `operator recover`".into(),
+        ))
+    }
+}

@@ -1,0 +1,193 @@
+//! JSON as Go's `encoding/json` reads and writes it.
+
+use serde_json::Value as Json;
+
+use super::super::value::numbers::format_float;
+use super::super::value::{Key, Map, Record, Text, Type, Value, characters};
+use super::{Function, Outcome, fixed, layout};
+use crate::api::syntax;
+
+const ANY: Type = Type::Any;
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    fixed("toJSON", &[ANY], |_, values| written(&values[0], "toJSON", Style::ESCAPED)),
+    fixed("toJSONPretty", &[ANY], |_, values| {
+        written(&values[0], "toJSONPretty", Style { pretty: true, ..Style::ESCAPED })
+    }),
+    fixed("toUnescapedJSON", &[ANY], |_, values| written(&values[0], "toUnescapedJSON", Style::PLAIN)),
+    fixed("toUnescapedJSONPretty", &[ANY], |_, values| {
+        written(&values[0], "toUnescapedJSONPretty", Style { pretty: true, ..Style::PLAIN })
+    }),
+];
+
+fn written(value: &Value, function: &str, style: Style) -> Outcome {
+    write(value, style).map(Value::from).map_err(|reason| format!("{function}: {reason}"))
+}
+
+/// Reads a JSON text. All numbers are floats.
+pub(super) fn parse(text: &Text) -> Outcome {
+    syntax::parse_whole(text).map(|json| value(&json)).map_err(|error| error.to_string())
+}
+
+fn value(json: &Json) -> Value {
+    match json {
+        Json::Null => Value::Nil,
+        Json::Bool(truth) => Value::Bool(*truth),
+        Json::Number(number) => Value::Float(number.as_f64().unwrap_or_default()),
+        Json::String(text) => text.as_str().into(),
+        Json::Array(items) => Value::list(items.iter().map(value)),
+        Json::Object(entries) => {
+            Value::Map(Map::of_any(entries.iter().map(|(key, json)| (key.as_str().into(), value(json)))))
+        }
+    }
+}
+
+/// How JSON is written.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Style {
+    /// With a line for each element.
+    pub(super) pretty: bool,
+    /// With escapes for `<`, `>` and `&`.
+    pub(super) html: bool,
+}
+
+impl Style {
+    pub(super) const ESCAPED: Self = Self { pretty: false, html: true };
+    pub(super) const PLAIN: Self = Self { pretty: false, html: false };
+}
+
+/// Deepest nesting that is written. Maps can hold themselves.
+const DEPTH_MAX: usize = 100;
+
+struct Writer {
+    out: Vec<u8>,
+    style: Style,
+    depth: usize,
+}
+
+/// Writes a value.
+pub(super) fn write(value: &Value, style: Style) -> Result<Vec<u8>, String> {
+    let mut writer = Writer { out: Vec::new(), style, depth: 0 };
+    writer.value(value)?;
+    Ok(writer.out)
+}
+
+impl Writer {
+    fn raw(&mut self, text: &str) {
+        self.out.extend_from_slice(text.as_bytes());
+    }
+
+    fn value(&mut self, value: &Value) -> Result<(), String> {
+        match value {
+            Value::Nothing | Value::Nil | Value::NilPointer(_) => self.raw("null"),
+            Value::Bool(truth) => self.raw(&truth.to_string()),
+            Value::Int(number) | Value::Int64(number) | Value::Duration(number) => {
+                self.raw(&number.to_string());
+            }
+            Value::Uint8(number) => self.raw(&number.to_string()),
+            Value::Uint64(number) => self.raw(&number.to_string()),
+            Value::Float(number) if number.is_finite() => self.raw(&float(*number)),
+            Value::Float(number) => {
+                return Err(format!("json: unsupported value: {}", format_float(*number, 'g', None)));
+            }
+            Value::Text(text) => self.text(text),
+            Value::Time(time) => self.text(layout::format(time, layout::RFC3339_EXACT).as_bytes()),
+            Value::List(list) if list.is_nil() => self.raw("null"),
+            Value::Map(map) if map.is_nil() => self.raw("null"),
+            Value::List(list) => {
+                let items = list.items().iter().map(|item| (None, item.clone())).collect();
+                self.nested(*b"[]", items)?;
+            }
+            Value::Map(map) => {
+                let entries = map.entries();
+                let key = |key: &Key| match key {
+                    Key::Text(text) => Ok(text.clone()),
+                    Key::Int(number) if map.key_type() == Type::Int => Ok(number.to_string().into()),
+                    _ => Err(format!("json: unsupported type: {}", map.of())),
+                };
+                if map.key_type() == Type::Any {
+                    return Err(format!("json: unsupported type: {}", map.of()));
+                }
+                let entries = entries.iter().map(|(name, value)| Ok((Some(key(name)?), value.clone())));
+                let mut entries = entries.collect::<Result<Vec<_>, String>>()?;
+                entries.sort_by(|(one, _), (two, _)| one.cmp(two));
+                self.nested(*b"{}", entries)?;
+            }
+            Value::Struct(record) | Value::Pointer(record) => self.nested(*b"{}", fields(record))?,
+            Value::Scratch(_) => self.raw("{}"),
+            Value::Channel(_) => return Err(format!("json: unsupported type: {}", Type::Channel)),
+        }
+        Ok(())
+    }
+
+    /// A list or an object; the elements of an object have names.
+    fn nested(&mut self, [open, close]: [u8; 2], items: Vec<(Option<Text>, Value)>) -> Result<(), String> {
+        if self.depth == DEPTH_MAX {
+            return Err(format!("more than {DEPTH_MAX} levels of nesting"));
+        }
+        self.depth += 1;
+        self.out.push(open);
+        let is_empty = items.is_empty();
+        for (position, (name, item)) in items.into_iter().enumerate() {
+            if position > 0 {
+                self.out.push(b',');
+            }
+            self.new_line();
+            if let Some(name) = name {
+                self.text(&name);
+                self.raw(if self.style.pretty { ": " } else { ":" });
+            }
+            self.value(&item)?;
+        }
+        self.depth -= 1;
+        if !is_empty {
+            self.new_line();
+        }
+        self.out.push(close);
+        Ok(())
+    }
+
+    fn new_line(&mut self) {
+        if self.style.pretty {
+            self.out.push(b'\n');
+            self.out.extend(std::iter::repeat_n(b' ', self.depth * 2));
+        }
+    }
+
+    fn text(&mut self, text: &[u8]) {
+        self.out.push(b'"');
+        for (character, bytes) in characters(text) {
+            match character {
+                '"' | '\\' => self.out.extend([b'\\', bytes[0]]),
+                '\n' => self.raw("\\n"),
+                '\r' => self.raw("\\r"),
+                '\t' => self.raw("\\t"),
+                '\u{8}' => self.raw("\\b"),
+                '\u{c}' => self.raw("\\f"),
+                '<' | '>' | '&' if !self.style.html => self.out.extend_from_slice(bytes),
+                '\0'..='\u{1f}' | '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => {
+                    self.raw(&format!("\\u{:04x}", u32::from(character)));
+                }
+                char::REPLACEMENT_CHARACTER if bytes.len() == 1 => self.raw("\\ufffd"),
+                _ => self.out.extend_from_slice(bytes),
+            }
+        }
+        self.out.push(b'"');
+    }
+}
+
+fn fields(record: &Record) -> Vec<(Option<Text>, Value)> {
+    let fields = record.schema.fields.iter().zip(&record.fields);
+    let shown = fields.filter(|(field, value)| !field.omit_empty || value.is_true());
+    shown.map(|(field, value)| (Some(field.json.into()), value.clone())).collect()
+}
+
+/// With an exponent only when the number is tiny or huge.
+fn float(number: f64) -> String {
+    let size = number.abs();
+    if size != 0.0 && !(1e-6..1e21).contains(&size) {
+        // The exponent has one digit if it needs no more.
+        return format_float(number, 'e', None).replace("e-0", "e-").replace("e+0", "e+");
+    }
+    format_float(number, 'f', None)
+}
