@@ -1,5 +1,5 @@
-//! The calls of Traefik, Fabio and Prometheus' `consul_sd_configs`, which are in no package of Debian, and what they make of
-//! the answers.
+//! The calls of Traefik 2, Fabio and Prometheus' `consul_sd_configs` as their sources document them, and what they make of the
+//! answers.
 
 use std::collections::BTreeSet;
 

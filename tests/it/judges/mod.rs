@@ -1,8 +1,18 @@
-//! Programs that were written for Consul judge our agents: py-consul with its own tests, Patroni with a failover, HAProxy and
-//! Prometheus while services come and go.
+//! Programs that were written for Consul judge our agents: py-consul with its own tests, Patroni with a failover, HAProxy,
+//! Prometheus and Traefik while services come and go.
 
 mod calls;
 mod haproxy;
 mod patroni;
 mod prometheus;
 mod py_consul;
+mod traefik;
+
+use std::path::Path;
+
+/// The path of a program from conda-forge.
+fn conda_program(name: &str) -> String {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/clients/bin").join(name);
+    assert!(path.exists(), "{} is missing: `make test-clients` installs it", path.display());
+    path.display().to_string()
+}

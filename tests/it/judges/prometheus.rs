@@ -1,12 +1,14 @@
-//! Prometheus finds what it watches by DNS while services come and go, and reads the agent's own metrics. Debian's package is
-//! built without `consul_sd_configs`; [`super::calls`] has the requests of that.
+//! Prometheus finds what it watches by DNS and by the catalog while services come and go, and reads the agent's own metrics.
 
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write as _;
+use std::process::Command;
 
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
+use super::conda_program;
 use crate::manual::page;
 use crate::support::machine::{Machine, PATIENCE, formed, request};
 use crate::support::{Running, bare_command, eventually};
@@ -35,61 +37,124 @@ fn settings(agent: &str) -> Value {
     })
 }
 
+/// Prometheus beside an agent.
+struct Prometheus<'a> {
+    machine: &'a Machine,
+    _process: Running,
+    _folder: TempDir,
+}
+
+impl<'a> Prometheus<'a> {
+    fn start(machine: &'a Machine, mut command: Command, settings: &Value) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("prometheus.yml");
+        serde_json::to_writer(File::create(&path).unwrap(), settings).unwrap();
+        let log = File::create(folder.path().join("log")).unwrap();
+        command
+            .arg(format!("--config.file={}", path.display()))
+            .arg(format!("--storage.tsdb.path={}", folder.path().join("data").display()))
+            .arg(format!("--web.listen-address={}", machine.socket(PORT)))
+            .stdout(log.try_clone().unwrap())
+            .stderr(log);
+        Self { machine, _process: Running::start("prometheus", &mut command), _folder: folder }
+    }
+
+    fn ask(&self, path: &str) -> Option<Value> {
+        let (status, _, body) = request(self.machine.socket(PORT), "GET", path, b"")?;
+        let answer: Value = serde_json::from_slice(&body).ok()?;
+        (status == 200).then(|| answer["data"].clone())
+    }
+
+    /// Waits until the targets of the job `services` have these ports; returns the targets.
+    #[track_caller]
+    fn watches(&self, ports: &[&str]) -> Vec<Value> {
+        eventually(PATIENCE, &format!("Prometheus watches {ports:?}"), || {
+            let mut targets = self.ask("/api/v1/targets?state=active")?["activeTargets"].as_array()?.clone();
+            targets.retain(|target| target["labels"]["job"] == "services");
+            let instances: BTreeSet<&str> = targets
+                .iter()
+                .filter_map(|target| target["labels"]["instance"].as_str()?.split(':').next_back())
+                .collect();
+            instances.iter().eq(ports).then(|| targets.clone())
+        })
+    }
+}
+
+fn register(machine: &Machine, name: &str, port: u16, tag: &str) {
+    let service = json!({
+        "Name": name, "Address": machine.address.to_string(), "Port": port, "Tags": [tag], "Meta": { "team": "shop" },
+    });
+    assert!(machine.put("/v1/agent/service/register", &service.to_string()));
+}
+
+/// Debian's Prometheus is built without `consul_sd_configs`.
+#[test]
+fn prometheus_follows_the_catalog_by_consul_sd_configs() {
+    let server = Machine::agent("m1", &["-server", "-bootstrap", "-node-meta", "rack:a"]).started();
+    let client = Machine::agent("m2", &["-retry-join", &server.address.to_string()]).started();
+    formed(&[&server, &client], 2);
+    let settings = json!({
+        "scrape_configs": [{
+            "job_name": "services",
+            "consul_sd_configs": [{
+                "server": client.socket(8500).to_string(), "tags": ["scraped"], "node_meta": { "rack": "a" },
+                "refresh_interval": "100ms",
+            }],
+            "relabel_configs": [{ "source_labels": ["__meta_consul_health"], "regex": "passing", "action": "keep" }],
+        }],
+    });
+    let prometheus = Prometheus::start(&client, bare_command(&conda_program("prometheus")), &settings);
+
+    register(&server, "web", 8001, "scraped");
+    let found = &prometheus.watches(&["8001"])[0]["discoveredLabels"];
+    for (label, value) in [
+        ("address", server.address.to_string().as_str()),
+        ("dc", "dc1"),
+        ("metadata_rack", "a"),
+        ("node", "m1"),
+        ("service", "web"),
+        ("service_id", "web"),
+        ("service_metadata_team", "shop"),
+        ("service_port", "8001"),
+        ("tags", ",scraped,"),
+    ] {
+        assert_eq!(found[format!("__meta_consul_{label}")], value, "{label}: {found}");
+    }
+
+    register(&server, "other-tag", 8002, "other");
+    register(&client, "other-rack", 8003, "scraped");
+    register(&server, "shop", 8004, "scraped");
+    prometheus.watches(&["8001", "8004"]);
+    assert!(server.put("/v1/agent/service/maintenance/shop?enable=true", ""));
+    prometheus.watches(&["8001"]);
+    assert!(server.put("/v1/agent/service/maintenance/shop?enable=false", ""));
+    assert!(server.put("/v1/agent/service/deregister/web", ""));
+    prometheus.watches(&["8004"]);
+}
+
 #[test]
 fn prometheus_follows_services_and_reads_the_agents_metrics() {
     let settings_of_agent = "telemetry { prometheus_retention_time = \"60s\" }\nports { dns = 53 }";
     let machine = Machine::agent("m1", &["-server", "-bootstrap", "-hcl", settings_of_agent]).started();
     formed(&[&machine], 1);
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("prometheus.yml");
-    let file = File::create(&path).unwrap();
-    serde_json::to_writer(file, &settings(&machine.socket(8500).to_string())).unwrap();
-    let log = File::create(folder.path().join("log")).unwrap();
-    let resolver = folder.path().join("resolv.conf");
-    writeln!(File::create(&resolver).unwrap(), "nameserver {}", machine.address).unwrap();
+    let mut resolver = tempfile::NamedTempFile::new().unwrap();
+    writeln!(resolver, "nameserver {}", machine.address).unwrap();
     let mut command = bare_command("unshare");
     command
         .args(["--mount", "sh", "-c", "mount --bind \"$0\" /etc/resolv.conf && exec prometheus \"$@\""])
-        .arg(resolver)
-        .arg(format!("--config.file={}", path.display()))
-        .arg(format!("--storage.tsdb.path={}", folder.path().join("data").display()))
-        .arg(format!("--web.listen-address={}", machine.socket(PORT)))
-        .stdout(log.try_clone().unwrap())
-        .stderr(log);
-    let _prometheus = Running::start("prometheus", &mut command);
+        .arg(resolver.path());
+    let prometheus = Prometheus::start(&machine, command, &settings(&machine.socket(8500).to_string()));
 
-    let ask = |path: &str| {
-        let (status, _, body) = request(machine.socket(PORT), "GET", path, b"")?;
-        let answer: Value = serde_json::from_slice(&body).ok()?;
-        (status == 200).then(|| answer["data"].clone())
-    };
-    let watches = |ports: &[&str]| {
-        eventually(PATIENCE, &format!("Prometheus watches {ports:?}"), || {
-            let targets = ask("/api/v1/targets?state=active")?;
-            let labels = targets["activeTargets"].as_array()?.iter().map(|target| &target["labels"]);
-            let of_services = labels.filter(|labels| labels["job"] == "services");
-            let instances: BTreeSet<&str> = of_services
-                .filter_map(|labels| labels["instance"].as_str()?.split(':').next_back())
-                .collect();
-            instances.iter().eq(ports).then_some(())
-        });
-    };
-    let register = |name: &str, port: u16, tag: &str| {
-        let service = json!({
-            "Name": name, "Address": machine.address.to_string(), "Port": port, "Tags": [tag],
-        });
-        assert!(machine.put("/v1/agent/service/register", &service.to_string()));
-    };
-    register("web", 8001, "scraped");
-    watches(&["8001"]);
-    register("hidden", 8002, "other");
-    register("shop", 8003, "scraped");
-    watches(&["8001", "8003"]);
+    register(&machine, "web", 8001, "scraped");
+    prometheus.watches(&["8001"]);
+    register(&machine, "hidden", 8002, "other");
+    register(&machine, "shop", 8003, "scraped");
+    prometheus.watches(&["8001", "8003"]);
     assert!(machine.put("/v1/agent/service/deregister/web", ""));
-    watches(&["8003"]);
+    prometheus.watches(&["8003"]);
 
     eventually(PATIENCE, "Prometheus has read that this server leads", || {
-        let found = ask("/api/v1/query?query=consul_server_isLeader")?;
+        let found = prometheus.ask("/api/v1/query?query=consul_server_isLeader")?;
         (found["result"][0]["value"][1] == "1").then_some(())
     });
 
@@ -103,7 +168,7 @@ fn prometheus_follows_services_and_reads_the_agents_metrics() {
         eventually(PATIENCE, &format!("Prometheus draws {graph}"), || {
             // Times are those of the last minute.
             assert!(machine.put("/v1/kv/drawn", "x"));
-            let found = ask(&format!("/api/v1/query?query={encoded}"))?;
+            let found = prometheus.ask(&format!("/api/v1/query?query={encoded}"))?;
             let value: f64 = found["result"][0]["value"][1].as_str()?.parse().ok()?;
             value.is_finite().then_some(())
         });

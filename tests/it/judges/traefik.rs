@@ -1,0 +1,130 @@
+//! Traefik routes requests by the catalog and by keys, configured as for Consul.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::net::Ipv4Addr;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::conda_program;
+use crate::support::machine::{Machine, PATIENCE, formed, request};
+use crate::support::{Running, bare_command, eventually, loopback, target};
+
+/// Where Traefik listens on its machine, for requests and for its own API.
+const PORT: u16 = 8080;
+const API_PORT: u16 = 8081;
+
+/// Traefik beside an agent.
+struct Traefik<'a> {
+    machine: &'a Machine,
+    _process: Running,
+    _folder: TempDir,
+}
+
+impl<'a> Traefik<'a> {
+    fn start(machine: &'a Machine, provider: &[&str]) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let log = File::create(folder.path().join("log")).unwrap();
+        let mut command = bare_command(&conda_program("traefik"));
+        command
+            .args(["--global.checkNewVersion=false", "--global.sendAnonymousUsage=false"])
+            .args(["--api.insecure=true", "--providers.providersThrottleDuration=10ms"])
+            .arg(format!("--entryPoints.web.address={}", machine.socket(PORT)))
+            .arg(format!("--entryPoints.traefik.address={}", machine.socket(API_PORT)))
+            .args(provider)
+            .current_dir(folder.path())
+            .stdout(log.try_clone().unwrap())
+            .stderr(log);
+        Self { machine, _process: Running::start("traefik", &mut command), _folder: folder }
+    }
+
+    /// Waits until a service has these servers, and a request for `/web` is answered by one of them.
+    #[track_caller]
+    fn routes_to(&self, service: &str, instances: &[Ipv4Addr]) {
+        let wanted: BTreeSet<String> = instances.iter().map(|address| url(*address)).collect();
+        eventually(PATIENCE, &format!("Traefik's {service} has {wanted:?}"), || {
+            let path = format!("/api/http/services/{service}");
+            let (_, _, body) = request(self.machine.socket(API_PORT), "GET", &path, b"")?;
+            let told: Value = serde_json::from_slice(&body).ok()?;
+            let servers = told["loadBalancer"]["servers"].as_array()?.iter();
+            let urls: BTreeSet<String> =
+                servers.filter_map(|server| server["url"].as_str().map(str::to_owned)).collect();
+            (urls == wanted && self.get("/web")? == (200, b"GET /web - -\n".to_vec())).then_some(())
+        });
+    }
+
+    #[track_caller]
+    fn has_no_route(&self) {
+        eventually(PATIENCE, "Traefik has no route", || (self.get("/web")?.0 == 404).then_some(()));
+    }
+
+    fn get(&self, path: &str) -> Option<(u16, Vec<u8>)> {
+        request(self.machine.socket(PORT), "GET", path, b"").map(|(status, _, body)| (status, body))
+    }
+}
+
+fn url(address: Ipv4Addr) -> String {
+    format!("http://{address}:{}", target::PORT)
+}
+
+/// A server and a client, and the addresses of two instances that answer.
+fn cluster() -> ([Machine; 2], [Ipv4Addr; 2]) {
+    let server = Machine::agent("m1", &["-server", "-bootstrap"]).started();
+    let client = Machine::agent("m2", &["-retry-join", &server.address.to_string()]).started();
+    formed(&[&server, &client], 2);
+    let instances = [loopback(), loopback()];
+    instances.into_iter().for_each(target::serve);
+    ([server, client], instances)
+}
+
+#[test]
+fn traefik_follows_the_catalog_by_blocking_queries() {
+    let ([server, client], [one, two]) = cluster();
+    let endpoint = format!("--providers.consulCatalog.endpoint.address={}", client.socket(8500));
+    let provider = [
+        endpoint.as_str(),
+        "--providers.consulCatalog.watch=true",
+        "--providers.consulCatalog.exposedByDefault=false",
+    ];
+    let traefik = Traefik::start(&client, &provider);
+    let register = |machine: &Machine, id: &str, address: Ipv4Addr| {
+        let service = json!({
+            "ID": id, "Name": "web", "Address": address.to_string(), "Port": target::PORT,
+            "Tags": ["traefik.enable=true", "traefik.http.routers.web.rule=PathPrefix(`/web`)"],
+            // Traefik watches the lists of services and of checks, and a second instance changes only the latter.
+            "Check": { "TTL": "1h", "Status": "passing" },
+        });
+        assert!(machine.put("/v1/agent/service/register", &service.to_string()));
+    };
+    let routes_to = |instances: &[Ipv4Addr]| traefik.routes_to("web@consulcatalog", instances);
+    traefik.has_no_route();
+    register(&client, "one", one);
+    routes_to(&[one]);
+    register(&server, "two", two);
+    routes_to(&[one, two]);
+    for (enable, instances) in [(true, &[two][..]), (false, &[one, two])] {
+        assert!(client.put(&format!("/v1/agent/service/maintenance/one?enable={enable}"), ""));
+        routes_to(instances);
+    }
+    assert!(server.put("/v1/agent/service/deregister/two", ""));
+    routes_to(&[one]);
+    assert!(client.put("/v1/agent/service/deregister/one", ""));
+    traefik.has_no_route();
+}
+
+#[test]
+fn traefik_follows_its_configuration_in_keys() {
+    let ([server, client], [one, two]) = cluster();
+    let put = |key: &str, value: &str| assert!(server.put(&format!("/v1/kv/traefik/http/{key}"), value));
+    put("services/web/loadbalancer/servers/0/url", &url(one));
+    put("routers/web/service", "web");
+    put("routers/web/rule", "PathPrefix(`/web`)");
+    let traefik =
+        Traefik::start(&client, &[&format!("--providers.consul.endpoints={}", client.socket(8500))]);
+    traefik.routes_to("web@consul", &[one]);
+    put("services/web/loadbalancer/servers/1/url", &url(two));
+    traefik.routes_to("web@consul", &[one, two]);
+    assert_eq!(server.request("DELETE", "/v1/kv/traefik/http/routers?recurse", b"").unwrap().0, 200);
+    traefik.has_no_route();
+}
