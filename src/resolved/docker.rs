@@ -151,7 +151,7 @@ pub(super) fn add(restart: Restart, changes: &mut Changes) -> anyhow::Result<()>
         Restart::Always => true,
     };
     if restarts {
-        system::run("systemctl", &["try-restart", DOCKER]).context("dockerd does not start again").hint(
+        restart_dockerd().hint(
             "see `journalctl -u docker`; `corediscover resolved remove --docker` takes our setting away",
         )?;
         changes::set(UNREAD, None)?;
@@ -170,11 +170,15 @@ pub(super) fn restart_if_idle(changes: &mut Changes) -> anyhow::Result<bool> {
     if !is_idle(changes) {
         return Ok(false);
     }
-    system::run("systemctl", &["try-restart", DOCKER])
-        .context("dockerd does not start again")
-        .hint("see `journalctl -u docker`")?;
+    restart_dockerd().hint("see `journalctl -u docker`")?;
     changes.made("restarted dockerd");
     Ok(true)
+}
+
+/// Docker's unit allows three starts a minute. At a fourth, systemd would stop dockerd and leave it stopped, so the count is reset.
+fn restart_dockerd() -> anyhow::Result<()> {
+    system::run("systemctl", &["reset-failed", DOCKER])?;
+    system::run("systemctl", &["try-restart", DOCKER]).context("dockerd does not start again").map(drop)
 }
 
 /// Whether no container is running; false if that cannot be determined.

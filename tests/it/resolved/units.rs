@@ -46,6 +46,19 @@ fn a_run_interrupted_before_the_resolver_reload_is_completed_by_the_next() {
     assert_eq!(machine.resolved(&["apply", "--docker", "--restart-docker", "always"]), "restarted dockerd");
 }
 
+#[test]
+fn dockerd_runs_again_although_it_has_used_up_its_starts() {
+    let (machine, _elsewhere) = Machine::boot();
+    let unit =
+        "[Unit]\nStartLimitBurst=1\nStartLimitIntervalSec=1h\n[Service]\nExecStart=/usr/bin/sleep infinity\n";
+    put(&machine, "/etc/systemd/system/docker.service", unit);
+    machine.run(&["systemctl", "daemon-reload"]);
+    machine.run(&["systemctl", "start", "docker"]);
+    let done = machine.resolved(&["apply", "--docker", "--restart-docker", "always"]);
+    assert!(done.ends_with("restarted dockerd"), "{done}");
+    assert_eq!(machine.run(&["systemctl", "is-active", "docker"]), "active");
+}
+
 /// Runs our program where systemctl is as in systemd 219: without `--value`, and without ids of the units' starts.
 fn run_on_old_systemd(machine: &Machine, words: &[&str]) -> (String, String) {
     let script = "#!/bin/sh\ncase \"$*\" in\n*--value*) exit 1 ;;\n\
