@@ -10,7 +10,7 @@ use crate::ignition::apply;
 use crate::machines::{Machine, Network, PATIENCE};
 use crate::over_ssh::vagrants_key;
 use crate::released::binary;
-use crate::story::{give_image, until_agreed, until_resolved};
+use crate::story::{give_image, until_agreed, until_resolved, until_resolver_is};
 use crate::wait::{eventually, tell_failures_at_once};
 
 /// The page with the commands.
@@ -95,9 +95,7 @@ impl Site {
         for machine in &machines {
             until_resolved(machine, "consul.service.consul", &servers);
             // The last step when a machine joins the cluster: it restarts dockerd while no container is running.
-            machine.until(&["systemctl", "is-active", "corediscover-resolved.service"], |state| {
-                state == "active"
-            });
+            until_resolver_is(machine, "active");
         }
         let blocks = commands("What you have then");
         let [start, find] = &blocks[..] else { panic!("one machine starts, all find: {blocks:?}") };

@@ -15,10 +15,17 @@ use crate::wait::{eventually, tell_failures_at_once};
 /// The path of the binary in the user-data.
 const INSTALLED: &str = "/opt/bin/corediscover";
 
+/// Waits until the resolver's unit is in this state. It stops and restarts with the agent, but `systemctl` does not wait for it.
+#[track_caller]
+pub(crate) fn until_resolver_is(machine: &Machine, wanted: &str) {
+    let state = ["systemctl", "show", "--property=ActiveState", "--value", "corediscover-resolved.service"];
+    machine.until(&state, |state| state == wanted);
+}
+
 /// Creates an image with this name that serves HTTP with busybox and exposes `port`; a container of it can be started at once.
 pub(crate) fn give_image(machine: &Machine, name: &str, port: u16) {
     // This unit restarts dockerd while no container is running.
-    machine.until(&["systemctl", "is-active", "corediscover-resolved.service"], |state| state == "active");
+    until_resolver_is(machine, "active");
     let root = tempfile::tempdir().unwrap();
     let programs = root.path().join("bin");
     fs::create_dir(&programs).unwrap();
@@ -281,8 +288,10 @@ fn containers_find_it(machine: &Machine, address: &str) {
 /// request.
 fn resolver_is_left_as_it_was(machine: &Machine) {
     machine.run(&["systemctl", "stop", "corediscover-agent.service"]);
-    let state = machine.until(&["resolvectl", "status"], |text| !text.contains("consul"));
-    assert!(!state.contains("8600"), "{state}");
+    // `resolvectl status` asks for one link after the other: during a change it shows a mixture of both states.
+    until_resolver_is(machine, "inactive");
+    let state = machine.run(&["resolvectl", "status"]);
+    assert!(!state.contains("consul") && !state.contains("8600"), "{state}");
     machine.run(&[INSTALLED, "resolved", "remove", "--docker"]);
     assert_eq!(machine.run(&["cat", "/etc/docker/daemon.json"]), daemon_json(), "as it was before");
     // Docker keeps the old DNS address until it restarts, so the resolver keeps answering there.
@@ -296,6 +305,7 @@ fn resolver_is_left_as_it_was(machine: &Machine) {
     assert!(!left.contains("consul") && !left.contains("cdns0"), "{left}");
     machine.run(&["systemctl", "start", "corediscover-agent.service", "corediscover-resolved.service"]);
     machine.until(&["resolvectl", "status"], |text| text.contains("consul"));
+    assert_eq!(machine.run(&["systemctl", "is-active", "docker.service"]), "active");
 }
 
 /// Reboots one machine, then all at once.
@@ -364,6 +374,7 @@ fn agents_are_restarted(machines: [&Machine; 3]) {
         let asking: Vec<Asking<'_>> =
             others.map(|(_, machine)| Asking::start(machine, "redis.service.consul")).collect();
         restarted.run(&["systemctl", "restart", "corediscover-agent.service"]);
+        until_resolver_is(restarted, "active");
         until_agreed(&machines, &machines);
         for machine in machines {
             let all: Vec<&str> = machines.iter().map(|machine| machine.address.as_str()).collect();
