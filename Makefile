@@ -46,8 +46,8 @@ test: test-unit simulate test-it test-cluster test-upgrade
 # clusters run at full speed. To try one test after an edit, `cargo test NAME` is quicker.
 # `embed-bitcode` lets the program alone be optimised as a whole. OpenSSL, on which SSH stands, is linked in.
 RELEASE_BUILD := OPENSSL_STATIC=1 RUSTFLAGS='--cfg tokio_unstable -C embed-bitcode=yes' cargo
-# LINT=1: clippy compiles the tests, so that the linter needs no build of its own.
-CARGO      := $(if $(LINT),RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/clippy) $(RELEASE_BUILD)
+# LINT=1: clippy compiles the tests, so that the linter needs no build of its own. Make has a default for `LINT`, so the value counts.
+CARGO      := $(if $(filter 1,$(LINT)),RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/clippy) $(RELEASE_BUILD)
 TEST_FLAGS := --locked --release --all-features
 OUR_CRATE  := --config profile.release.package.corediscover
 ALL_CRATES := -p corediscover -p corediscover-model -p histories -p base2histogram
@@ -207,7 +207,7 @@ regenerate: build-tools
 # Prints the table of docs/benchmarks.md about ten minutes after the build; ARGS='--seconds 1 dns kv' measures less.
 # The load generator needs next to nothing of the library, so only its own code is optimised.
 bench: bench-tools release | target/it
-	$(CARGO) rustc $(TEST_FLAGS) $(UNOPTIMISED) -p corediscover --bin corediscover-bench $(WHOLE) -C opt-level=s
+	$(RELEASE_BUILD) rustc $(TEST_FLAGS) $(UNOPTIMISED) -p corediscover --bin corediscover-bench $(WHOLE) -C opt-level=s
 	install target/it/release/corediscover-bench $(dir $(RELEASE))
 	$(dir $(RELEASE))corediscover-bench $(ARGS)
 
