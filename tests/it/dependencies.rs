@@ -59,3 +59,18 @@ fn every_dependency_has_a_licence_that_we_can_ship_and_comes_from_crates_io() {
         }
     }
 }
+
+/// Its wrapper leaves out the bitcode that the benchmarks are linked with, and not every toolchain has it.
+#[test]
+fn clippy_compiles_only_tests_and_only_when_asked() {
+    let uses_clippy = |words: &[&str]| {
+        let mut make = Command::new("make");
+        make.env_remove("LINT").env_remove("MAKEFLAGS").current_dir(env!("CARGO_MANIFEST_DIR"));
+        let planned = make.args(["--dry-run", "--assume-old=target/it"]).args(words).output().unwrap();
+        assert!(planned.status.success(), "{}", String::from_utf8_lossy(&planned.stderr));
+        String::from_utf8(planned.stdout).unwrap().contains(".ci/clippy")
+    };
+    assert!(uses_clippy(&["compile-it", "LINT=1"]));
+    assert!(!uses_clippy(&["compile-it"]));
+    assert!(!uses_clippy(&["bench", "LINT=1"]));
+}
