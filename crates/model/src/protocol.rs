@@ -11,7 +11,7 @@ use super::membership::TagMap;
 pub const FIRST: u32 = 1;
 /// What this version speaks. Raise it together with the first command, field, request or rule that the previous
 /// release does not know.
-pub const CURRENT: u32 = 2;
+pub const CURRENT: u32 = 3;
 /// The gossip tag with a member's number.
 pub const TAG: &str = "protocol";
 
