@@ -44,6 +44,8 @@ pub struct Spawner {
     stop: CancellationToken,
     /// Tracks the tasks that this spawner and its clones have started.
     running: TaskTracker,
+    /// The names of the long tasks that have not ended.
+    unfinished: Arc<Mutex<Vec<&'static str>>>,
     #[cfg(test)]
     run: Option<Arc<Run>>,
 }
@@ -63,6 +65,7 @@ impl Spawner {
             changed: Arc::clone(&self.changed),
             stop: self.stop.child_token(),
             running: TaskTracker::new(),
+            unfinished: Arc::clone(&self.unfinished),
             #[cfg(test)]
             run: self.run.clone(),
         }
@@ -82,9 +85,14 @@ impl Spawner {
 
     /// Not generic, so that it is compiled once.
     fn start_boxed(&self, name: &'static str, task: BoxFuture<'static, anyhow::Result<()>>) {
-        let stop = self.stop.clone();
+        let (stop, unfinished) = (self.stop.clone(), Arc::clone(&self.unfinished));
+        unfinished.lock().push(name);
         self.put(Box::pin(async move {
             let ended = task.await.with_context(|| format!("task {name} failed"));
+            let mut unfinished = unfinished.lock();
+            if let Some(position) = unfinished.iter().position(|known| *known == name) {
+                unfinished.swap_remove(position);
+            }
             match ended {
                 Ok(()) if !stop.is_cancelled() => {
                     (name, Err(anyhow::anyhow!("task {name} ended unexpectedly")))
@@ -173,7 +181,10 @@ impl Tasks {
         outcome?;
         match joined {
             Ok(result) => result,
-            Err(_) => bail!("tasks did not stop within {STOP_DEADLINE:?}"),
+            Err(_) => bail!(
+                "tasks did not stop within {STOP_DEADLINE:?}: {}",
+                self.spawner.unfinished.lock().join(", ")
+            ),
         }
     }
 
