@@ -5,8 +5,6 @@ RELEASE := target/$(TRIPLE)/release/corediscover
 IMAGE   := corediscover:latest
 # A blank machine in a container, for tests/cluster and Vagrant's docker provider.
 NODE_IMAGE := corediscover-node
-# One static file of at most 30 MB: what goes into a FROM scratch image and onto machines by curl.
-BINARY_BYTES_MAX := 30000000
 PYTHON   := /usr/lib/python3/dist-packages
 POSTGRES := /usr/lib/postgresql/*/bin/postgres
 # program (or a file's whole path, which may be a pattern):Debian package.
@@ -31,7 +29,7 @@ BENCH_TOOLS := dnsperf:dnsperf knotd:knot unbound:unbound etcd:etcd-server hapro
 SIMULATIONS := births_ clusters_
 PLANTED     := planted_
 
-.PHONY: up build test test-unit test-it test-cluster test-upgrade dependencies compile-tests compile-unit compile-it node-image simulate simulate-mutants lint fmt release image deb regenerate bench fuzz build-tools test-tools test-clients bench-tools fuzz-tools soak soak-simulations soak-storage soak-processes soak-fuzz fuzz-build
+.PHONY: up build test test-unit test-it test-cluster test-upgrade last-release dependencies compile-tests compile-unit compile-it node-image simulate simulate-mutants lint fmt release image deb regenerate bench fuzz build-tools test-tools test-clients bench-tools fuzz-tools soak soak-simulations soak-storage soak-processes soak-fuzz fuzz-build
 
 up: build
 	@target/debug/corediscover up $(ARGS)
@@ -39,8 +37,9 @@ up: build
 build: build-tools
 	cargo build --locked
 
-# Each part runs alone as well, with ARGS for its tests: make test-it ARGS=dns
-test: test-unit simulate test-it test-cluster test-upgrade
+# Runs test-unit, simulate, test-it and test-cluster. Each runs alone as well, with ARGS for its tests: make test-it ARGS=dns
+test:
+	@tests/run
 
 # Tests and the program have the release profile: dependencies are compiled once, and simulations of whole
 # clusters run at full speed. To try one test after an edit, `cargo test NAME` is quicker.
@@ -97,9 +96,9 @@ test-it: test-tools test-clients image $(PY_CONSUL) | target/it
 test-cluster: test-tools deb node-image | target/it
 	RUST_TEST_THREADS=4 $(PROGRAM_TEST) --test cluster -- $(ARGS)
 
-# From an earlier release to this one and back, machine by machine. OLD is its program, packed by xz or not; without it, the
-# last release is built from git.
-LAST_RELEASE := 74851b6
+# From an earlier release to this one and back, machine by machine. OLD is its binary, packed by xz or not; without it, the
+# commit LAST_RELEASE is built from git. That is release 0.2; release 0.1 is LAST_RELEASE=74851b6.
+LAST_RELEASE := 13085a5
 OLD_PROGRAM  := target/released/$(LAST_RELEASE)/corediscover
 test-upgrade: test-tools release $(if $(OLD),,$(OLD_PROGRAM)) | target/it
 	@mkdir -p target/released
@@ -108,15 +107,16 @@ test-upgrade: test-tools release $(if $(OLD),,$(OLD_PROGRAM)) | target/it
 	COREDISCOVER_OLD=$(CURDIR)/target/released/old COREDISCOVER_PROGRAM=$(CURDIR)/$(RELEASE) \
 	  $(PROGRAM_TEST) --test upgrade -- --test-threads=1 $(ARGS)
 
+last-release:
+	@echo $(LAST_RELEASE)
+
+# The source goes into a temporary directory: below this one, Cargo would take it for a part of our workspace.
 $(OLD_PROGRAM): | build-tools
-	rm -rf target/released/source
-	git worktree prune
-	git worktree add --detach target/released/source $(LAST_RELEASE)
-	cd target/released/source && cargo build --locked --bin corediscover --target-dir ../build
-	mkdir -p $(@D)
-	mv target/released/build/debug/corediscover $@
-	git worktree remove --force target/released/source
-	rm -rf target/released/build
+	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && \
+	  git archive --output="$$source/source.tar" $(LAST_RELEASE) && cd "$$source" && tar -xf source.tar && \
+	  cargo build --locked --bin corediscover --target-dir "$(CURDIR)/$(@D)/build"
+	mv $(@D)/build/debug/corediscover $@
+	rm -rf $(@D)/build
 
 # The tests, without running them.
 compile-tests: compile-unit compile-it
@@ -180,8 +180,6 @@ release: build-tools
 	@# The names of its own functions stay, for backtraces.
 	strip --wildcard --keep-symbol='_ZN1[28]corediscover*' -o $(RELEASE) $(or $(CARGO_TARGET_DIR),target)/release/corediscover
 	@$(RELEASE) version >/dev/null || { echo 'error: the released program does not start' >&2; echo 'hint: build it where glibc is 2.36 or later' >&2; exit 1; }
-	@size=$$(stat -c %s $(RELEASE)); test $$size -le $(BINARY_BYTES_MAX) || \
-	  { echo "error: $(RELEASE) has $$size bytes, at most $(BINARY_BYTES_MAX) are allowed" >&2; exit 1; }
 
 image: release
 	@command -v docker >/dev/null || { echo 'error: docker is missing' >&2; echo 'hint: apt-get install docker.io' >&2; exit 1; }

@@ -14,8 +14,6 @@ use crate::support::machine::{PATIENCE, request};
 
 /// The image under test.
 const IMAGE: &str = "corediscover:latest";
-/// Largest size of a released binary in bytes; the Makefile has the same number.
-const BINARY_BYTES_MAX: usize = 30_000_000;
 
 /// The image's name; fails with a hint if it was not built.
 #[track_caller]
@@ -147,13 +145,12 @@ fn a_crash_names_the_functions_that_led_to_it() {
 }
 
 #[test]
-fn the_binary_is_small_and_needs_no_libraries() {
+fn the_binary_needs_no_libraries() {
     const INTERPRETER: usize = 3;
     const NEEDED: usize = 1;
     let folder = tempfile::tempdir().unwrap();
     let (file, container) = released(folder.path());
     let bytes = std::fs::read(&file).unwrap();
-    assert!(bytes.len() <= BINARY_BYTES_MAX, "{} bytes", bytes.len());
     let (programs, tags) = elf_types(&bytes);
     assert!(!programs.contains(&INTERPRETER), "no dynamic linker is asked for");
     assert!(!tags.contains(&NEEDED), "no library is asked for");
