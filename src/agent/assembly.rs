@@ -16,6 +16,7 @@ use super::dns::{DnsSettings, Strategy};
 use super::handle::{Consensus, Identity, ReloadRequest, Replica};
 use super::{acl, http, local};
 use crate::hint::{WithHint as _, fault};
+use crate::host::data_dir::refuse_consul_server;
 use crate::host::disk::{Disk, Held, HostDisk};
 use crate::host::files::{
     MODE_PRIVATE, create_private_folder, create_private_folder_on, lock as lock_folder, read_if_there_on,
@@ -47,6 +48,7 @@ pub(super) struct Sockets {
 pub(super) fn lock(settings: &Settings) -> anyhow::Result<Option<Box<dyn Held>>> {
     let Some(folder) = &settings.data_dir else { return Ok(None) };
     let advice = "give a folder that this user may write to with -data-dir";
+    refuse_consul_server(folder)?;
     create_private_folder(folder).hint(advice)?;
     lock_folder(&HostDisk, folder, &folder.join(LOCK_FILE)).map(Some)
 }

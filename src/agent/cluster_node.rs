@@ -222,6 +222,7 @@ impl ClusterNode {
             bootstrap: settings.bootstrap,
             bound: None,
             keys: self.keys().clone(),
+            acls: settings.acl_announcement(),
         }
     }
 

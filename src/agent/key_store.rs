@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::config::Settings;
 use super::handle::{ClusterKeys, Keys};
 use crate::hint::fault;
+use crate::host::data_dir::has_cluster_state;
 use crate::host::disk::Disk;
 use crate::host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
 use crate::host::platform::Platform;
@@ -23,8 +24,6 @@ use crate::model::key_ring::{ClusterKey, KeyId, KeyRing, PlainText};
 pub const KEY_RING_FILE: &str = "keyring.json";
 /// Its format.
 pub const KEY_RING_FORMAT: Format = Format::new(1);
-/// What an agent leaves in its data directory once it has been in a cluster.
-const TRACES: [&str; 3] = ["peers.json", "raft", "replica"];
 
 /// Content of the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -183,7 +182,7 @@ fn with_given(ring: &KeyRing, key: &ClusterKey) -> KeyRing {
 }
 
 fn was_in_a_cluster(disk: &dyn Disk, folder: Option<&Path>) -> bool {
-    folder.is_some_and(|folder| TRACES.iter().any(|name| disk.exists(&folder.join(name)).unwrap_or(false)))
+    folder.is_some_and(|folder| has_cluster_state(disk, folder))
 }
 
 fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Option<Stored>> {

@@ -15,6 +15,7 @@ use crate::host::disk::Disk;
 use crate::host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
 use crate::host::platform::Platform;
 use crate::host::versioned::{Format, VersionedError};
+use crate::model::acl::{Announcement, TAG_ACL_POLICY};
 use crate::model::catalog::Catalog;
 use crate::model::membership::{MemberList, MemberStatus, TAG_BOUND, TAG_KEYS, TAG_ORIGIN};
 use crate::model::names::ClusterId;
@@ -49,6 +50,7 @@ pub(super) struct TagSource {
     pub(super) bound: Option<ClusterId>,
     /// The cluster keys, which the tags name.
     pub(super) keys: ClusterKeys,
+    pub(super) acls: Option<Announcement>,
 }
 
 /// The cluster according to this agent's catalog.
@@ -110,6 +112,9 @@ impl TagSource {
         }
         if let Some(ring) = self.keys.current().ring {
             tags.insert(TAG_KEYS, ring.state().to_string());
+        }
+        if let Some(acls) = self.acls {
+            tags.insert(TAG_ACL_POLICY, acls.to_string());
         }
         if belonging.epoch > 0 {
             tags.insert(TAG_EPOCH, belonging.epoch.to_string());

@@ -1,6 +1,7 @@
 //! The discovery agent. Its parts only know each other through [`handle`]; this module builds and starts them.
 
 pub mod acl;
+mod acl_tasks;
 mod assembly;
 mod birth;
 mod check_certificates;

@@ -4,16 +4,18 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-use super::acl::Acl;
+use super::acl::PolicyFile;
 use super::assembly::{self, Sockets};
 use super::cluster_node::{self, ClusterNode};
-use super::config::{Settings, Source, remember_acls, remember_protection};
+use super::config::{Settings, Source, remember_protection};
 use super::gossip_members::GossipMembers;
 use super::handle::{AgentHandle, History, Leaving, MEETS_IN_ETCD};
 use super::https::Https;
 use super::local::LocalState;
 use super::watches::{self, Watches};
-use super::{Agent, Birth, check_certificates, checks, dns, features, http, reload, rpc, telemetry};
+use super::{
+    Agent, Birth, acl_tasks, check_certificates, checks, dns, features, http, reload, rpc, telemetry,
+};
 use crate::host::descriptors;
 use crate::host::pid_file::PidFile;
 use crate::host::site::Site;
@@ -39,6 +41,7 @@ pub(super) async fn start(settings: Settings, how: Birth, source: Arc<Source>) -
     let waits_for_acls = settings.waits_for_acls();
     let lock = assembly::lock(&settings)?;
     remember_protection(&settings, waits_for_acls);
+    let policy_file = PolicyFile::open(settings.data_dir.as_deref())?;
     let node = ClusterNode::look(settings, how, Site::default(), spawner.clone())?;
     let Bound { cluster, dns, http, https, sockets } = bind(&node).await?;
     let running = node.start(cluster).await?;
@@ -47,9 +50,8 @@ pub(super) async fn start(settings: Settings, how: Birth, source: Arc<Source>) -
     let encryption = node.encryption();
     let ClusterNode { settings, node_id, replica, .. } = node;
     let consensus = running.roles.consensus();
-    let acl = Acl::new(assembly::acl_setup(&settings, waits_for_acls, &replica, &consensus))?;
-    let in_force = settings.clone();
-    tasks.start("acl", acl.clone().keep_up(move || remember_acls(&in_force), spawner.stop_token()));
+    let acl_setup = assembly::acl_setup(&settings, waits_for_acls, &replica, &consensus);
+    let acl = acl_tasks::start(acl_setup, policy_file, &settings, &running, &spawner)?;
     let local = LocalState::open(assembly::local_settings(&settings, &node_id)?)?;
     let leaving = Leaving::default();
     let mut identity = assembly::identity(&settings, &node_id, &sockets);

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 
 use crate::hint::{WithHint as _, fault};
+use crate::host::data_dir::refuse_consul_server;
 use crate::host::disk::{Held, HostDisk};
 use crate::host::files::{self, MODE_PRIVATE};
 use crate::host::versioned::Format;
@@ -25,6 +26,7 @@ pub(super) struct Disk {
 impl Disk {
     /// Opens the data directory, and creates it if necessary.
     pub(super) fn open(data_dir: &Path) -> anyhow::Result<Self> {
+        refuse_consul_server(data_dir)?;
         files::create_private_folder(data_dir)
             .hint("the data directory must be writable: choose another with --data-dir")?;
         let lock = files::lock(&HostDisk, data_dir, &data_dir.join(LOCK_FILE))?;

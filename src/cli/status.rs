@@ -11,9 +11,12 @@ use super::members::status_text;
 use super::reboot::REBOOT_LOCK;
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, explain, table};
 use crate::client::{Client, ClientError, Member};
+use crate::model::acl::{Announcement, TAG_ACL_POLICY};
+use crate::model::doctor::acl_policy::{self, CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS};
 use crate::model::doctor::cluster::{Disagreement, IGNORED_PROTECTION, Peer, WAITS_FOR_ACLS, disagreements};
 use crate::model::doctor::gossip_port::CutOff;
 use crate::model::membership::OtherCluster;
+use crate::model::protocol;
 use crate::model::sync::servers::{TAG_CLUSTER, TAG_RPC_PORT, TAG_SPARE};
 use crate::model::sync::{Blocked, GOSSIP_PORT_CHECK, STORAGE_CHECK};
 
@@ -142,6 +145,7 @@ pub(super) async fn read(client: &Client) -> Result<Status, ClientError> {
     if own["DebugConfig"][WAITS_FOR_ACLS] == true {
         status.disagreements.push(Disagreement::WaitsForAcls);
     }
+    status.disagreements.extend(acl_problems(&members, &own).into_iter().map(Disagreement::Acls));
     status.fault_tolerance = status.tolerance(&unable);
     status.disagreements.extend(late_reboot(client).await?.map(Disagreement::Reboot));
     status.warnings = status.disagreements.iter().map(ToString::to_string).collect();
@@ -174,6 +178,24 @@ fn ignored_protection(own: &Value) -> Option<String> {
     let keys = own["DebugConfig"][IGNORED_PROTECTION].as_array().into_iter().flatten();
     let keys: Vec<&str> = keys.filter_map(Value::as_str).collect();
     (!keys.is_empty()).then(|| keys.join(", "))
+}
+
+/// The members that may not enforce the cluster's ACLs. `own` is the response of `/v1/agent/self`.
+fn acl_problems(members: &[Member], own: &Value) -> Vec<acl_policy::Problem> {
+    let config = &own["DebugConfig"];
+    let policy = Announcement::in_effect(config[CLUSTER_ACL_POLICY].as_str(), true).unwrap_or_default();
+    let uses_acls = config["ACLsEnabled"] == true && config[WAITS_FOR_ACLS] != true
+        || config[OLD_SERVERS_HAVE_TOKENS] == true;
+    let alive = members.iter().filter(|member| member.status == ALIVE);
+    let members: Vec<_> = alive
+        .map(|member| acl_policy::Member {
+            name: &member.name,
+            is_server: member.is_server(),
+            protocol: protocol::of_tags(&member.tags.clone().into()),
+            tag: member.tags.get(TAG_ACL_POLICY).map(String::as_str),
+        })
+        .collect();
+    acl_policy::problems(&members, policy, uses_acls)
 }
 
 /// The alarm about a machine that does not come back from its reboot. An agent of release 0.1 has none.

@@ -3,6 +3,7 @@
 pub mod accounts;
 pub mod address;
 pub mod clock;
+pub mod data_dir;
 pub mod descriptors;
 pub mod disk;
 pub mod docker_bridge;

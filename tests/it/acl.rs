@@ -9,7 +9,7 @@ use crate::support::machine::{Machine, PATIENCE, exchange};
 use crate::support::{Running, corediscover, eventually, said};
 
 /// The secret of the first management token.
-const MANAGEMENT: &str = "11111111-1111-4111-8111-111111111111";
+pub(crate) const MANAGEMENT: &str = "11111111-1111-4111-8111-111111111111";
 /// The secret of a token for one service and some keys, and its accessor id.
 const WEB: (&str, &str) = ("22222222-2222-4222-8222-222222222222", "33333333-3333-4333-8333-333333333333");
 const RULES: &str = r#"
@@ -31,7 +31,13 @@ fn machine(name: &str, flags: &[&str]) -> Machine {
 }
 
 /// Status and body of a request with this token.
-fn ask(machine: &Machine, token: &str, method: &str, path: &str, body: &Value) -> Option<(u16, String)> {
+pub(crate) fn ask(
+    machine: &Machine,
+    token: &str,
+    method: &str,
+    path: &str,
+    body: &Value,
+) -> Option<(u16, String)> {
     let (token, body) = (format!("X-Consul-Token: {token}\r\n"), body.to_string());
     let body = if method == "GET" { "" } else { &body };
     let answer = exchange(machine.socket(8500), method, path, &token, body.as_bytes(), PATIENCE)?;
@@ -39,7 +45,7 @@ fn ask(machine: &Machine, token: &str, method: &str, path: &str, body: &Value) -
 }
 
 /// Repeats a request of the operator until it succeeds.
-fn manage(machine: &Machine, method: &str, path: &str, body: &Value) -> String {
+pub(crate) fn manage(machine: &Machine, method: &str, path: &str, body: &Value) -> String {
     eventually(PATIENCE, &format!("{method} {path}"), || {
         let (status, text) = ask(machine, MANAGEMENT, method, path, body)?;
         (status == 200).then_some(text)
@@ -47,7 +53,7 @@ fn manage(machine: &Machine, method: &str, path: &str, body: &Value) -> String {
 }
 
 /// How many instances of a service a token finds without asking a server; `None` if it may not ask.
-fn instances(machine: &Machine, token: &str, service: &str) -> Option<usize> {
+pub(crate) fn instances(machine: &Machine, token: &str, service: &str) -> Option<usize> {
     let path = format!("/v1/catalog/service/{service}?stale");
     let (status, body) = ask(machine, token, "GET", &path, &Value::Null)?;
     let found = || serde_json::from_str::<Vec<Value>>(&body).unwrap().len();

@@ -37,10 +37,11 @@ enum Kind {
 
 /// All files that an agent stores, as paths in the data directory with `*` for any name. Archived raft folders have
 /// the same files.
-const FILES: [(&str, Kind); 18] = [
+const FILES: [(&str, Kind); 19] = [
     ("agent.lock", Kind::Plain),
     ("protection", Kind::Plain),
     ("acl.json", Kind::Json),
+    ("acl-policy.json", Kind::Json),
     ("incarnation", Kind::Plain),
     ("address.json", Kind::Json),
     ("gossip-birth.json", Kind::Json),
@@ -102,7 +103,7 @@ fn assert_all_known(machine: &Machine) {
     }
 }
 
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
@@ -188,6 +189,16 @@ fn what_tokens_may_see_is_known_after_a_restart_without_servers() {
     assert!(knows_not.dig(&["redis.service.consul"]).is_empty());
     knows.stop();
     assert_all_known(&knows);
+}
+
+#[test]
+fn the_stored_acl_policy_of_the_cluster_is_enforced_without_servers() {
+    let mut machine = machine("client", &[], "client");
+    copy(&Path::new(FIXTURES).join("acl-policy"), &machine.data());
+    machine.start();
+    let (status, ..) = eventually(PATIENCE, "it responds", || machine.request("GET", "/v1/agent/self", b""));
+    assert_eq!(status, 403);
+    assert!(machine.dig(&["redis.service.consul"]).is_empty());
 }
 
 #[test]
@@ -326,6 +337,7 @@ fn a_data_directory_of_a_newer_version_is_refused_by_file_name() {
         ("server", &["-server", "-bootstrap"], "checks/disk.json"),
         ("server", &["-server", "-bootstrap"], "checks/state/all.json"),
         ("client", &[], "peers.json"),
+        ("client", &[], "acl-policy.json"),
         ("keyed", &[], "keyring.json"),
         ("client", &[], "address.json"),
         ("client", &["-hcl", ACLS], "acl.json"),

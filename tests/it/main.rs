@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod acl;
+mod acl_policy;
 mod address;
 mod architecture;
 mod bad_input;
@@ -23,6 +24,7 @@ mod exec;
 mod explain;
 mod faults;
 mod fleet;
+mod format_2;
 mod formats;
 mod gossip_key;
 mod http;

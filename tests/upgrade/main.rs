@@ -5,6 +5,7 @@
 //! test; without the latter it is the one that Cargo has built.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod acls;
 mod cluster;
 mod load;
 mod new_feature;

@@ -1,8 +1,9 @@
-//! Network coordinates, the first feature that needs protocol 2: refused while a server is of the old release, used once none
-//! is, and from then on the old release refuses the servers' data.
+//! The first feature of a protocol number waits while a server runs the old release, is used once none does, and from then on the old
+//! release refuses the servers' data. After release 0.1 that feature is network coordinates, after 0.2 the cluster's ACL policy.
 
 use serde_json::json;
 
+use crate::acls;
 use crate::cluster::{Cluster, Release, SERVERS};
 use crate::load::Load;
 use crate::requests::OUTSIDE_NODE;
@@ -11,11 +12,14 @@ use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE};
 
 /// The client that stays with the old release.
-const OLD_CLIENT: usize = 4;
+pub(crate) const OLD_CLIENT: usize = 4;
 
-/// What release 0.1 says about data of a later protocol: about a snapshot, or about an entry of the log behind it.
-const REFUSALS: [&str; 2] =
-    ["the catalog snapshot has format 2", "of the log is not a command that this version knows"];
+/// The old release's errors for data of a later protocol: for a snapshot, and for a log entry.
+const REFUSALS: [&str; 3] = [
+    "the catalog snapshot has format",
+    "of the log is not a command that this version knows",
+    "needs protocol",
+];
 
 /// Stores a coordinate of the node without an agent, which nobody else measures; gives status and text.
 fn update(asked: &Machine, error: f64) -> Option<(u16, String)> {
@@ -80,7 +84,7 @@ fn transfer_leadership(cluster: &Cluster, to: usize) {
 }
 
 /// The old release does not start with the data of a server of a cluster that uses the new feature.
-fn assert_data_is_refused(cluster: &mut Cluster, load: &Load, number: usize) {
+pub(crate) fn assert_data_is_refused(cluster: &mut Cluster, load: &Load, number: usize) {
     let step = format!(
         "{} is started with the old release after the first use of the feature",
         cluster.machines[number].name
@@ -104,19 +108,31 @@ fn assert_data_is_refused(cluster: &mut Cluster, load: &Load, number: usize) {
 fn a_new_feature_waits_for_the_last_old_server_and_old_clients_never_notice() {
     let mut cluster = Cluster::formed(2, Release::Old);
     let load = Load::on(&cluster);
+    let own = eventually(PATIENCE, "m1 responds", || cluster.machines[0].get("/v1/agent/self"));
+    match own["Member"]["Tags"]["protocol"].as_str() {
+        None => coordinates_wait_for_the_last_old_server(&mut cluster, &load),
+        Some("2") => acls::the_policy_waits_for_the_last_old_server(&mut cluster, &load),
+        Some(later) => panic!("there is no scenario for an upgrade from protocol {later}"),
+    }
+    assert_eq!(cluster.release(OLD_CLIENT), Release::Old);
+    let acknowledged = load.end();
+    assert_keys(&cluster, &acknowledged);
+}
+
+fn coordinates_wait_for_the_last_old_server(cluster: &mut Cluster, load: &Load) {
     for number in [0, 1, 3] {
-        exchange(&mut cluster, &load, number, Release::New);
+        exchange(cluster, load, number, Release::New);
     }
     for leader in [2, 0] {
-        transfer_leadership(&cluster, leader);
-        assert_refused(&cluster, &format!("m3 is old and {} leads", cluster.machines[leader].name), 2);
+        transfer_leadership(cluster, leader);
+        assert_refused(cluster, &format!("m3 is old and {} leads", cluster.machines[leader].name), 2);
     }
-    exchange(&mut cluster, &load, 2, Release::New);
+    exchange(cluster, load, 2, Release::New);
 
     // Nobody has used it: the way back is open.
-    exchange(&mut cluster, &load, 1, Release::Old);
-    assert_refused(&cluster, "m2 went back", 1);
-    exchange(&mut cluster, &load, 1, Release::New);
+    exchange(cluster, load, 1, Release::Old);
+    assert_refused(cluster, "m2 went back", 1);
+    exchange(cluster, load, 1, Release::New);
 
     load.begin("the feature is used");
     // Through a server and through a client.
@@ -131,16 +147,13 @@ fn a_new_feature_waits_for_the_last_old_server_and_old_clients_never_notice() {
             );
             (status == 200).then_some(())
         });
-        assert_stored(&cluster, error);
+        assert_stored(cluster, error);
     }
     // The old client is among those that are asked, and follows changes that come after the first use.
     load.wait_until_served();
 
     for number in 0..SERVERS {
-        assert_data_is_refused(&mut cluster, &load, number);
+        assert_data_is_refused(cluster, load, number);
     }
-    assert_stored(&cluster, 0.75);
-    assert_eq!(cluster.release(OLD_CLIENT), Release::Old);
-    let acknowledged = load.end();
-    assert_keys(&cluster, &acknowledged);
+    assert_stored(cluster, 0.75);
 }

@@ -91,6 +91,12 @@ pub enum Denied {
     /// Nobody can say whose the token is.
     #[error("Permission denied: no server answers, and this agent does not know the token")]
     NoServer,
+    /// A new member has not learned the cluster's ACL policy yet. Clients of Consul retry on the first words.
+    #[error(
+        "No cluster leader: this agent has not reached a leader yet, so it does not know the cluster's ACL policy; `corediscover \
+         doctor` checks why it has not joined"
+    )]
+    PolicyUnknown,
     /// The token is not enough.
     #[error("Permission denied: {0}")]
     Lacks(Lack),

@@ -8,9 +8,8 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-use super::known::{Known, Sights};
+use super::known::Sights;
 use crate::agent::handle::Replica;
-use crate::model::acl::Permissions;
 use crate::model::catalog::{Catalog, Extent, Visible};
 
 /// What DNS may see.
@@ -22,7 +21,16 @@ pub struct DnsSight {
 struct Eyes {
     /// Rises with every change.
     number: u64,
-    tokens: Option<OfTokens>,
+    scope: Scope,
+}
+
+/// How much of the catalog DNS serves.
+pub(super) enum Scope {
+    /// The cluster's policy is not known yet. DNS answers as it does before the first copy of the catalog has arrived.
+    Nothing,
+    /// There are no ACLs.
+    Everything,
+    Readable(OfTokens),
 }
 
 /// By whose permissions the answers are found.
@@ -48,17 +56,9 @@ impl Seen {
 }
 
 impl DnsSight {
-    /// Until a server has answered, the permissions `known` from before a restart apply, otherwise those `by_default`.
-    /// With `waits`, nothing is hidden yet.
-    pub(super) fn new(
-        replica: Arc<Replica>,
-        known: Option<&Known>,
-        by_default: &Permissions,
-        waits: bool,
-    ) -> Self {
-        let own = known.map_or_else(|| Arc::new(Sights::new(by_default)), |known| known.sights.clone());
-        let tokens = (!waits).then(|| OfTokens { own, queries: BTreeMap::new() });
-        Self { replica, eyes: ArcSwap::from_pointee(Eyes { number: 1, tokens }) }
+    /// Hides nothing until [`DnsSight::set`] is called.
+    pub(super) fn new(replica: Arc<Replica>) -> Self {
+        Self { replica, eyes: ArcSwap::from_pointee(Eyes { number: 1, scope: Scope::Everything }) }
     }
 
     /// Differs after a change of permissions, so that caches can detect it.
@@ -68,27 +68,40 @@ impl DnsSight {
 
     /// The current catalog.
     pub fn look(&self) -> Seen {
-        let eyes = self.eyes.load();
-        let Some(tokens) = &eyes.tokens else { return Seen::all(self.replica.snapshot()) };
-        let look = |sights: &Sights| sights.look(&self.replica, Extent::ReadableNodes);
-        let queries = tokens.queries.iter();
-        Seen {
-            visible: look(&tokens.own),
-            by_token: queries.map(|(token, sights)| (token.clone(), look(sights).part)).collect(),
-        }
+        self.restricted().unwrap_or_else(|| Seen::all(self.replica.snapshot()))
     }
 
-    /// From now on these permissions count.
-    pub(super) fn set(&self, tokens: OfTokens) {
+    /// The current catalog; `None` if no ACLs restrict it.
+    pub fn restricted(&self) -> Option<Seen> {
         let eyes = self.eyes.load();
-        let is_same = eyes.tokens.as_ref().is_some_and(|before| {
-            let mut queries = before.queries.iter().zip(&tokens.queries);
-            before.own.is_like(&tokens.own)
-                && before.queries.len() == tokens.queries.len()
-                && queries.all(|(one, other)| one.0 == other.0 && one.1.is_like(other.1))
-        });
+        let tokens = match &eyes.scope {
+            Scope::Nothing => return Some(Seen::all(Arc::default())),
+            Scope::Everything => return None,
+            Scope::Readable(tokens) => tokens,
+        };
+        let look = |sights: &Sights| sights.look(&self.replica, Extent::ReadableNodes);
+        let queries = tokens.queries.iter();
+        Some(Seen {
+            visible: look(&tokens.own),
+            by_token: queries.map(|(token, sights)| (token.clone(), look(sights).part)).collect(),
+        })
+    }
+
+    /// Applies these permissions from now on.
+    pub(super) fn set(&self, scope: Scope) {
+        let eyes = self.eyes.load();
+        let is_same = match (&eyes.scope, &scope) {
+            (Scope::Readable(before), Scope::Readable(tokens)) => {
+                let mut queries = before.queries.iter().zip(&tokens.queries);
+                before.own.is_like(&tokens.own)
+                    && before.queries.len() == tokens.queries.len()
+                    && queries.all(|(one, other)| one.0 == other.0 && one.1.is_like(other.1))
+            }
+            (Scope::Nothing, Scope::Nothing) | (Scope::Everything, Scope::Everything) => true,
+            _ => false,
+        };
         if !is_same {
-            self.eyes.store(Arc::new(Eyes { number: eyes.number + 1, tokens: Some(tokens) }));
+            self.eyes.store(Arc::new(Eyes { number: eyes.number + 1, scope }));
             // Answers that were prepared before count no more.
             self.replica.touch();
         }

@@ -1,11 +1,15 @@
 //! Decides who may do what at this agent. The HTTP API, DNS and the synchronisation of services ask here and nowhere else.
 //!
+//! An agent enforces the cluster's policy, or its own configuration where that is stricter.
+//!
 //! Servers look into their catalog for the token of a request. Other agents ask a server and keep its answer for a
 //! while (`acl.token_ttl`). While no server answers, they use the answers that they have (`acl.down_policy`).
 
 mod caller;
+mod cluster_policy;
 mod dns;
 mod known;
+mod policy_file;
 mod resolve;
 mod store;
 #[cfg(test)]
@@ -15,21 +19,23 @@ mod upkeep;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
+use self::cluster_policy::State;
 use self::known::{Cache, Known};
 use self::store::Store;
 use self::tokens::OwnTokens;
 use crate::agent::handle::{Consensus, Replica};
 use crate::host::runtime;
-use crate::model::acl::{DefaultPolicy, Permissions, Secret, Settings};
+use crate::model::acl::{Enforcement, Level, Secret, Settings};
+use crate::model::catalog::tables::acl::AclEnforcement;
 
 pub use caller::{Caller, Denied};
 pub use dns::{DnsSight, Seen};
+pub use policy_file::PolicyFile;
 pub use tokens::TokenKind;
 pub use upkeep::begun;
 
@@ -67,62 +73,85 @@ struct Inner {
     tokens_changed: Notify,
     store: Store,
     known: Mutex<Cache>,
-    waits: AtomicBool,
+    state: watch::Sender<State>,
     dns: Arc<DnsSight>,
 }
 
+impl Inner {
+    fn state(&self) -> State {
+        *self.state.borrow()
+    }
+}
+
 impl Acl {
-    /// The ACLs that the configuration asks for, if it does.
+    /// The ACLs of the agent's own configuration, whatever the cluster's policy is.
     ///
     /// # Errors
     /// If the file with the agent's tokens cannot be read.
     pub fn new(setup: Setup) -> anyhow::Result<Self> {
-        let Setup { settings, keeps_tokens, waits, data_dir, node, datacenter, replica, consensus } = setup;
-        if !settings.enabled {
-            return Ok(Self::default());
+        if setup.settings.enabled {
+            Self::under(setup, Some(Enforcement::default()))
+        } else {
+            Ok(Self::default())
         }
+    }
+
+    /// The ACLs of a member of a cluster. [`Acl::follow_cluster_policy`] keeps them up to date.
+    ///
+    /// # Errors
+    /// As [`Acl::new`].
+    pub fn of_member(setup: Setup, file: &PolicyFile) -> anyhow::Result<Self> {
+        Self::under(setup, file.at_start)
+    }
+
+    fn under(setup: Setup, remembered: Option<Enforcement>) -> anyhow::Result<Self> {
+        let Setup { settings, keeps_tokens, waits, data_dir, node, datacenter, replica, consensus } = setup;
         let (store, stored) = Store::open(data_dir.as_deref(), keeps_tokens)?;
         let mut known = Cache::default();
         for (secret, identity) in stored.identities {
             known.insert(secret, Arc::new(Known::remembered(identity)));
         }
-        let tokens = OwnTokens::new(&settings.tokens, stored.tokens);
-        let before = known.get(&tokens.first_of(&upkeep::FOR_DNS).hash());
-        let by_default = Permissions::of([], settings.default_policy);
-        let dns = DnsSight::new(replica.clone(), before.as_deref(), &by_default, waits);
-        Ok(Self(Some(Arc::new(Inner {
+        let state = State {
+            own: Enforcement::of(&settings),
+            waits,
+            cluster: replica.load().table::<AclEnforcement>().policy.stricter(remembered.unwrap_or_default()),
+            is_known: remembered.is_some(),
+        };
+        let acl = Inner {
+            tokens: OwnTokens::new(&settings.tokens, stored.tokens),
+            dns: Arc::new(DnsSight::new(replica.clone())),
             settings,
             node,
             datacenter,
             replica,
             consensus,
-            tokens,
             tokens_changed: Notify::new(),
             store,
             known: Mutex::new(known),
-            waits: AtomicBool::new(waits),
-            dns: Arc::new(dns),
-        }))))
+            state: watch::Sender::new(state),
+        };
+        acl.set_dns_without_server(state);
+        Ok(Self(Some(Arc::new(acl))))
     }
 
-    /// Whether the configuration asks for ACLs.
+    /// Whether the configuration or the cluster's policy enables ACLs.
     pub fn is_enabled(&self) -> bool {
-        self.0.is_some()
+        self.0.as_ref().is_some_and(|acl| acl.settings.enabled) || self.is_in_force()
     }
 
     /// Whether ACLs are enforced. They are not while the agent waits for its cluster to have tokens.
     pub fn is_in_force(&self) -> bool {
-        self.in_force().is_some()
+        self.enforced().is_on()
     }
 
     /// Whether a request needs a rule that allows it.
     pub fn denies_by_default(&self) -> bool {
-        self.in_force().is_some_and(|acl| acl.settings.default_policy == DefaultPolicy::Deny)
+        self.enforced().level == Level::Deny
     }
 
     /// Whether lists of keys need a permission of their own.
     pub fn has_key_list_policy(&self) -> bool {
-        self.in_force().is_some_and(|acl| acl.settings.enable_key_list_policy)
+        self.enforced().key_list_policy
     }
 
     /// Who sends a request with this token; without one, the agent's default token counts.
@@ -160,12 +189,16 @@ impl Acl {
         kept.await.context("the write was interrupted")?
     }
 
-    /// What DNS answers from, if there are ACLs.
+    /// The part of the catalog that DNS serves, if this agent can have ACLs.
     pub fn dns(&self) -> Option<Arc<DnsSight>> {
         self.0.as_ref().map(|acl| acl.dns.clone())
     }
 
     fn in_force(&self) -> Option<&Inner> {
-        self.0.as_deref().filter(|acl| !acl.waits.load(Ordering::Relaxed))
+        self.0.as_deref().filter(|_| self.is_in_force())
+    }
+
+    fn enforced(&self) -> Enforcement {
+        self.0.as_ref().map(|acl| acl.state().enforced()).unwrap_or_default()
     }
 }

@@ -18,7 +18,7 @@ use crate::model::catalog::ServerQuery;
 use crate::model::catalog::tables::acl::{AclPolicies, AclRoles, AclTokens};
 
 /// How long a request waits for a server where an earlier answer can do.
-const ANSWER_WAIT: Duration = Duration::from_millis(500);
+pub(super) const ANSWER_WAIT: Duration = Duration::from_millis(500);
 
 impl Inner {
     /// Who the agent is with its token for this purpose, or with its default token.
@@ -34,8 +34,7 @@ impl Inner {
         }
         let hash = secret.hash();
         let revision = self.revision();
-        let known = self.known.lock().get(&hash);
-        let Some(known) = known else {
+        let Some(known) = self.cached(&hash) else {
             return match self.ask(hash).await {
                 Ok(found) => self.take(hash, found, revision, None),
                 Err(NoLeader) if self.settings.down_policy == DownPolicy::Allow => {
@@ -60,6 +59,12 @@ impl Inner {
             _ if lasts => known.valid(now()),
             _ => Err(Denied::NoServer),
         }
+    }
+
+    /// The cached identity of a token, unless the default policy has changed since it was resolved.
+    pub(super) fn cached(&self, secret: &SecretHash) -> Option<Arc<Known>> {
+        let policy = self.state().enforced().default_policy();
+        self.known.lock().get(secret).filter(|known| known.identity.permissions.is_under(policy))
     }
 
     /// Whether this agent is a server whose own copy has tokens, and not this one any more: that needs no leader to count.
@@ -91,7 +96,7 @@ impl Inner {
     async fn ask(&self, secret: SecretHash) -> Result<Option<Identity>, NoLeader> {
         let question = WhoIs {
             secret,
-            default_policy: self.settings.default_policy,
+            default_policy: self.state().enforced().default_policy(),
             datacenter: self.datacenter.clone(),
             now: now(),
         };

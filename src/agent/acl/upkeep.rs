@@ -2,29 +2,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::select_all;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::caller::Denied;
-use super::dns::OfTokens;
-use super::known::Known;
-use super::resolve::now;
+use super::cluster_policy::State;
+use super::dns::{OfTokens, Scope};
+use super::known::{Known, Sights};
+use super::resolve::{ANSWER_WAIT, now};
 use super::tokens::TokenKind;
 use super::{Acl, Inner};
 use crate::agent::handle::{ProposeError, ReadMode, Replica, ServerRead, Topic};
 use crate::host::runtime;
-use crate::model::acl::{ANONYMOUS, Identity, Secret, SecretHash};
+use crate::model::acl::{ANONYMOUS, Identity, Permissions, Secret, SecretHash};
 use crate::model::catalog::tables::acl::{AclPolicies, AclQuery, AclRoles, AclTokens};
 use crate::model::catalog::tables::prepared_queries::PreparedQueries;
 use crate::model::catalog::{Listed as _, ServerQuery};
 use crate::model::sync::plan_acl;
 
 /// The tokens that count for questions over DNS: the first that there is.
-pub(super) const FOR_DNS: [TokenKind; 2] = [TokenKind::Dns, TokenKind::Default];
+const FOR_DNS: [TokenKind; 2] = [TokenKind::Dns, TokenKind::Default];
 /// Pause after no server has answered.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -44,13 +44,19 @@ impl Acl {
     /// # Errors
     /// If they could not be written.
     pub async fn begin(&self) -> Result<(), ProposeError> {
-        let Some(acl) = self.0.as_ref().filter(|acl| acl.waits.load(Ordering::Relaxed)) else {
+        let Some(acl) = self.0.as_ref().filter(|acl| acl.state().waits) else {
             return Ok(());
         };
         for command in plan_acl(&acl.replica.snapshot(), None, rand::random(), now()) {
             acl.consensus.propose(command).await?;
         }
         Ok(())
+    }
+
+    /// Whether the cluster has tokens; false if no server responds quickly.
+    pub async fn cluster_has_tokens(&self) -> bool {
+        let Some(acl) = &self.0 else { return false };
+        timeout(ANSWER_WAIT, acl.cluster_has_tokens()).await.unwrap_or(false)
     }
 
     /// Runs until `stop` is cancelled. `begun` is called when the agent need not wait for its cluster any more.
@@ -75,15 +81,41 @@ impl Acl {
 
 impl Inner {
     async fn follow(self: &Arc<Self>, begun: impl Fn() + Send + Sync) -> std::convert::Infallible {
+        let mut states = self.state.subscribe();
+        loop {
+            let state = *states.borrow_and_update();
+            tokio::select! {
+                biased;
+                // The sender lives as long as `self`.
+                _ = states.changed() => {}
+                never = self.follow_in(state, &begun) => match never {},
+            }
+        }
+    }
+
+    /// Runs for as long as `state` lasts.
+    async fn follow_in(
+        self: &Arc<Self>,
+        state: State,
+        begun: &(impl Fn() + Sync),
+    ) -> std::convert::Infallible {
         let tables = [AclTokens::NAME, AclPolicies::NAME, AclRoles::NAME, PreparedQueries::NAME];
         let mut tables = tables.map(|table| self.replica.watch(Topic::Table(table)));
+        let needs_tokens = state.is_known && state.enforced().is_on();
+        // Resolving the tokens first keeps a change of the policy from hiding, for a moment, the names that they may read.
+        if !(needs_tokens && timeout(ANSWER_WAIT, self.follow_dns()).await == Ok(true)) {
+            self.set_dns_without_server(state);
+        }
+        if !needs_tokens && !state.waits {
+            return std::future::pending().await;
+        }
         loop {
-            if self.waits.load(Ordering::Relaxed) && self.cluster_has_tokens().await {
-                self.waits.store(false, Ordering::Relaxed);
+            if state.waits && self.cluster_has_tokens().await {
                 tracing::info!("the cluster has ACLs: this agent enforces them from now on");
                 begun();
+                self.state.send_modify(|state| state.waits = false);
             }
-            let is_done = self.waits.load(Ordering::Relaxed) || self.follow_dns().await;
+            let is_done = !needs_tokens || self.follow_dns().await;
             self.known.lock().rest();
             let changed = select_all(tables.iter_mut().map(|table| Box::pin(table.changed())));
             tokio::select! {
@@ -92,6 +124,21 @@ impl Inner {
                 () = sleep(if is_done { self.settings.token_ttl.max(RETRY) } else { RETRY }) => {}
             }
         }
+    }
+
+    /// Gives DNS the permissions that need no server: those cached for its token, otherwise the default policy.
+    pub(super) fn set_dns_without_server(&self, state: State) {
+        let policy = state.enforced();
+        self.dns.set(if !state.is_known {
+            Scope::Nothing
+        } else if policy.is_on() {
+            let by_default = || Arc::new(Sights::new(&Permissions::of([], policy.default_policy())));
+            let cached = self.cached(&self.tokens.first_of(&FOR_DNS).hash());
+            let own = cached.map_or_else(by_default, |known| known.sights.clone());
+            Scope::Readable(OfTokens { own, queries: BTreeMap::new() })
+        } else {
+            Scope::Everything
+        });
     }
 
     /// Whether anybody has begun with ACLs in this cluster.
@@ -131,7 +178,7 @@ impl Inner {
         if let (true, Some(sights)) = (is_done, found.get(own.expose())) {
             let own = sights.clone();
             found.retain(|token, _| queries.contains(token));
-            self.dns.set(OfTokens { own, queries: found });
+            self.dns.set(Scope::Readable(OfTokens { own, queries: found }));
             self.keep(identities).await;
         }
         is_done

@@ -36,6 +36,8 @@ pub struct Acl {
     pub settings: acl::Settings,
     /// Whether tokens that the API gives to the agent are kept in the data directory.
     pub persists_tokens: bool,
+    /// Whether the configuration enables or disables ACLs explicitly. Only then can a server change the cluster's policy.
+    pub(super) is_configured: bool,
 }
 
 impl AclFragment {
@@ -122,7 +124,8 @@ impl AclFragment {
             enable_key_list_policy: self.enable_key_list_policy.unwrap_or(false),
             tokens: self.tokens,
         };
-        Acl { settings, persists_tokens: self.enable_token_persistence.unwrap_or(false) }
+        let is_configured = enabled || self.enabled.is_some();
+        Acl { settings, persists_tokens: self.enable_token_persistence.unwrap_or(false), is_configured }
     }
 }
 

@@ -5,13 +5,18 @@
 //! directory remembers whether its agent was ever started without such keys.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::Path;
 
 use super::Settings;
 use super::fragment::Protection;
 use super::keys::{KEYS, Support};
 use crate::hint::fault;
+use crate::host::data_dir::has_cluster_state;
+use crate::host::disk::HostDisk;
 use crate::host::files::{self, MODE_PRIVATE};
+use crate::model::acl::{Announcement, Enforcement};
+use crate::model::election::INCARNATION_FILE;
 
 /// File in the data directory with [`REQUIRED`] or [`IGNORED`].
 pub const PROTECTION_FILE: &str = "protection";
@@ -19,8 +24,6 @@ pub const PROTECTION_FILE: &str = "protection";
 const REQUIRED: &str = "required\n";
 /// The agent has run with them since release 0.1.
 const IGNORED: &str = "ignored\n";
-/// What every agent leaves in its data directory.
-const TRACES: [&str; 4] = ["agent.lock", "peers.json", "raft", "replica"];
 
 /// The keys that ask for protection in vain. `asked` has the keys that were given.
 ///
@@ -54,7 +57,12 @@ pub(super) fn ignored(
 fn ran_without(data_dir: &Path) -> bool {
     match std::fs::read_to_string(data_dir.join(PROTECTION_FILE)) {
         Ok(remembered) => remembered == IGNORED,
-        Err(_) => TRACES.iter().any(|name| data_dir.join(name).exists()),
+        // Every later release writes the file before any cluster state.
+        Err(error) => {
+            error.kind() == ErrorKind::NotFound
+                && data_dir.join(INCARNATION_FILE).is_file()
+                && has_cluster_state(&HostDisk, data_dir)
+        }
     }
 }
 
@@ -86,9 +94,15 @@ fn remember(settings: &Settings, present: &str) {
 
 impl Settings {
     /// Whether release 0.1 ran this agent with the same keys for ACLs, and without ACLs. So it goes on until its cluster has
-    /// some: an upgrade locks nobody out. To be asked before the data directory is locked, which leaves a trace there.
+    /// some: an upgrade locks nobody out.
     pub fn waits_for_acls(&self) -> bool {
         self.acl.settings.enabled && self.data_dir.as_deref().is_some_and(ran_without)
+    }
+
+    /// The ACL settings that this agent announces to the other members; `None` if its configuration does not set `acl.enabled`.
+    pub fn acl_announcement(&self) -> Option<Announcement> {
+        let enforcement = Enforcement::of(&self.acl.settings);
+        self.acl.is_configured.then(|| Announcement { enforcement, waits: self.waits_for_acls() })
     }
 
     /// Writes what the operator should know about the configuration to the log.

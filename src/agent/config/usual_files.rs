@@ -177,7 +177,10 @@ fn an_agent_of_release_0_1_goes_on_without_acls_until_its_cluster_has_some() {
     let fragment = fragment.unwrap().merge(Fragment { data_dir, ..Fragment::default() });
     let settings = Settings::check(fragment, "host").unwrap();
     assert!(!settings.waits_for_acls(), "a new machine");
-    write_atomic(&folder.path().join("peers.json"), b"[]", MODE_PRIVATE).unwrap();
+    for file in ["peers.json", "incarnation"] {
+        assert!(!settings.waits_for_acls(), "without {file}");
+        write_atomic(&folder.path().join(file), b"", MODE_PRIVATE).unwrap();
+    }
     for _ in 0..2 {
         assert!(settings.waits_for_acls());
         remember_protection(&settings, true);
@@ -197,7 +200,9 @@ fn a_data_directory_of_release_0_1_starts_with_what_is_not_supported_until_its_a
         Settings::check(fragment.merge(Fragment { data_dir, ..Fragment::default() }), "host")
     };
     assert!(settings(true).is_err(), "a new machine");
-    write_atomic(&data_dir.join("peers.json"), b"[]", MODE_PRIVATE).unwrap();
+    for file in ["peers.json", "incarnation"] {
+        write_atomic(&data_dir.join(file), b"", MODE_PRIVATE).unwrap();
+    }
     for _ in 0..2 {
         let old = settings(true).unwrap();
         assert_eq!(old.ignored_protection, ["auto_encrypt.tls"]);

@@ -14,9 +14,10 @@ use super::timing::{ELECTION_MAX, ELECTION_MIN, HEARTBEAT, HEARTBEAT_QUIET, raft
 use super::types::{LogId, TypeConfig, Vote};
 use crate::agent::rpc::recorded::{CLUSTER, M2, M5, assert_extended, assert_value, recorded_by, value};
 use crate::agent::rpc::{decode, encode};
+use crate::model::acl::{Enforcement, Level};
 use crate::model::catalog::tables::acl::{
-    AclPolicyCommand, AclRoleCommand, AclTokenCommand, Grants, Link, NodeIdentity, Policy, Role,
-    ServiceIdentity, TemplatedPolicy, Token,
+    AclEnforcement, AclPolicyCommand, AclRoleCommand, AclTokenCommand, Grants, Link, NodeIdentity, Policy,
+    Role, ServiceIdentity, TemplatedPolicy, Token,
 };
 use crate::model::catalog::tables::config_entries::ConfigEntryCommand;
 use crate::model::catalog::tables::coordinates::vivaldi::Coordinate;
@@ -279,12 +280,23 @@ fn commands_about_acls_are_read_and_written_as_they_were() {
     }
 }
 
+#[test]
+fn the_acl_policy_keeps_the_format_of_protocol_3() {
+    let policy = Enforcement { level: Level::Deny, key_list_policy: true };
+    let (bytes, wanted) =
+        (recorded_by(3, "log/table-acl-enforcement"), Command::Table(TableCommand::AclEnforcement(policy)));
+    assert_eq!(decode::<Command>(&bytes).unwrap(), wanted);
+    assert_eq!((encode(&wanted).unwrap(), wanted.protocol()), (bytes, 3));
+    let catalog = Catalog::from_bytes(&recorded_by(3, "catalog")).unwrap();
+    assert_eq!((catalog.protocol(), catalog.table::<AclEnforcement>().policy), (3, policy));
+}
+
 /// All releases in a cluster must use the same times: a leader answers reads without asking anybody for as long as the
 /// other servers, by their own clocks, elect no other leader.
 #[test]
 fn heartbeat_election_and_lease_times_belong_to_the_protocol() {
     let times = match protocol::CURRENT {
-        1 | 2 => [130, 160, 400],
+        1..=3 => [130, 160, 400],
         later => {
             panic!("protocol {later}: do servers of protocol {} have times that fit? Add its line", later - 1)
         }

@@ -67,10 +67,14 @@ impl Responder {
         self.sight.as_ref().map_or(0, |sight| sight.number())
     }
 
+    fn restricted(&self) -> Option<Seen> {
+        self.sight.as_ref()?.restricted()
+    }
+
     /// The index of a service, as [`Basis::Service`] has it.
     pub(super) fn service_index(&self, name: &str) -> u64 {
-        match &self.sight {
-            Some(sight) => sight.look().visible.part.service_index(name),
+        match self.restricted() {
+            Some(seen) => seen.visible.part.service_index(name),
             None => self.replica.load().service_index(name),
         }
     }
@@ -88,15 +92,12 @@ impl Responder {
             Target::Query(_) => head.edns.as_mut().and_then(Edns::answer_for_subnet),
             _ => None,
         };
-        let seen = match &self.sight {
-            Some(sight) => sight.look(),
-            None => Seen::all(self.replica.snapshot()),
-        };
+        let restricted = self.restricted();
+        let is_restricted = restricted.is_some();
+        let seen = restricted.unwrap_or_else(|| Seen::all(self.replica.snapshot()));
         let catalog = &seen.visible.part;
-        let queries = self
-            .sight
-            .as_ref()
-            .map(|_| Queries { all: seen.visible.whole.table(), by_token: &seen.by_token });
+        let queries =
+            is_restricted.then(|| Queries { all: seen.visible.whole.table(), by_token: &seen.by_token });
         let hidden = self.dead_nodes.load();
         let view = View {
             catalog,

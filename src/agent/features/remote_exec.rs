@@ -99,6 +99,7 @@ impl Node<'_> {
 
     /// As in Consul, the agent's own token has to allow the answers: else an event could have the agent write any keys.
     async fn check(&self) -> Result<(), Denied> {
+        self.agent.acl.await_cluster_policy().await?;
         let own = self.agent.acl.own(TokenKind::Agent).await?;
         own.check(Resource::KeyPrefix(&self.announced.folder()), Access::Write)
     }

@@ -116,12 +116,12 @@ impl HttpError {
                 | LocalError::UnknownServiceOfCheck(_),
             )
             | Self::NotFound(_) => StatusCode::NOT_FOUND,
+            Self::Stopping | Self::Denied(Denied::PolicyUnknown) => StatusCode::SERVICE_UNAVAILABLE,
             Self::Forbidden(_) | Self::Denied(_) => StatusCode::FORBIDDEN,
             Self::AclDisabled => StatusCode::UNAUTHORIZED,
             Self::NoPrometheus => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::BodyTooLarge { .. } | Self::StreamTooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::BodyTooSlow => StatusCode::REQUEST_TIMEOUT,
-            Self::Stopping => StatusCode::SERVICE_UNAVAILABLE,
             Self::Api(ApiError::Server(_) | ApiError::ForeignCheck { .. })
             | Self::Local(LocalError::ScriptsDisabled | LocalError::Persist(_) | LocalError::NotTtl(_))
             | Self::Propose(_)

@@ -37,7 +37,7 @@ pub(super) async fn explain(api: &Api, request: &Request) -> Result<Answer, Http
     let catalog = seen.part;
     let hidden = agent.dead_nodes.load_full();
     let may_read_agent = request.caller.allows(Resource::Agent(&identity.node_name), Access::Read);
-    let seen_by_dns = agent.acl.dns().filter(|_| may_read_agent).map(|sight| sight.look());
+    let seen_by_dns = agent.acl.dns().filter(|_| may_read_agent).and_then(|sight| sight.restricted());
     // DNS runs prepared queries that its token may not read.
     let queries = seen_by_dns
         .as_ref()

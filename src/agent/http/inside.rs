@@ -46,13 +46,15 @@ impl Inside {
         let query = own.chain(datacenter).collect::<Query>();
         let route = routes().find(|route| (route.method, route.path) == ("GET", question.route));
         let answer = match &route {
-            Some(route) => match self.api.admitted(route, question.name, || token.clone()).await {
-                Ok(caller) => {
-                    let rest = question.name.to_owned();
-                    self.api.answer(route, &Request { rest, query, caller, ..Request::default() }).await
+            Some(route) => {
+                match self.api.admitted_by_cluster(route, question.name, &query, || token.clone()).await {
+                    Ok(caller) => {
+                        let rest = question.name.to_owned();
+                        self.api.answer(route, &Request { rest, query, caller, ..Request::default() }).await
+                    }
+                    Err(error) => refusal(route, &error),
                 }
-                Err(error) => refusal(route, &error),
-            },
+            }
             None => not_found(),
         };
         let (head, body) = answer.into_response().into_parts();

@@ -34,6 +34,7 @@ mod mesh;
 mod monitor;
 mod myself;
 mod near;
+mod new_member;
 mod operator;
 mod permission;
 mod query;

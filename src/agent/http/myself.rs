@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use hyper::StatusCode;
+use serde_json::Value;
 
 use super::Api;
 use super::error::HttpError;
@@ -13,9 +14,13 @@ use crate::agent::rpc::decode;
 use crate::agent::telemetry::Metrics;
 use crate::host::platform::{HostPlatform, Platform as _};
 use crate::model::api::{agent as rows, json};
+use crate::model::catalog::Table as _;
+use crate::model::catalog::tables::acl::AclTokens;
 use crate::model::catalog::tables::coordinates::vivaldi::Coordinate;
+use crate::model::doctor::acl_policy::{CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS};
 use crate::model::doctor::cluster::WAITS_FOR_ACLS;
-use crate::model::membership::{MemberList, MemberStatus};
+use crate::model::membership::{Member, MemberList, MemberStatus};
+use crate::model::protocol;
 use crate::model::version::{CONSUL_VERSION, REVISION};
 
 type Stats = BTreeMap<&'static str, BTreeMap<&'static str, String>>;
@@ -31,9 +36,7 @@ pub(super) async fn myself(api: &Api, _: &Request) -> Answer {
     if debug_config.contains_key("ServerMode") {
         debug_config.insert("ServerMode".to_owned(), server.into());
     }
-    if agent.acl.is_enabled() && !agent.acl.is_in_force() {
-        debug_config.insert(WAITS_FOR_ACLS.to_owned(), true.into());
-    }
+    add_acl_state(api, &members, &mut debug_config).await;
     let sections = stats(api, &status, agent.consensus.freshness(), &members);
     let mut out = Vec::with_capacity(4096);
     rows::myself(
@@ -53,6 +56,23 @@ pub(super) async fn myself(api: &Api, _: &Request) -> Answer {
         },
     );
     Answer::json(out)
+}
+
+/// Adds the facts from which `status` and `doctor` find members that may be open.
+async fn add_acl_state(api: &Api, members: &MemberList, debug_config: &mut BTreeMap<String, Value>) {
+    let acl = &api.agent.acl;
+    if let Some(policy) = acl.cluster_policy().filter(|policy| policy.is_on()) {
+        debug_config.insert("ACLsEnabled".to_owned(), true.into());
+        debug_config.insert(CLUSTER_ACL_POLICY.to_owned(), policy.to_string().into());
+    }
+    if acl.is_enabled() && !acl.is_in_force() {
+        debug_config.insert(WAITS_FOR_ACLS.to_owned(), true.into());
+    }
+    // Servers of release 0.2 have ACLs, but do not announce them.
+    let is_silent = |server: &Member| protocol::of_tags(&server.tags) == AclTokens::PROTOCOL;
+    if !acl.is_enabled() && members.servers().any(is_silent) && acl.cluster_has_tokens().await {
+        debug_config.insert(OLD_SERVERS_HAVE_TOKENS.to_owned(), true.into());
+    }
 }
 
 /// This agent's network coordinate as it tells the other members; the origin until it has told them one.

@@ -271,7 +271,7 @@ impl Api {
             return refusal(route, &self.skip(head, body).await.err().unwrap_or(error));
         };
         let token = || token_of(&query, &head.headers);
-        let caller = match self.admitted(route, &rest, token).await {
+        let caller = match self.admitted_by_cluster(route, &rest, &query, token).await {
             Ok(caller) => caller,
             Err(error) => return refusal(route, &self.skip(head, body).await.err().unwrap_or(error)),
         };

@@ -4,6 +4,7 @@
 //! `model::sync` decides what to write. [`follow_dead_nodes`] runs on every agent, with or without a quorum.
 
 mod acl;
+mod acl_policy;
 #[cfg(test)]
 mod tests;
 mod tombstones;
@@ -27,6 +28,7 @@ use crate::model::sync::{LeaderView, UNHEARD_GRACE, dead_nodes, plan_members};
 use crate::tasks::Spawner;
 
 pub use self::acl::AclDuty;
+pub(super) use self::acl_policy::PolicyDuty;
 
 /// Pause between two comparisons of all members with the catalog (Consul's).
 const RECONCILE_INTERVAL: Duration = Duration::from_mins(1);

@@ -37,6 +37,10 @@ impl Permits {
     /// The commands without what tokens do not allow.
     pub(super) async fn permitted(&self, commands: Vec<Command>) -> Vec<Command> {
         self.is_undecided.store(false, Ordering::Relaxed);
+        if self.acl.await_cluster_policy().await.is_err() {
+            self.is_undecided.store(true, Ordering::Relaxed);
+            return Vec::new();
+        }
         if !self.acl.is_in_force() {
             return commands;
         }

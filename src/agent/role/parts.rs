@@ -15,7 +15,7 @@ use crate::agent::replica::{self, Client};
 use crate::agent::rpc::{Identity, Listener, Router};
 use crate::agent::servers::{self, Stewardship};
 use crate::agent::sessions::SessionClock;
-use crate::agent::{acl, assembly, leader, members, storage_check};
+use crate::agent::{assembly, leader, members, storage_check};
 use crate::model::sync::servers::Policy;
 use crate::tasks::Spawner;
 
@@ -107,29 +107,6 @@ impl RunningServer {
         };
         let leading = assembly::leading(&server, group);
         group.start("sessions", sessions.run(leading.clone(), group.stop_token()));
-        if settings.acl.settings.enabled {
-            let duty = leader::AclDuty {
-                management: settings.acl.settings.tokens.initial_management.clone(),
-                replica: replica.clone(),
-                consensus: consensus.clone(),
-                platform: platform.clone(),
-            };
-            let (waits, replica) = (settings.waits_for_acls(), replica.clone());
-            let (leading, stop) = (leading.clone(), group.stop_token());
-            group.start("acl duty", async move {
-                let begun = async {
-                    if waits {
-                        acl::begun(&replica).await;
-                    }
-                };
-                tokio::select! {
-                    biased;
-                    () = stop.cancelled() => return Ok(()),
-                    () = begun => {}
-                }
-                duty.run(leading, stop).await
-            });
-        }
         leader::start(leader_settings, replica, consensus, gossip.changes(), leading, group);
         Ok(Self { server, identity, router, group: group.clone() })
     }

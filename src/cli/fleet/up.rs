@@ -15,7 +15,7 @@ use crate::host::new_key::new_key;
 use crate::host::program::own_path;
 use crate::model::fleet::formation::{
     Asked, Expected, Facts, HEAD, NEXT_KEY_FILE, Part, Plan, Refusal, Role, Settings, architecture_of,
-    keeps_program, plan, smaller_first,
+    keeps_program, plan, smaller_first, token_warning,
 };
 use crate::model::key_ring::{ClusterKey, KeyRing, PlainText};
 use crate::model::names::Datacenter;
@@ -120,6 +120,9 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
             ),
             "bring a later release, or write these settings into the machine's units as flags and remove the file",
         ));
+    }
+    if let Some(warning) = token_warning(&facts, |number| !keeps(number)) {
+        output.note(&warning);
     }
     let key = cluster_key(&plan, rings, &binary, args.encrypt || !args.no_encrypt)?;
     let units = facts

@@ -3,6 +3,7 @@
 //! A request carries a secret. The catalog's servers resolve it to an [`Identity`], whose [`Permissions`] answer every
 //! question about the request. Agents that are no servers ask one for the identity, and keep it for a while.
 
+mod enforcement;
 mod permissions;
 pub mod rules;
 mod secret;
@@ -11,6 +12,7 @@ pub mod templates;
 
 use serde::{Deserialize, Serialize};
 
+pub use enforcement::{Announcement, Enforcement, Level, TAG_ACL_POLICY};
 pub use permissions::{DefaultPolicy, Kind, Permissions, Rules};
 pub use secret::{Secret, SecretHash};
 pub use settings::{DownPolicy, Settings, Tokens};

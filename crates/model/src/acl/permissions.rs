@@ -113,6 +113,11 @@ impl Permissions {
         Self(Arc::new(Inner { rules, otherwise: Otherwise::Default(default) }))
     }
 
+    /// Whether these permissions are valid under this default policy, which is part of them.
+    pub fn is_under(&self, policy: DefaultPolicy) -> bool {
+        self.0.otherwise == Otherwise::Everything || self.0.otherwise == Otherwise::Default(policy)
+    }
+
     /// Whether a request may have this access to a resource.
     pub fn allows(&self, resource: Resource<'_>, wanted: Access) -> bool {
         let Inner { rules, otherwise } = &*self.0;

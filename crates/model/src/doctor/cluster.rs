@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::gossip_port::{self, CutOff, Here};
 use super::other_cluster::{self, Place};
-use super::{Check, Finding};
+use super::{Check, Finding, acl_policy};
 use crate::count::counted;
 use crate::membership::OtherCluster;
 
@@ -69,6 +69,8 @@ pub enum Disagreement {
     },
     /// Alarm about a machine that does not come back from its reboot.
     Reboot(String),
+    /// Members may not enforce the ACLs that the cluster has.
+    Acls(acl_policy::Problem),
 }
 
 /// The text of the warning in `status`.
@@ -97,6 +99,7 @@ impl fmt::Display for Disagreement {
                 "this agent is open to everybody who reaches it: its configuration asks for ACLs, which begin with the \
                  first management token",
             ),
+            Self::Acls(problem) => problem.fmt(f),
             Self::CutOff(found) => f.write_str(&found.text),
             Self::FewServers { machines, voters } => write!(
                 f,
@@ -300,6 +303,7 @@ fn finding(disagreement: &Disagreement, told: &Told, facts: &Facts) -> Finding {
                 place.program
             ),
         ),
+        Disagreement::Acls(problem) => problem.finding(),
         Disagreement::CutOff(found) => gossip_port::finding(found, &facts.here, &place.program),
         Disagreement::FewServers { .. } => Finding::warning(
             symptom,

@@ -3,6 +3,7 @@
 //! Each check has one file, with the facts that it needs and the function that judges them. Where a fact could not be
 //! read, the check reports "not checked" and the reason.
 
+pub mod acl_policy;
 pub mod address;
 pub mod clock;
 pub mod cluster;

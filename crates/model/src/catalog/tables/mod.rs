@@ -17,7 +17,7 @@ use std::fmt;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use self::acl::{AclPolicies, AclRoles, AclTokens};
+use self::acl::{AclEnforcement, AclPolicies, AclRoles, AclTokens};
 use self::config_entries::ConfigEntries;
 use self::coordinates::Coordinates;
 use self::prepared_queries::PreparedQueries;
@@ -283,4 +283,5 @@ tables! {
     acl_policies: AclPolicies,
     acl_roles: AclRoles,
     acl_tokens: AclTokens,
+    acl_enforcement: AclEnforcement,
 }

@@ -85,8 +85,8 @@ impl Catalog {
         catalog
     }
 
-    /// Takes all rows from `saved`. The cluster's id, its protocol number, what it knows of its servers, and which machine
-    /// reboots now stay.
+    /// Takes all rows from `saved`. The cluster's id, its protocol number, what it knows of its servers, its ACL
+    /// policy, and which machine reboots now stay.
     fn restore(&mut self, mut saved: Self) {
         // Rows of this cluster keep their indexes. Those of another one have nothing in common with ours, so its rows
         // count as written now.
@@ -94,6 +94,7 @@ impl Catalog {
             saved.written_at(self.index);
         }
         saved.tables.reboot_lock = self.tables.reboot_lock.clone();
+        saved.tables.acl_enforcement = self.tables.acl_enforcement.clone();
         saved.tables.sessions.rows.count_anew();
         let (cluster, servers) = (self.cluster.clone(), self.servers.clone());
         *self = Self { index: self.index, protocol: self.protocol, cluster, servers, ..saved };

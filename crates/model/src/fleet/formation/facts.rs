@@ -48,6 +48,7 @@ fi
 { [ -x /usr/sbin/haproxy ] || command -v haproxy >/dev/null; } && echo haproxy
 systemctl is-active --quiet systemd-resolved.service && echo resolved
 systemctl is-active --quiet corediscover-agent.service && echo agent
+CONSUL_HTTP_TOKEN='' CONSUL_HTTP_TOKEN_FILE='' /opt/bin/corediscover info 2>&1 | grep -q 'Permission denied' && echo denies
 pid=$(systemctl show --property=MainPID corediscover-agent.service | cut -d= -f2)
 [ "${pid:-0}" -gt 0 ] && ! [ "/proc/$pid/exe" -ef /opt/bin/corediscover ] && echo stale
 # The others may run a program of another package, which is not ours to replace.
@@ -133,6 +134,8 @@ pub struct Facts {
     pub remembers: Vec<IpAddr>,
     /// Whether its agent is running.
     pub runs: bool,
+    /// Whether its agent refuses requests without an ACL token.
+    pub denies: bool,
     /// Whether its agent or another unit of ours runs an older binary than the installed one, and so has to be restarted.
     pub stale: bool,
     /// Whether Docker is installed.
@@ -183,6 +186,7 @@ impl Facts {
         self.selinux = has("selinux");
         self.resolved = has("resolved");
         self.runs = has("agent");
+        self.denies = has("denies");
         self.stale = has("stale");
         let is = |word: &str, unit: &str| has(&format!("{word} {unit}"));
         // The proxy's unit is not among these: whoever asks for it gets it written and enabled again.

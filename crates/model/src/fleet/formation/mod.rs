@@ -9,6 +9,7 @@ mod refusal;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod tokens;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -17,6 +18,7 @@ pub use facts::{Facts, HEAD, SCRIPT, Seen};
 pub use program::keeps_program;
 pub use refusal::Refusal;
 pub use settings::{Asked, Settings, flag_in_unit};
+pub use tokens::token_warning;
 
 use super::networks::{Networks, common};
 use crate::doctor::other_cluster::{NO_KEY, Place, moving_command};

@@ -1,6 +1,7 @@
 //! Tokens, policies and roles: who may do what. Only servers have them; other agents ask with a [`AclQuery`] or a
 //! [`WhoIs`](crate::acl::WhoIs).
 
+mod enforcement;
 mod grants;
 mod identity;
 mod policies;
@@ -12,6 +13,7 @@ mod tokens;
 
 use serde::{Deserialize, Serialize};
 
+pub use enforcement::AclEnforcement;
 pub use grants::{Grants, Link, NodeIdentity, ServiceIdentity, TemplatedPolicy};
 pub use policies::{AclPolicies, AclPolicyCommand, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, Policy, builtin};
 pub use query::{AclQuery, AclRow};

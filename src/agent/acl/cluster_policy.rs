@@ -1,0 +1,184 @@
+//! Follows the cluster's ACL policy.
+//!
+//! A stricter policy applies as soon as it is seen. A weaker policy, and a new member's first one, apply only after a read barrier:
+//! a replica that is still catching up shows an old policy, or none.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::policy_file::PolicyFile;
+use super::{Acl, Denied, Inner};
+use crate::agent::handle::{ReadMode, Topic};
+use crate::host::runtime;
+use crate::model::acl::{Announcement, Enforcement, TAG_ACL_POLICY};
+use crate::model::catalog::Listed as _;
+use crate::model::catalog::tables::acl::AclEnforcement;
+use crate::model::membership::{MemberList, MemberStatus};
+
+/// How long a request waits for the policy: as long as it would wait for a leader (Consul's `rpc_hold_timeout`).
+const HOLD: Duration = Duration::from_secs(7);
+/// Delay after a failed read barrier.
+const BARRIER_RETRY: Duration = Duration::from_millis(128);
+/// Delay after the file could not be written.
+const SAVE_RETRY: Duration = Duration::from_secs(30);
+
+/// The inputs that decide what this agent enforces.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct State {
+    /// The agent's own configuration.
+    pub(super) own: Enforcement,
+    /// Whether `own` is suspended until the cluster has tokens.
+    pub(super) waits: bool,
+    /// The cluster's policy; only a lower bound while `is_known` is false.
+    pub(super) cluster: Enforcement,
+    pub(super) is_known: bool,
+}
+
+impl State {
+    pub(super) fn enforced(self) -> Enforcement {
+        if self.waits { self.cluster } else { self.cluster.stricter(self.own) }
+    }
+}
+
+impl Acl {
+    /// The cluster's policy; `None` at a new member that has not reached a server yet.
+    pub fn cluster_policy(&self) -> Option<Enforcement> {
+        let state = self.0.as_ref().map(|acl| acl.state());
+        state.map_or(Some(Enforcement::default()), |state| state.is_known.then_some(state.cluster))
+    }
+
+    /// Waits until this agent knows the cluster's policy.
+    ///
+    /// # Errors
+    /// If it reaches no server in time.
+    pub async fn await_cluster_policy(&self) -> Result<(), Denied> {
+        let Some(acl) = self.0.as_ref().filter(|acl| !acl.state().is_known) else { return Ok(()) };
+        let mut states = acl.state.subscribe();
+        let known = timeout(HOLD, states.wait_for(|state| state.is_known)).await.is_ok();
+        if known { Ok(()) } else { Err(Denied::PolicyUnknown) }
+    }
+
+    /// Completes when this agent enforces ACLs.
+    pub async fn await_in_force(&self) {
+        let Some(acl) = &self.0 else { return std::future::pending().await };
+        // The sender lives as long as `self`, so this cannot fail.
+        drop(acl.state.subscribe().wait_for(|state| state.enforced().is_on()).await);
+    }
+
+    /// Follows the cluster's policy and keeps it in `file`, until `stop` is cancelled.
+    ///
+    /// # Errors
+    /// Never.
+    pub async fn follow_cluster_policy(
+        self,
+        file: PolicyFile,
+        members: watch::Receiver<MemberList>,
+        stop: CancellationToken,
+    ) -> anyhow::Result<()> {
+        let Some(acl) = &self.0 else {
+            stop.cancelled().await;
+            return Ok(());
+        };
+        let (outdated, notified) = watch::channel(());
+        tokio::select! {
+            () = stop.cancelled() => Ok(()),
+            never = acl.tighten(members.clone(), outdated) => match never {},
+            never = acl.confirm(members, notified) => match never {},
+            never = acl.persist(file) => match never {},
+        }
+    }
+}
+
+impl Inner {
+    /// The policy in the replica, or the one that all servers announce if that is stricter. The announcements cover the time before
+    /// the leader has written the policy.
+    fn observed(&self, members: &MemberList) -> Enforcement {
+        let servers = members.servers().filter(|server| server.status != MemberStatus::Left);
+        let announced: Vec<_> =
+            servers.map(|server| Announcement::in_effect(server.tags.get(TAG_ACL_POLICY), false)).collect();
+        let logged = self.replica.load().table::<AclEnforcement>().policy;
+        logged.stricter(logged.agreed(&announced))
+    }
+
+    /// Applies every stricter policy at once, and notifies `outdated` if [`Inner::confirm`] has work.
+    async fn tighten(
+        &self,
+        mut members: watch::Receiver<MemberList>,
+        outdated: watch::Sender<()>,
+    ) -> Infallible {
+        let mut table = self.replica.watch(Topic::Table(AclEnforcement::NAME));
+        loop {
+            let observed = self.observed(&members.borrow_and_update());
+            let State { cluster, is_known, .. } = self.state();
+            self.set_cluster_policy(cluster.stricter(observed), is_known);
+            if !observed.covers(cluster) {
+                outdated.send_replace(());
+            }
+            tokio::select! {
+                () = table.changed() => {}
+                Ok(()) = members.changed() => {}
+            }
+        }
+    }
+
+    /// Applies the first policy and every weaker one, once the replica is up to date.
+    async fn confirm(
+        &self,
+        members: watch::Receiver<MemberList>,
+        mut outdated: watch::Receiver<()>,
+    ) -> Infallible {
+        loop {
+            let state = self.state();
+            if state.is_known && self.observed(&members.borrow()).covers(state.cluster) {
+                // The sender lives as long as this future.
+                drop(outdated.changed().await);
+            } else if self.consensus.barrier(ReadMode::Default).await.is_ok() {
+                self.set_cluster_policy(self.observed(&members.borrow()), true);
+            } else {
+                // Without a leader no barrier succeeds, but DNS must work: the replica has the latest policy that can be had.
+                if self.replica.load().cluster().is_some() && !self.consensus.freshness().known_leader {
+                    self.set_cluster_policy(self.state().cluster, true);
+                }
+                sleep(BARRIER_RETRY).await;
+            }
+        }
+    }
+
+    fn set_cluster_policy(&self, cluster: Enforcement, is_known: bool) {
+        let before = self.state();
+        let state = State { cluster, is_known, ..before };
+        if state == before {
+            return;
+        }
+        self.state.send_modify(|state| (state.cluster, state.is_known) = (cluster, is_known));
+        if state.enforced() != before.enforced() {
+            tracing::info!(
+                "the cluster's ACL policy is `{cluster}`; this agent enforces `{}` from now on",
+                state.enforced()
+            );
+        }
+    }
+
+    async fn persist(&self, file: PolicyFile) -> Infallible {
+        let mut states = self.state.subscribe();
+        let mut saved = file.at_start;
+        loop {
+            let state = *states.borrow_and_update();
+            let policy = state.is_known.then_some(state.cluster);
+            if policy != saved {
+                let file = file.clone();
+                if !runtime::spawn_blocking(move || file.save(policy)).await.unwrap_or(false) {
+                    sleep(SAVE_RETRY).await;
+                    continue;
+                }
+                saved = policy;
+            }
+            // The sender lives as long as `self`.
+            drop(states.changed().await);
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The cluster's ACL policy in the data directory, so that a member enforces it after a restart without servers.
+
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::host::data_dir::has_cluster_state;
+use crate::host::disk::HostDisk;
+use crate::host::files::{MODE_PRIVATE, read_if_there, write_atomic};
+use crate::host::versioned::{Format, VersionedError};
+use crate::model::acl::Enforcement;
+
+const FILE: &str = "acl-policy.json";
+const FORMAT: Format = Format::new(1);
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    /// `None` until the agent has reached a server.
+    #[serde(deserialize_with = "Option::deserialize")]
+    policy: Option<Enforcement>,
+}
+
+/// The file. An agent without a data directory stores nothing.
+#[derive(Clone)]
+pub struct PolicyFile {
+    path: Option<PathBuf>,
+    /// The policy at the agent's start; `None` for a new member.
+    pub(super) at_start: Option<Enforcement>,
+}
+
+impl PolicyFile {
+    /// Reads the file, or creates it. Call this before the agent writes its other state, which would make a new data directory
+    /// look like that of an earlier release.
+    ///
+    /// # Errors
+    /// If the file cannot be read, or a later release wrote it.
+    pub fn open(data_dir: Option<&Path>) -> anyhow::Result<Self> {
+        let Some(data_dir) = data_dir else { return Ok(Self { path: None, at_start: None }) };
+        let path = data_dir.join(FILE);
+        let Some(bytes) = read_if_there(&path)? else {
+            // Earlier releases followed their own configuration. An upgraded agent keeps serving that way until it reaches a server.
+            let at_start = has_cluster_state(&HostDisk, data_dir).then(Enforcement::default);
+            let file = Self { path: Some(path), at_start };
+            file.save(at_start);
+            return Ok(file);
+        };
+        let at_start = match FORMAT.decode::<Stored>(&bytes) {
+            Ok(stored) => stored.policy,
+            Err(newer @ VersionedError::Newer { .. }) => return Err(newer.about(&path, "")),
+            Err(VersionedError::Damaged(error)) => {
+                tracing::warn!(
+                    "{} is damaged ({error}); this agent serves nothing from the catalog until it reaches a server",
+                    path.display()
+                );
+                None
+            }
+        };
+        Ok(Self { path: Some(path), at_start })
+    }
+
+    /// Writes the file; returns whether that succeeded. Blocks. A full disk must not stop the agent, so a failure is only logged.
+    pub(super) fn save(&self, policy: Option<Enforcement>) -> bool {
+        let Some(path) = &self.path else { return true };
+        let bytes = FORMAT.encode(&Stored { policy }).map_err(anyhow::Error::from);
+        let written = bytes.and_then(|bytes| write_atomic(path, &bytes, MODE_PRIVATE));
+        written.inspect_err(|error| tracing::warn!("cannot save the cluster's ACL policy: {error:#}")).is_ok()
+    }
+}

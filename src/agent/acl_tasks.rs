@@ -1,0 +1,65 @@
+//! Starts the background tasks for ACLs. Every agent runs all of them, because any member may become the leader of a cluster with
+//! ACLs, whatever its own configuration says.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::AgentState;
+use super::acl::{Acl, PolicyFile, Setup};
+use super::cluster_node::RunningNode;
+use super::config::{Settings, remember_acls};
+use super::leader::{AclDuty, PolicyDuty};
+use crate::host::platform::HostPlatform;
+use crate::tasks::Spawner;
+
+/// Creates the agent's ACLs and starts their tasks.
+pub(super) fn start(
+    setup: Setup,
+    policy_file: PolicyFile,
+    settings: &Settings,
+    node: &RunningNode,
+    spawner: &Spawner,
+) -> anyhow::Result<Acl> {
+    let (replica, consensus) = (setup.replica.clone(), setup.consensus.clone());
+    let acl = Acl::of_member(setup, &policy_file)?;
+    let stop = || spawner.stop_token();
+    let own = settings.clone();
+    spawner.start("acl", acl.clone().keep_up(move || remember_acls(&own), stop()));
+    spawner
+        .start("acl policy", acl.clone().follow_cluster_policy(policy_file, node.gossip.changes(), stop()));
+
+    let leading = leading(node.state.clone(), spawner);
+    let duty =
+        PolicyDuty { replica: replica.clone(), consensus: consensus.clone(), members: node.gossip.changes() };
+    spawner.start("acl policy duty", duty.run(leading.clone(), stop()));
+
+    let own = &settings.acl.settings;
+    let management = own.tokens.initial_management.clone().filter(|_| own.enabled);
+    let duty = AclDuty { management, replica, consensus, platform: Arc::new(HostPlatform) };
+    let (gate, stop) = (acl.clone(), stop());
+    spawner.start("acl duty", async move {
+        match stop.run_until_cancelled(gate.await_in_force()).await {
+            Some(()) => duty.run(leading, stop).await,
+            None => Ok(()),
+        }
+    });
+    Ok(acl)
+}
+
+/// Whether this agent is the leader, across changes of its role.
+fn leading(mut states: watch::Receiver<AgentState>, spawner: &Spawner) -> watch::Receiver<bool> {
+    let (sender, receiver) = watch::channel(false);
+    let stop = spawner.stop_token();
+    spawner.start("leads", async move {
+        loop {
+            let leads = states.borrow_and_update().leader;
+            sender.send_if_modified(|before| std::mem::replace(before, leads) != leads);
+            tokio::select! {
+                () = stop.cancelled() => return Ok(()),
+                Ok(()) = states.changed() => {}
+            }
+        }
+    });
+    receiver
+}

@@ -1,0 +1,101 @@
+//! The leader writes the ACL policy on which all servers agree to the log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::MembersReceiver;
+use crate::agent::handle::{Consensus, ReadMode, Replica, Topic};
+use crate::model::acl::{Announcement, Enforcement, TAG_ACL_POLICY};
+use crate::model::catalog::tables::acl::{AclEnforcement, AclTokens};
+use crate::model::catalog::{Catalog, Command, Listed as _, Table as _, TableCommand};
+use crate::model::membership::{Member, MemberList, MemberStatus};
+use crate::model::protocol;
+use crate::model::sync::servers::ServerMember;
+
+/// Polling interval while a server's configuration differs from the policy. Changes of raft's membership and of the protocol number
+/// notify nobody.
+const POLL: Duration = Duration::from_millis(1024);
+
+/// The duty of one agent.
+pub(in crate::agent) struct PolicyDuty {
+    pub(in crate::agent) replica: Arc<Replica>,
+    pub(in crate::agent) consensus: Arc<dyn Consensus>,
+    pub(in crate::agent) members: MembersReceiver,
+}
+
+impl PolicyDuty {
+    /// Runs until `stop` is cancelled, and writes only while `leading` is true.
+    pub(in crate::agent) async fn run(
+        mut self,
+        mut leading: watch::Receiver<bool>,
+        stop: CancellationToken,
+    ) -> anyhow::Result<()> {
+        loop {
+            let leads = *leading.borrow_and_update();
+            tokio::select! {
+                () = stop.cancelled() => return Ok(()),
+                Ok(()) = leading.changed() => {}
+                () = self.lead(), if leads => {}
+            }
+        }
+    }
+
+    async fn lead(&mut self) {
+        let mut table = self.replica.watch(Topic::Table(AclEnforcement::NAME));
+        loop {
+            let members = self.members.borrow_and_update().clone();
+            let current = policy(&self.replica.load());
+            let mut announced = members.servers().filter_map(|server| configured(server, true));
+            let differs = announced.any(|announced| announced != current);
+            if differs && let Err(error) = self.write(&members).await {
+                tracing::warn!("cannot write the cluster's ACL policy: {error:#}");
+            }
+            tokio::select! {
+                () = table.changed() => {}
+                Ok(()) = self.members.changed() => {}
+                () = tokio::time::sleep(POLL), if differs => {}
+            }
+        }
+    }
+
+    async fn write(&self, members: &MemberList) -> anyhow::Result<()> {
+        // The next policy depends on the current one, which an earlier leader may have written.
+        self.consensus.barrier(ReadMode::Default).await?;
+        let servers: Vec<u64> = self.consensus.status().await.peers.iter().map(|peer| peer.id).collect();
+        if let Some(next) = next_policy(&self.replica.snapshot(), &servers, members) {
+            self.consensus.propose(Command::Table(TableCommand::AclEnforcement(next))).await?;
+            tracing::info!("all servers agree on the ACL policy `{next}`, which now applies to every member");
+        }
+        Ok(())
+    }
+}
+
+fn policy(catalog: &Catalog) -> Enforcement {
+    catalog.table::<AclEnforcement>().policy
+}
+
+fn configured(member: &Member, cluster_has_tokens: bool) -> Option<Enforcement> {
+    Announcement::in_effect(member.tags.get(TAG_ACL_POLICY), cluster_has_tokens)
+}
+
+/// The policy to write, if any. `servers` are the ids in raft's configuration.
+fn next_policy(catalog: &Catalog, servers: &[u64], members: &MemberList) -> Option<Enforcement> {
+    // The index of a table that was never changed is 1.
+    let has_tokens = catalog.table_index::<AclTokens>() > 1;
+    let of_server = |id: &u64| {
+        let is_it = |member: &&Member| ServerMember::of(member).is_some_and(|server| server.id == *id);
+        configured(members.servers().find(is_it)?, has_tokens)
+    };
+    let next = policy(catalog).agreed(&servers.iter().map(of_server).collect::<Vec<_>>());
+    let depends_on_it = |member: &Member| {
+        member.status == MemberStatus::Alive
+            && protocol::of_tags(&member.tags) >= AclEnforcement::PROTOCOL
+            && !configured(member, has_tokens).unwrap_or_default().covers(next)
+    };
+    // The write raises the protocol number, after which an upgrade cannot be undone. That can wait while no member needs the policy.
+    let is_due = || catalog.protocol() >= AclEnforcement::PROTOCOL || members.iter().any(depends_on_it);
+    (next != policy(catalog) && is_due()).then_some(next)
+}

@@ -1,0 +1,80 @@
+//! Upgrades of clusters with ACLs. The default policy is `allow`, so that the load needs no tokens.
+
+use crate::cluster::{Cluster, Release, SERVERS};
+use crate::load::Load;
+use crate::new_feature::{OLD_CLIENT, assert_data_is_refused};
+use crate::rolling::{assert_keys, exchange};
+use crate::support::eventually;
+use crate::support::machine::{Machine, PATIENCE};
+
+const ACLS: [&str; 2] = ["-hcl", "acl { enabled = true }"];
+/// The client that is upgraded. Like the old client, it has no `acl` block.
+const NEW_CLIENT: usize = 3;
+
+/// Whether an agent enforces ACLs. Even under `allow`, a request without a token may not list tokens.
+fn enforces(machine: &Machine) -> bool {
+    let (status, body) = machine.read("/v1/acl/tokens");
+    assert!(matches!(status, 401 | 403), "{}: {status}: {}", machine.name, String::from_utf8_lossy(&body));
+    status == 403
+}
+
+/// Restarts the servers of the old release with ACLs.
+fn enable_acls(cluster: &mut Cluster, load: &Load) {
+    for number in 0..SERVERS {
+        cluster.machines[number].append_flags(&ACLS);
+        exchange(cluster, load, number, Release::Old);
+    }
+}
+
+/// Waits until `status` prints a warning with `text` that lists exactly these members.
+fn assert_named(machine: &Machine, text: &str, names: &str) {
+    eventually(PATIENCE, &format!("`status` says that {names} {text}"), || {
+        let (_, report, _) = machine.command(&["status"]);
+        report.lines().any(|line| line.contains(text) && line.ends_with(&format!(": {names}"))).then_some(())
+    });
+}
+
+/// The scenario of [`crate::new_feature`] for an upgrade from release 0.2.
+pub(crate) fn the_policy_waits_for_the_last_old_server(cluster: &mut Cluster, load: &Load) {
+    enable_acls(cluster, load);
+    exchange(cluster, load, NEW_CLIENT, Release::New);
+    assert_named(&cluster.machines[NEW_CLIENT], "may be open", "m1, m2, m3, m5");
+    assert_named(&cluster.machines[NEW_CLIENT], "are open", "m4");
+    for number in [0, 1] {
+        exchange(cluster, load, number, Release::New);
+    }
+    assert!(
+        !enforces(&cluster.machines[NEW_CLIENT]),
+        "with an old server, an agent follows its own configuration"
+    );
+
+    exchange(cluster, load, 2, Release::New);
+    eventually(PATIENCE, "the client enforces the policy", || {
+        enforces(&cluster.machines[NEW_CLIENT]).then_some(())
+    });
+    eventually(PATIENCE, "the leader writes the policy", || {
+        cluster
+            .machines
+            .iter()
+            .any(|machine| machine.log().contains("all servers agree on the ACL policy"))
+            .then_some(())
+    });
+    assert!(!enforces(&cluster.machines[OLD_CLIENT]));
+    assert_named(&cluster.machines[0], "may be open", "m5");
+    load.wait_until_served();
+    assert_data_is_refused(cluster, load, 0);
+}
+
+#[test]
+fn an_upgrade_can_be_undone_while_every_member_has_its_own_acl_block() {
+    let mut cluster = Cluster::formed(0, Release::Old);
+    let load = Load::on(&cluster);
+    enable_acls(&mut cluster, &load);
+    for release in [Release::New, Release::Old] {
+        for number in 0..SERVERS {
+            exchange(&mut cluster, &load, number, release);
+        }
+    }
+    let acknowledged = load.end();
+    assert_keys(&cluster, &acknowledged);
+}
