@@ -26,6 +26,7 @@ pub(crate) fn url(address: Ipv4Addr) -> String {
 }
 
 /// Opens a new connection.
+#[allow(clippy::disallowed_methods, reason = "the URL has an IP address, so nothing is resolved")]
 pub(crate) async fn connect(address: Ipv4Addr) -> Result<Connection> {
     Ok(Connection::connect([url(address)], None).await?)
 }

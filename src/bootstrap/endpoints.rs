@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::select_ok;
 
+use crate::host::names;
+
 /// What is said when most of etcd's members are down: nothing can be read or written then.
 pub(super) const NO_QUORUM: &str = "etcd has no quorum";
 /// How long an endpoint may take to accept a connection before the next one is tried too.
@@ -55,7 +57,7 @@ impl Endpoints {
             let position = (first + turn) % count;
             Box::pin(async move {
                 tokio::time::sleep(HEAD_START * wait).await;
-                tokio::net::TcpStream::connect(host(&self.urls[position])).await.map(|_| position)
+                names::connect(host(&self.urls[position])).await.map(|_| position)
             })
         });
         if let Ok(Ok((position, _))) = tokio::time::timeout(SEARCH_DEADLINE, select_ok(attempts)).await {

@@ -3,7 +3,6 @@
 //! The order matters: what could keep the machine in its cluster, or its containers from resolving names, is an error before
 //! anything is deleted. Every step can be repeated.
 
-use std::net::ToSocketAddrs as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use crate::agent::reset_data;
 use crate::client::{Address, Client};
 use crate::fleet::cluster_key::KEY_FILE;
 use crate::hint::{WithHint as _, causes, fault};
+use crate::host::names;
 use crate::host::{interfaces, machine_id, program, unit_files};
 use crate::model::doctor::cluster::Disagreement;
 use crate::model::doctor::command_line::variable;
@@ -224,9 +224,11 @@ fn agent_address() -> Option<String> {
 /// Whether an agent's address is one of this machine's.
 fn is_here(address: &Address) -> bool {
     let (Address::Http { host, port } | Address::Https { host, port }) = address else { return true };
-    let Ok(mut found) = (host.trim_matches(['[', ']']), *port).to_socket_addrs() else { return false };
+    let Ok(found) = names::resolve_blocking(host, *port) else { return false };
     let own = interfaces::addresses().unwrap_or_default();
-    found.all(|found| found.ip().is_loopback() || own.iter().any(|(_, address)| *address == found.ip()))
+    found
+        .iter()
+        .all(|found| found.ip().is_loopback() || own.iter().any(|(_, address)| *address == found.ip()))
 }
 
 fn tell_to_forget(output: &mut Output) {

@@ -9,7 +9,6 @@ mod stream;
 mod types;
 
 use std::collections::BTreeMap;
-use std::net::ToSocketAddrs as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +19,7 @@ use reqwest::Method;
 use reqwest::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderValue};
 use serde::de::DeserializeOwned;
 
+use crate::host::names;
 use crate::host::tls::{self, Trust};
 use crate::model::acl::Secret;
 
@@ -213,7 +213,7 @@ impl Client {
             value.set_sensitive(true);
             headers.insert(TOKEN_HEADER, value);
         }
-        let mut builder = reqwest::Client::builder()
+        let mut builder = names::http_client()
             .tls_backend_preconfigured(tls)
             .default_headers(headers)
             .no_proxy()
@@ -224,8 +224,8 @@ impl Client {
         }
         let mut base = address.base_url();
         if let (Address::Https { host, port }, Some(name)) = (&address, name) {
-            let found = (host.trim_matches(['[', ']']), *port).to_socket_addrs();
-            let found: Vec<_> = found.map_err(|error| ClientError::Lookup(host.clone(), error))?.collect();
+            let found = names::resolve_blocking(host, *port);
+            let found = found.map_err(|error| ClientError::Lookup(host.clone(), error))?;
             builder = builder.resolve_to_addrs(name, &found);
             base = format!("https://{name}:{port}");
         }

@@ -1,7 +1,7 @@
 //! What carries an SSH connection: TCP, another machine (`ProxyJump`), or a command (`ProxyCommand`).
 
 use std::io::{Read as _, Write as _};
-use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs as _};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
@@ -16,6 +16,7 @@ use ssh2::Channel;
 use super::remote::{Unblocked, directions, ready};
 use super::{Connection, Settings};
 use crate::hint::{WithHint as _, fault};
+use crate::host::names;
 use crate::model::fleet::route::{Route, Via};
 
 /// Idle time after which the kernel sends keep-alive probes.
@@ -173,8 +174,7 @@ fn carry(jump: &Connection, mut channel: Channel, mut stream: UnixStream) -> any
 }
 
 fn connect(host: &str, port: u16, timeout: Duration) -> anyhow::Result<(TcpStream, SocketAddr)> {
-    let addresses = (host, port)
-        .to_socket_addrs()
+    let addresses = names::resolve_blocking(host, port)
         .with_context(|| format!("cannot resolve `{host}`"))
         .hint("check the name, or use an IP address")?;
     let mut last = None;

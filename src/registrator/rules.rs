@@ -1,10 +1,11 @@
 //! The rules by which containers become services: from the registrator's settings, and from where this machine is.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use super::Settings;
 use super::engine::{Engine, Identity};
 use super::registry::Registry;
+use crate::host::names;
 use crate::model::registration::{Rules, Survey};
 
 /// The rules without this machine's address, which may change.
@@ -40,8 +41,8 @@ pub(super) async fn machine_address(
     if let Some(address) = of_agent.filter(is_useful) {
         return Ok(Some(address.to_string()));
     }
-    let of_hostname = match tokio::net::lookup_host((hostname, 0)).await {
-        Ok(mut found) => found.find(|found| is_useful(&found.ip())).map(|found| found.ip()),
+    let of_hostname = match names::resolve(hostname, 0).await {
+        Ok(found) => found.iter().map(SocketAddr::ip).find(is_useful),
         Err(error) => {
             tracing::debug!("{hostname} does not resolve: {error}");
             None

@@ -66,15 +66,43 @@ const AGENT_PARTS: &[&str] =
 
 /// Crates and calls, with the only places that may use them.
 const PLACES: &[(&str, &[&str])] = &[
-    ("bollard", &["src/registrator/docker.rs", "src/registrator/docker/", "src/agent/checks/docker.rs"]),
+    (
+        "bollard",
+        &[
+            "src/registrator/docker.rs",
+            "src/registrator/docker/",
+            "src/agent/checks/docker.rs",
+            "src/host/docker_client.rs",
+        ],
+    ),
     ("etcd_client", &["src/bootstrap/etcd_v3/"]),
     ("openraft::", &["src/agent/consensus/"]),
-    ("hickory_", &["src/agent/dns/"]),
+    ("hickory_", &["src/agent/dns/", "src/host/names/"]),
+    // Given a string, these sockets call `getaddrinfo`, and clippy cannot forbid only that. The listed places pass IP addresses.
+    ("TcpStream::connect(", &["src/host/names/", "src/agent/checks/dial.rs", "src/agent/dns/forward.rs"]),
+    ("TcpListener::bind(", &["src/agent/http/listeners.rs", "src/provision_server/server.rs", "src/proxy/"]),
+    (
+        "UdpSocket::bind(",
+        &[
+            "src/host/",
+            "src/agent/checks/udp.rs",
+            "src/agent/dns/forward.rs",
+            "src/agent/telemetry/push.rs",
+            "src/cli/up/dns_probe.rs",
+            "src/resolved/probe.rs",
+        ],
+    ),
     ("ssh2::", &["src/fleet/"]),
     ("tera::", &["crates/model/src/provision/render.rs", "crates/model/src/template/native/"]),
     (
         "reqwest",
-        &["src/client/", "src/bootstrap/etcd_v2/", "src/agent/checks/http.rs", "src/agent/watches/post.rs"],
+        &[
+            "src/client/",
+            "src/bootstrap/etcd_v2/",
+            "src/agent/checks/http.rs",
+            "src/agent/watches/post.rs",
+            "src/host/names/",
+        ],
     ),
     ("clap::", &["src/cli/"]),
     ("hyper::", &["src/agent/http/", "src/provision_server/"]),
@@ -117,7 +145,7 @@ fn forbidden_imports_are_reported_with_file_and_line() {
         violations(Path::new("src/registrator/mod.rs"), heavy),
         [
             "src/registrator/mod.rs:1: `bollard` belongs to src/registrator/docker.rs, src/registrator/docker/, \
-          src/agent/checks/docker.rs"
+          src/agent/checks/docker.rs, src/host/docker_client.rs"
         ]
     );
 }

@@ -25,6 +25,7 @@ mod faults;
 mod fleet;
 mod formats;
 mod gossip_key;
+mod host_names;
 mod http;
 mod http_rules;
 mod https;

@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{AgentTls, system_text};
+use crate::host::names;
 use crate::host::tls::{self, Trust};
 use crate::model::health::{Failure, ProbeTls, dial_failure};
 
@@ -111,11 +112,10 @@ pub(super) async fn resolve(network: &str, address: &str) -> Result<Vec<SocketAd
     if !has_port {
         return Err(dial_failure(network, address, &Failure::MissingPort));
     }
-    let found: Vec<SocketAddr> = match tokio::net::lookup_host(&*with_host(address)).await {
-        Ok(found) => found.collect(),
-        Err(_) => Vec::new(),
-    };
-    if found.is_empty() { Err(dial_failure(network, address, &Failure::NoSuchHost)) } else { Ok(found) }
+    names::resolve_address(&with_host(address)).await.map_err(|error| {
+        tracing::debug!("cannot resolve {address}: {error}");
+        dial_failure(network, address, &Failure::NoSuchHost)
+    })
 }
 
 /// On failure names the first address that was tried, since a host name may have several.

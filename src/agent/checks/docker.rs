@@ -9,9 +9,12 @@ use futures_util::StreamExt as _;
 use tokio::sync::OnceCell;
 
 use super::Finding;
+use crate::host::docker_client;
 use crate::model::catalog::Status;
 use crate::model::health::{Tail, exit_status, timed_out};
 
+const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
+const REQUEST_TIMEOUT_SECONDS: u64 = 120;
 /// Pause before the engine is asked again whether a command has ended: it says so a moment after the last output.
 const END_PAUSE: Duration = Duration::from_millis(20);
 
@@ -77,7 +80,8 @@ impl Engine {
 
 /// Connects to the engine that `DOCKER_HOST` names, or to this machine's.
 async fn open() -> Result<Docker, Error> {
-    Docker::connect_with_defaults()?.negotiate_version().await
+    let host = std::env::var("DOCKER_HOST").unwrap_or_else(|_| DEFAULT_HOST.to_owned());
+    docker_client::new(&host, REQUEST_TIMEOUT_SECONDS)?.negotiate_version().await
 }
 
 /// Waits for the end of a command; returns its exit code. The engine forgets it together with its container.

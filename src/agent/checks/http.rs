@@ -20,6 +20,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Finding;
 use super::dial::{Dialer, resolve, tls_failure};
+use crate::host::names;
 use crate::model::catalog::Status;
 use crate::model::health::{self, CheckKind, Failure, Tail, http_answer, http_failure, http_status};
 
@@ -132,7 +133,7 @@ impl HttpProbes {
 
 fn builder(dialer: &Dialer, (skip_verify, disable_redirects): Options) -> ClientBuilder {
     let redirects = if disable_redirects { Policy::none() } else { Policy::limited(REDIRECTS_MAX) };
-    Client::builder()
+    names::http_client()
         .tls_backend_preconfigured(dialer.tls(skip_verify))
         .redirect(redirects)
         .no_proxy()

@@ -1,13 +1,13 @@
 //! Settings of servers: how their cluster is founded, how dead ones are replaced, and when an agent leaves.
 
-use std::net::{IpAddr, ToSocketAddrs as _};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::bail;
 
 use super::Settings;
 use crate::hint::{WithHint as _, fault};
-use crate::host::interfaces;
+use crate::host::{interfaces, names};
 use crate::model::sync::servers::{Mode, SERVERS_MAX};
 use crate::tasks::StopRequest;
 
@@ -54,11 +54,12 @@ pub(super) fn is_named(
         if name.parse::<IpAddr>().is_ok_and(is_own) || name.eq_ignore_ascii_case(hostname) {
             found = true;
         } else if name.parse::<IpAddr>().is_err() {
-            match (name.as_str(), 0).to_socket_addrs() {
+            match names::resolve_blocking(name, 0) {
                 // Debian's /etc/hosts maps the machine's own name to an address like 127.0.1.1, which no interface
                 // has.
-                Ok(mut addresses) => {
-                    found |= addresses.any(|address| is_own(address.ip()) || address.ip().is_loopback());
+                Ok(addresses) => {
+                    found |=
+                        addresses.iter().any(|address| is_own(address.ip()) || address.ip().is_loopback());
                 }
                 Err(error) => unknown.push((name, error)),
             }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 
 use crate::hint::WithHint as _;
+use crate::host::names;
 
 /// Longest wait for a name server.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,18 +26,15 @@ pub(super) async fn resolve(text: &str, default_port: u16) -> anyhow::Result<Vec
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
     }
-    let lookup = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, port)));
+    let lookup = tokio::time::timeout(LOOKUP_TIMEOUT, names::resolve(host, port));
     let found = lookup
         .await
         .map_err(|_| anyhow::anyhow!("no answer from the name server within {LOOKUP_TIMEOUT:?}"))
         .and_then(|found| found.map_err(anyhow::Error::from))
         .with_context(|| format!("cannot look up {host}"))?;
-    let mut addresses: Vec<SocketAddr> = found.take(ADDRESSES_PER_NAME_MAX).collect();
+    let mut addresses: Vec<SocketAddr> = found.into_iter().take(ADDRESSES_PER_NAME_MAX).collect();
     addresses.sort_unstable();
     addresses.dedup();
-    if addresses.is_empty() {
-        bail!("{host} has no address");
-    }
     Ok(addresses)
 }
 

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::{TcpStream, UdpSocket, lookup_host};
+use tokio::net::UdpSocket;
 
 use super::{Metrics, Settings};
+use crate::host::names;
 
 /// Longest datagram in bytes, so that no network has to divide it (go-metrics' number).
 const DATAGRAM_BYTES_MAX: usize = 1400;
@@ -40,7 +41,7 @@ async fn report(name: &str, address: &str, sending: impl Future<Output = anyhow:
 }
 
 async fn by_udp(address: &str, lines: &[String]) -> anyhow::Result<()> {
-    let to = lookup_host(address).await?.next().context("the name has no address")?;
+    let to = *names::resolve_address(address).await?.first().context("the name has no address")?;
     let any: SocketAddr =
         if to.is_ipv4() { ([0, 0, 0, 0], 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
     let socket = UdpSocket::bind(any).await?;
@@ -57,7 +58,7 @@ async fn by_udp(address: &str, lines: &[String]) -> anyhow::Result<()> {
 }
 
 async fn by_tcp(address: &str, lines: &[String]) -> anyhow::Result<()> {
-    let mut stream = TcpStream::connect(address).await?;
+    let mut stream = names::connect(address).await?;
     stream.write_all(lines.concat().as_bytes()).await?;
     stream.shutdown().await?;
     Ok(())

@@ -6,6 +6,7 @@ use reqwest::{Client, Method, Response, Url};
 
 use super::input;
 use crate::agent::config::PostSettings;
+use crate::host::names;
 use crate::host::tls::{self, Trust};
 use crate::model::watch::Change;
 
@@ -61,7 +62,7 @@ impl Post {
             "https" => Trust::Machine,
             _ => Trust::Nobody,
         };
-        let client = Client::builder()
+        let client = names::http_client()
             .tls_backend_preconfigured(tls::client(trust, None)?)
             .default_headers(headers)
             .no_proxy()

@@ -16,6 +16,7 @@ use crate::bootstrap::etcd::Tls;
 use crate::bootstrap::user::User;
 use crate::bootstrap::version::Version;
 use crate::hint::fault;
+use crate::host::names;
 use crate::host::tls::is_cause as is_about_tls;
 use crate::model::election::Revision;
 
@@ -73,7 +74,7 @@ impl Http {
         tls: Option<&Tls>,
         user: Option<User>,
     ) -> Result<Self> {
-        let client = reqwest::Client::builder()
+        let client = names::http_client()
             .tls_backend_preconfigured(tls_config(tls)?)
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())

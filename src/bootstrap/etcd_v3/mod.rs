@@ -1,6 +1,7 @@
 //! Claims in etcd through its v3 API: both keys of a claim are written in one transaction, under one lease. Only this
 //! folder uses the etcd client library.
 
+mod channel;
 mod plain;
 
 use std::future::Future;
@@ -22,6 +23,7 @@ use super::etcd::Tls;
 use super::keys::{Keys, Pair, view_of};
 use super::user::{User, explained};
 use crate::hint::fault;
+use crate::host::names;
 use crate::model::election::{Certificate, Revision, View};
 
 /// Timeout of a call to one endpoint. During an election, etcd answers within two election timeouts (2 s).
@@ -128,15 +130,15 @@ impl EtcdV3 {
         }
         self.endpoints.find().await;
         let position = self.endpoints.preferred();
-        let url = &self.endpoints.urls()[position..=position];
+        let url = &self.endpoints.urls()[position];
         let client = match &self.user {
-            None => Client::connect(url, Some(self.options.clone())).await?,
+            None => channel::connect(url, self.options.clone()).await?,
             Some(User { name, password }) => {
                 let options = self.options.clone().with_user(name, password);
-                match Client::connect(url, Some(options)).await {
+                match channel::connect(url, options).await {
                     // The same units work before users are switched on.
                     Err(error) if error.to_string().contains("authentication is not enabled") => {
-                        Client::connect(url, Some(self.options.clone())).await?
+                        channel::connect(url, self.options.clone()).await?
                     }
                     connected => connected?,
                 }
@@ -219,7 +221,7 @@ impl EtcdV3 {
     async fn unreachable(&self) -> Option<anyhow::Error> {
         let mut reasons = Vec::new();
         for endpoint in self.endpoints.urls() {
-            let connecting = tokio::net::TcpStream::connect(host(endpoint));
+            let connecting = names::connect(host(endpoint));
             match tokio::time::timeout(DIAGNOSIS_DEADLINE, connecting).await {
                 Ok(Ok(_)) => return None,
                 Ok(Err(error)) => reasons.push(format!("{endpoint}: {error}")),

@@ -16,18 +16,19 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use async_trait::async_trait;
+use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{ContainerInspectResponse, EventMessage};
 use bollard::query_parameters::{
     EventsOptionsBuilder, InspectContainerOptions, ListContainersOptionsBuilder,
 };
-use bollard::{API_DEFAULT_VERSION, Docker};
 use futures_util::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::engine::{Engine, Identity, Listing};
 use crate::hint::WithHint as _;
+use crate::host::docker_client;
 use crate::model::registration::facts::short_id;
 use crate::model::registration::{Facts, NetworkMode, State};
 use facts::{facts_of, is_id_of, names_of};
@@ -167,19 +168,16 @@ fn default_socket() -> PathBuf {
 
 /// Opens a connection and negotiates the API version.
 async fn open(host: &str) -> anyhow::Result<Docker> {
-    let docker = if let Some(path) = host.strip_prefix("unix://") {
-        Docker::connect_with_unix(path, ANSWER_SECONDS_MAX, API_DEFAULT_VERSION)?
-    } else if host.starts_with("tcp://") || host.starts_with("http://") {
+    if host.starts_with("tcp://") || host.starts_with("http://") {
         let wants_tls = std::env::var_os("DOCKER_TLS_VERIFY").is_some_and(|value| !value.is_empty());
         anyhow::ensure!(
             !wants_tls,
             "DOCKER_TLS_VERIFY is set, and TLS connections to Docker are not supported"
         );
-        Docker::connect_with_http(host, ANSWER_SECONDS_MAX, API_DEFAULT_VERSION)?
-    } else {
+    } else if !host.starts_with("unix://") {
         anyhow::bail!("use unix:///path/to/socket or tcp://host:port");
-    };
-    Ok(docker.negotiate_version().await?)
+    }
+    Ok(docker_client::new(host, ANSWER_SECONDS_MAX)?.negotiate_version().await?)
 }
 
 #[async_trait]

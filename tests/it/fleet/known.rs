@@ -4,7 +4,8 @@ use std::fs;
 use std::process::Command;
 
 use super::machine::{Machine, User};
-use crate::support::bare_command;
+use crate::support::etc::Etc;
+use crate::support::{bare_command, said};
 
 fn met() -> (User, Machine) {
     let user = User::new();
@@ -77,4 +78,18 @@ fn of_several_host_keys_the_known_one_is_requested() {
     let (code, _, stderr) =
         user.fleet(&["--known-hosts", &file, "--machines", &machine.spoken(), "list-machines"]);
     assert_eq!(code, 0, "{stderr}");
+}
+
+#[test]
+fn a_machine_is_reached_and_remembered_by_its_host_name() {
+    let user = User::new();
+    let machine = Machine::new("host-1").let_in(&user.key()).start();
+    let etc = Etc::new();
+    etc.write("hosts", &format!("{} host-1\n", machine.address.ip()));
+    let mut command = etc.command();
+    command.env("HOME", user.home.path());
+    command.args(["fleet", "--accept-new", "--machines", "root@host-1:2222", "list-machines"]);
+    let (code, _, stderr) = said(&command.output().unwrap());
+    assert_eq!(code, 0, "{stderr}");
+    assert!(fs::read_to_string(user.known_hosts()).unwrap().starts_with("[host-1]:2222 "));
 }

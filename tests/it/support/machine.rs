@@ -76,6 +76,12 @@ impl Machine {
         }
     }
 
+    /// Makes the machine start through the command `launcher`.
+    pub(crate) fn launched_by(mut self, launcher: Vec<String>) -> Self {
+        self.launcher = launcher;
+        self
+    }
+
     /// The data directory.
     pub(crate) fn data(&self) -> PathBuf {
         self.folder.path().join("data")
