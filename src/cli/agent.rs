@@ -9,8 +9,8 @@ use super::arguments::path_or_nothing;
 use super::consul_flags::ConsulFlags;
 use super::{EXIT_FINE, Output, Usage, block_on, settings_file, signals};
 use crate::agent::config::{
-    Dialect, EncryptFragment, Fragment, GivenKey, HttpFragment, LogFragment, Settings, Source, parse_file,
-    read_paths,
+    ConsulImage, Dialect, EncryptFragment, Fragment, GivenKey, HttpFragment, LogFragment, Settings, Source,
+    parse_file, read_paths,
 };
 use crate::agent::{Agent, Birth};
 use crate::hint::advise_if_none;
@@ -273,10 +273,18 @@ impl Args {
         let folders = self.config_dir.iter().filter(|folder| !folder.as_os_str().is_empty());
         let paths: Vec<PathBuf> = self.config_file.iter().chain(folders).cloned().collect();
         let read = || {
-            let mut merged = read_paths(&paths, self.config_format.map(Dialect::from))?;
+            let dialect = self.config_format.map(Dialect::from);
+            let mut hcl = Fragment::default();
             for text in &self.hcl {
-                merged = merged.merge(parse_file("-hcl", Dialect::Hcl, text)?);
+                hcl = hcl.merge(parse_file("-hcl", Dialect::Hcl, text)?);
             }
+            let merged = match ConsulImage::detect()? {
+                Some(image) => {
+                    let has_data_flag = self.data_dir.is_some() || decided.data_dir.is_some();
+                    image.read(&paths, dialect, hcl, has_data_flag)?
+                }
+                None => read_paths(&paths, dialect)?.merge(hcl),
+            };
             let of_machine = self.settings.as_deref().map(settings_file::for_agent).transpose()?;
             let merged = merged.merge(self.fragment()?).merge(of_machine.unwrap_or_default()).merge(decided);
             Settings::check(merged, &crate::host::name()?)

@@ -5,12 +5,13 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use corediscover::host::files::{MODE_PUBLIC, write_atomic};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::support::docker::{Container, docker, unique_name};
-use crate::support::eventually;
 use crate::support::machine::{PATIENCE, request};
+use crate::support::{eventually, said};
 
 /// The image under test.
 const IMAGE: &str = "corediscover:latest";
@@ -241,6 +242,110 @@ fn a_container_runs_an_agent_that_stops_properly_and_keeps_its_data() {
         let pairs = get(&again, "/v1/kv/kept?consistent")?;
         (pairs[0]["Value"] == "a2VwdA==").then_some(())
     });
+}
+
+const DENY: &str =
+    r#"{"acl": {"enabled": true, "default_policy": "deny", "tokens": {"initial_management": "s3cret"}}}"#;
+
+/// The `docker run` option that mounts a directory.
+fn mount(directory: &Path, at: &str) -> String {
+    format!("--volume={}:{at}", directory.display())
+}
+
+/// Stdout and stderr of a container.
+fn logs(container: &Container) -> String {
+    let (_, stdout, stderr) = said(&Command::new("docker").args(["logs", &container.name]).output().unwrap());
+    stdout + &stderr
+}
+
+/// Waits until the container's agent accepts a write with the management token, and checks that it refuses one without.
+#[track_caller]
+fn assert_denies_by_default(agent: &Container) {
+    let api = format!("{}:8500", address(agent, "bridge")).parse().unwrap();
+    let put = |path: &str| request(api, "PUT", path, b"kept").map(|response| response.0);
+    eventually(PATIENCE, "a key is written", || put("/v1/kv/a?token=s3cret").filter(|status| *status == 200));
+    assert_eq!(put("/v1/kv/a"), Some(403));
+    assert!(!logs(agent).contains("s3cret"), "{}", logs(agent));
+}
+
+#[test]
+fn the_directories_and_variables_of_consuls_image_are_used() {
+    let [config, data] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    for (name, content) in [
+        ("a.json", DENY),
+        (
+            "b.hcl",
+            "datacenter = \"early\"\nnode_name = \"early\"\nbind_addr = \"127.0.0.1\"\ndata_dir = \"/tmp\"",
+        ),
+        ("local.json", "left over and replaced by the variable"),
+        ("z.json", r#"{"node_name": "late"}"#),
+    ] {
+        write_atomic(&config.path().join(name), content.as_bytes(), MODE_PUBLIC).unwrap();
+    }
+    let options = [
+        &*mount(config.path(), "/consul/config:ro"),
+        &mount(data.path(), "/consul/data"),
+        r#"--env=CONSUL_LOCAL_CONFIG={"datacenter": "local", "node_name": "local"}"#,
+        "--env=CONSUL_BIND_INTERFACE=eth0",
+        "--env=CONSUL_CLIENT_INTERFACE=eth0",
+    ];
+    let agent = start("consul", &options, &["agent", "-server", "-bootstrap"]);
+    assert_denies_by_default(&agent);
+    let own = address(&agent, "bridge");
+    let found = get(&own, "/v1/agent/self?token=s3cret").unwrap();
+    let found = [&found["Config"]["Datacenter"], &found["Config"]["NodeName"], &found["Member"]["Addr"]];
+    assert_eq!(found, ["local", "late", &own]);
+    assert!(data.path().join("raft").exists());
+    let on_loopback =
+        Command::new("docker").args(["exec", &agent.name, "consul", "members"]).output().unwrap();
+    assert!(said(&on_loopback).2.contains("127.0.0.1:8500"), "{on_loopback:?}");
+}
+
+#[test]
+fn state_in_data_is_kept_when_a_volume_at_consul_data_appears() {
+    let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (old_mount, new_mount) = (mount(old.path(), "/data"), mount(new.path(), "/consul/data"));
+    let acls = format!("--env=CONSUL_LOCAL_CONFIG={DENY}");
+    let arguments = ["agent", "-server", "-bootstrap", "-node", "one"];
+    let first = start("first", &[&old_mount, &acls], &arguments);
+    assert_denies_by_default(&first);
+    docker(&["stop", "-t", "60", &first.name]);
+    let second = start("second", &[&old_mount, &new_mount, &acls], &arguments);
+    let own = address(&second, "bridge");
+    eventually(PATIENCE, "the key is still there", || get(&own, "/v1/kv/a?consistent&token=s3cret"));
+    assert!(
+        logs(&second).contains("/consul/data is not used, because /data already holds"),
+        "{}",
+        logs(&second)
+    );
+    assert_eq!(std::fs::read_dir(new.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn a_bad_variable_of_consuls_image_stops_the_agent_without_showing_secrets() {
+    for (variable, cause) in [
+        (
+            format!("CONSUL_LOCAL_CONFIG={}", DENY.trim_end_matches('}')),
+            "failed to parse CONSUL_LOCAL_CONFIG",
+        ),
+        (
+            format!("CONSUL_LOCAL_CONFIG={}", DENY.replace("initial_", "wrong_")),
+            "acl.tokens.wrong_management",
+        ),
+        (r#"CONSUL_LOCAL_CONFIG={"encrypt": "s3cret"}"#.to_owned(), "encrypt"),
+        (
+            "CONSUL_BIND_INTERFACE=eth9".to_owned(),
+            "CONSUL_BIND_INTERFACE: the container has no interface `eth9`",
+        ),
+        ("CONSUL_CLIENT_INTERFACE=eth9".to_owned(), "CONSUL_CLIENT_INTERFACE: "),
+        ("CONSUL_CONFIG_DIR=/missing".to_owned(), "/missing"),
+    ] {
+        let agent = start("bad", &["--env", &variable], &["agent", "-server", "-bootstrap"]);
+        let state = || docker(&["inspect", "-f", "{{.State.Status}} {{.State.ExitCode}}", &agent.name]);
+        eventually(PATIENCE, &variable, || (state() == "exited 2").then_some(()));
+        let logs = logs(&agent);
+        assert!(logs.contains(cause) && !logs.contains("s3cret"), "{variable}: {logs}");
+    }
 }
 
 /// Types a line about the container `consul` at a terminal, where this container has the name. Returns the exit code and what is

@@ -26,12 +26,7 @@ pub fn read_paths(paths: &[PathBuf], dialect: Option<Dialect>) -> anyhow::Result
     for path in paths {
         if path.is_dir() {
             for file in files_of(path)? {
-                match reason_to_skip(&file, dialect) {
-                    None => merged = merged.merge(read_file(&file, dialect)?),
-                    // Editors and Kubernetes keep files of their own there.
-                    Some(_) if is_hidden(&file) || is_of_templates(&file) => {}
-                    Some(reason) => merged.warnings.push(format!("{} is not read: {reason}", file.display())),
-                }
+                merged = merged.merge(read_entry(&file, dialect)?);
             }
         } else {
             merged = merged.merge(read_file(path, dialect)?);
@@ -40,7 +35,20 @@ pub fn read_paths(paths: &[PathBuf], dialect: Option<Dialect>) -> anyhow::Result
     Ok(merged)
 }
 
-fn files_of(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+/// Reads one entry of a configuration directory, or skips it with a warning.
+pub(super) fn read_entry(file: &Path, dialect: Option<Dialect>) -> anyhow::Result<Fragment> {
+    match reason_to_skip(file, dialect) {
+        None => read_file(file, dialect),
+        // Editors and Kubernetes keep files of their own there.
+        Some(_) if is_hidden(file) || is_of_templates(file) => Ok(Fragment::default()),
+        Some(reason) => {
+            let warnings = vec![format!("{} is not read: {reason}", file.display())];
+            Ok(Fragment { warnings, ..Fragment::default() })
+        }
+    }
+}
+
+pub(super) fn files_of(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let read = || -> std::io::Result<Vec<PathBuf>> {
         std::fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path())).collect()
     };

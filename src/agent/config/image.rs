@@ -1,0 +1,156 @@
+//! The directories and variables of Consul's official container image, which our image supports too. That image has an
+//! entrypoint script that turns them into flags; ours has no shell.
+
+use std::env::{self, VarError};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+
+use super::dialect::Dialect;
+use super::file::parse_file;
+use super::fragment::Fragment;
+use super::paths::{files_of, read_entry, read_paths};
+use crate::hint::fault;
+use crate::host::interfaces;
+
+/// Our image sets this variable. Elsewhere the variables below have no effect, as with Consul's binary.
+const IN_IMAGE: &str = "COREDISCOVER_IN_IMAGE";
+const LOCAL_CONFIG: &str = "CONSUL_LOCAL_CONFIG";
+/// Consul's image writes `CONSUL_LOCAL_CONFIG` to this file, so the name decides its precedence among the files.
+const LOCAL_CONFIG_FILE: &str = "local.json";
+const OWN_CONFIG: &str = "/config";
+const OWN_DATA: &str = "/data";
+/// An agent has run in a data directory that has one of these entries.
+const STATE: [&str; 4] = ["agent.lock", "peers.json", "raft", "replica"];
+
+/// The settings that a container was given in the way of Consul's image.
+pub(crate) struct ConsulImage {
+    config_dir: Option<PathBuf>,
+    data_dir: Option<PathBuf>,
+    local_config: Option<String>,
+}
+
+impl ConsulImage {
+    /// Returns `None` outside of our image.
+    pub(crate) fn detect() -> anyhow::Result<Option<Self>> {
+        if variable(IN_IMAGE)?.is_none() {
+            return Ok(None);
+        }
+        Ok(Some(Self {
+            config_dir: directory("CONSUL_CONFIG_DIR", "/consul/config")?,
+            data_dir: directory("CONSUL_DATA_DIR", "/consul/data")?,
+            local_config: variable(LOCAL_CONFIG)?,
+        }))
+    }
+
+    /// Reads the configuration. Later sources override earlier ones: `/config`, Consul's directory, the other `paths`, `hcl`,
+    /// and then what Consul's entrypoint passes as flags. `has_data_flag` is true if `-data-dir` was given.
+    pub(crate) fn read(
+        &self,
+        paths: &[PathBuf],
+        dialect: Option<Dialect>,
+        hcl: Fragment,
+        has_data_flag: bool,
+    ) -> anyhow::Result<Fragment> {
+        let without_consul = read_paths(paths, dialect)?;
+        let previous_data = hcl.data_dir.clone().or_else(|| without_consul.data_dir.clone());
+        let mut merged = if self.config_dir.is_none() && self.local_config.is_none() {
+            without_consul
+        } else {
+            self.read_files(paths, dialect)?
+        }
+        .merge(hcl);
+        if !has_data_flag {
+            self.choose_data_dir(previous_data.unwrap_or_else(|| OWN_DATA.into()), &mut merged)?;
+        }
+        merged.bind_addr = interface_address("CONSUL_BIND_INTERFACE")?.or(merged.bind_addr);
+        merged.client_addr = interface_address("CONSUL_CLIENT_INTERFACE")?.or(merged.client_addr);
+        Ok(merged)
+    }
+
+    fn read_files(&self, paths: &[PathBuf], dialect: Option<Dialect>) -> anyhow::Result<Fragment> {
+        let (own, given): (Vec<PathBuf>, Vec<PathBuf>) =
+            paths.iter().cloned().partition(|path| path == Path::new(OWN_CONFIG));
+        // Command lines often name Consul's directory, or a file in it, once more. No file is read twice.
+        let position = given.iter().position(|path| Some(path) == self.config_dir.as_ref());
+        let (before, after) = position.map_or((&[][..], &given[..]), |at| (&given[..at], &given[at + 1..]));
+        let mut merged = read_paths(&own, dialect)?.merge(read_paths(before, dialect)?);
+        let mut local =
+            self.local_config.as_deref().map(|json| parse_file(LOCAL_CONFIG, Dialect::Json, json));
+        for file in self.config_dir.as_deref().map(files_of).transpose()?.unwrap_or_default() {
+            let name = file.file_name().unwrap_or_default();
+            if name >= LOCAL_CONFIG_FILE {
+                merged = merged.merge(local.take().transpose()?.unwrap_or_default());
+            }
+            let is_replaced = name == LOCAL_CONFIG_FILE && self.local_config.is_some();
+            if !is_replaced && !given.contains(&file) {
+                merged = merged.merge(read_entry(&file, dialect)?);
+            }
+        }
+        Ok(merged.merge(local.transpose()?.unwrap_or_default()).merge(read_paths(after, dialect)?))
+    }
+
+    /// `previous` is the data directory without Consul's sources. If it holds state, it stays in use: a server that moved to
+    /// an empty directory would lose its data.
+    fn choose_data_dir(&self, previous: PathBuf, merged: &mut Fragment) -> anyhow::Result<()> {
+        let wanted = self.data_dir.clone().or(merged.data_dir.take()).unwrap_or_else(|| previous.clone());
+        let keeps_previous = wanted != previous && has_state(&previous)?;
+        if keeps_previous {
+            let (previous, wanted) = (previous.display(), wanted.display());
+            merged.warnings.push(format!(
+                "{wanted} is not used, because {previous} already holds this agent's state; to change that, stop the \
+                 container and move the content of {previous} to {wanted}"
+            ));
+        }
+        merged.data_dir = Some(if keeps_previous { previous } else { wanted });
+        Ok(())
+    }
+}
+
+fn has_state(directory: &Path) -> anyhow::Result<bool> {
+    for name in STATE {
+        if exists(&directory.join(name))? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// A path that cannot be examined is an error: treating it as absent could start an agent without its ACLs or its data.
+fn exists(path: &Path) -> anyhow::Result<bool> {
+    match path.symlink_metadata() {
+        Ok(_) => Ok(true),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
+    }
+}
+
+/// Returns the directory that the variable names, or else `default` if it exists. Our image has no `/consul`, so it only
+/// exists where a user has mounted or copied something.
+fn directory(name: &str, default: &str) -> anyhow::Result<Option<PathBuf>> {
+    match variable(name)? {
+        Some(path) => Ok(Some(path.into())),
+        None => Ok(exists(Path::new(default))?.then(|| default.into())),
+    }
+}
+
+/// An empty variable counts as unset. Errors do not show the value, which may contain tokens.
+fn variable(name: &str) -> anyhow::Result<Option<String>> {
+    match env::var(name) {
+        Ok(value) => Ok(Some(value).filter(|value| !value.is_empty())),
+        Err(VarError::NotPresent) => Ok(None),
+        Err(VarError::NotUnicode(_)) => bail!("{name} is not valid UTF-8"),
+    }
+}
+
+/// Returns the first IPv4 address of the interface that the variable names.
+fn interface_address(name: &str) -> anyhow::Result<Option<String>> {
+    let Some(interface) = variable(name)? else { return Ok(None) };
+    let Some((address, _)) = interfaces::network(&interface)? else {
+        return Err(fault(
+            format!("{name}: the container has no interface `{interface}` with an IPv4 address"),
+            "`corediscover address` lists the interfaces and their addresses",
+        ));
+    };
+    Ok(Some(address.to_string()))
+}
