@@ -129,6 +129,8 @@ compile-it: build-tools | target/it
 
 node-image: test-tools
 	tests/cluster/node/build $(NODE_IMAGE)
+	@# Debian 13 has another glibc than the one that is linked into the binary.
+	tests/cluster/node/build $(NODE_IMAGE)-trixie trixie
 
 # Only the simulations. ARGS='--nocapture' and the environment (crates/histories/src/lib.rs) go through to them.
 simulate: build-tools | target/unit
@@ -169,10 +171,11 @@ fmt:
 # The library itself built as a program, in one piece and with glibc linked in: no dynamic library is needed where it runs. It
 # ends at a panic, so that nothing is unwound, which saves 4 MB; the tables stay for backtraces. Packed relocations save
 # 1.4 MB; glibc applies them from 2.36 on (Debian 12, Ubuntu 24.04). SSH needs OpenSSL's ciphers, but not its TLS: without the
-# start of that, 0.4 MB of it are left out.
+# start of that, 0.4 MB of it are left out. OpenSSL must not read the machine's openssl.cnf, which can make it load shared
+# libraries: the function that reads it is replaced by one that does nothing and returns a positive number, which means success.
 WHOLE := -- -C target-feature=+crt-static -C lto=fat -C panic=abort -C force-unwind-tables=yes \
   -C link-arg=-Wl,-z,pack-relative-relocs -C link-arg=-Wl,--icf=all \
-  -C link-arg=-Wl,--defsym=OPENSSL_init_ssl=OPENSSL_init_crypto
+  -C link-arg=-Wl,--defsym=OPENSSL_init_ssl=OPENSSL_init_crypto -C link-arg=-Wl,--defsym=CONF_modules_load_file_ex=OPENSSL_version_major
 
 release: build-tools
 	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.cargo/release-rustc $(RELEASE_BUILD) rustc --locked --release -p corediscover --lib --crate-type bin $(WHOLE)

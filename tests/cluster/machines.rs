@@ -15,8 +15,9 @@ use crate::docker::docker;
 use crate::shell::Shells;
 use crate::wait::eventually;
 
-/// The image built by `make node-image`.
-const IMAGE: &str = "corediscover-node";
+/// The images built by `make node-image`.
+const DEBIAN_12: &str = "corediscover-node";
+pub(crate) const DEBIAN_13: &str = "corediscover-node-trixie";
 /// The address of the machine's own Docker bridge, as on CoreOS; old user-data contains it.
 pub(crate) const BRIDGE: &str = "172.17.42.1";
 /// The settings of each machine's own Docker.
@@ -46,8 +47,6 @@ const RIGHTS: &[&str] = &[
     "--tmpfs=/run/lock",
     "--tmpfs=/tmp:exec",
 ];
-/// Docker options for the machine's `/usr`: the copy that all share, and a volume for its own changes. See `node/init`.
-const PROGRAMS: &[&str] = &["--volume=corediscover-node-usr:/.usr/shared:ro", "--volume=/.usr/own"];
 /// Timeout of a step on a busy host.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(4);
 /// Journal lines of a machine that are shown when a test fails.
@@ -118,14 +117,20 @@ pub(crate) struct Machine {
 impl Machine {
     /// Creates a blank machine that is off.
     pub(crate) fn blank(network: &Network, number: u8) -> Self {
+        Self::of_image(DEBIAN_12, network, number)
+    }
+
+    /// Like [`Machine::blank`], from the given image.
+    pub(crate) fn of_image(image: &str, network: &Network, number: u8) -> Self {
         let name = format!("host-{number}");
         let container = format!("{}-{name}", network.name);
         let address = network.address(number);
         let mut line = vec!["create", "--name", &container, "--hostname", &name, "--network", &network.name];
         line.extend(["--ip", &address]);
         line.extend(RIGHTS);
-        line.extend(PROGRAMS);
-        line.push(IMAGE);
+        // The machine's `/usr` is a copy that all machines share, and a volume for its own changes. See `node/init`.
+        let shared = format!("--volume={image}-usr:/.usr/shared:ro");
+        line.extend([&shared, "--volume=/.usr/own", image]);
         docker(&line);
         let machine = Self { name, address, container, shells: Shells::default() };
         let root = tempfile::tempdir().unwrap();

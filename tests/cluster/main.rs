@@ -5,6 +5,7 @@
 
 mod by_ignition;
 mod by_manual;
+mod debian_13;
 #[allow(dead_code, reason = "the other tests use the rest of it")]
 #[path = "../it/support/docker.rs"]
 mod docker;
