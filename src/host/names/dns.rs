@@ -91,7 +91,8 @@ async fn query(name: &Name, server: SocketAddr, configuration: &ResolvConf) -> O
     let failure = |error: NetError| match error {
         NetError::Dns(DnsError::NoRecordsFound(_)) => Failure::NotFound(server),
         NetError::Dns(DnsError::ResponseCode(code)) => Failure::Rejected(server, code.to_string()),
-        NetError::Io(error) => Failure::Unreachable(server, error.kind().to_string()),
+        // hickory reports a closed port and a missing route in this way.
+        NetError::NoConnections => Failure::Unreachable(server, "cannot connect".to_owned()),
         other => Failure::Unreachable(server, other.to_string()),
     };
     let resolver = resolver(server, configuration).map_err(failure)?;
