@@ -27,6 +27,7 @@ mod fleet;
 mod format_2;
 mod formats;
 mod gossip_key;
+mod host_names;
 mod http;
 mod http_rules;
 mod https;
