@@ -55,7 +55,7 @@ const NAMED_COMMANDS: [(&str, &str); 2] = [("registrator", "registrator"), ("con
 /// that other command stays as it is.
 const RUNNING_COMMANDS: &[(&str, &[&str])] = &[
     ("exec", &["shell", "stale", "verbose"]),
-    ("lock", &["child-exit-code", "end-with-parent", "pass-stdin", "shell", "stale", "verbose"]),
+    ("lock", &["child-exit-code", "end-with-parent", "guard", "pass-stdin", "shell", "stale", "verbose"]),
     ("watch", &["shell", "stale"]),
 ];
 

@@ -1,20 +1,25 @@
-//! Runs the commands that people give: handlers of watches, and what runs under a lock.
+//! Runs the commands that users configure: checks, watch handlers, template commands, and commands under a lock.
 //!
-//! Each command has a process group of its own, so that signals also reach what a shell has started.
+//! Signals, timeouts and stops apply to all processes of a command, not only to the shell that has started them.
 
 use std::ffi::OsStr;
 use std::fmt;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::pin::pin;
-use std::process::{ExitStatus, Stdio};
+use std::process::{ExitStatus, Output, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use parking_lot::Mutex;
+use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::clear_ambient_capability_set;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
 
-use super::runtime;
+use super::guard::Guard;
+use super::process_tree::ProcessTree;
+pub use super::shell::Signals;
+use super::{runtime, shell};
 
 /// The shell, unless `SHELL` names another one.
 const SHELL: &str = "/bin/sh";
@@ -51,14 +56,20 @@ impl Line {
         Self::Shell { shell: shell.to_owned(), script: script.into() }
     }
 
-    /// The command, which is not started yet.
+    /// Builds the command, which inherits our `PATH`. Plain words are started without a shell.
     pub fn command(&self) -> std::process::Command {
+        self.command_with(std::env::var_os("PATH").as_deref(), Signals::default())
+    }
+
+    /// Whether a shell may stay the parent of the command's programs. `path` is the `PATH` that the command will have.
+    pub fn keeps_shell(&self, path: Option<&OsStr>) -> bool {
+        matches!(self, Self::Shell { shell, script } if shell::stays(shell, script, path))
+    }
+
+    /// Builds a command that will have `path` as its `PATH`, and that may be sent `signals`.
+    pub fn command_with(&self, path: Option<&OsStr>, signals: Signals<'_>) -> std::process::Command {
         match self {
-            Self::Shell { shell, script } => {
-                let mut command = std::process::Command::new(shell);
-                command.args(["-c", script]);
-                command
-            }
+            Self::Shell { shell, script } => shell::command(shell, script, path, signals),
             Self::Program(words) => {
                 let mut command = std::process::Command::new(words.first().map_or("", String::as_str));
                 command.args(words.iter().skip(1));
@@ -81,9 +92,11 @@ impl fmt::Display for Line {
 #[derive(Debug)]
 pub struct Handler {
     child: Child,
-    /// Absent once it has ended.
-    pid: Option<Pid>,
-    has_group: bool,
+    /// `None` once the command is over. Processes that it leaves in the background on a normal exit keep running.
+    tree: Mutex<Option<ProcessTree>>,
+    /// Whether the command has been sent SIGTERM.
+    is_terminating: AtomicBool,
+    guard: Option<Guard>,
 }
 
 impl Handler {
@@ -91,24 +104,54 @@ impl Handler {
     ///
     /// # Errors
     /// The operating system's error.
-    pub fn start(mut command: std::process::Command) -> std::io::Result<Self> {
-        command.process_group(0);
-        Self::spawn(command, true)
+    pub fn start(command: std::process::Command) -> std::io::Result<Self> {
+        Self::spawn(command, ProcessTree::default(), true)
     }
 
-    /// Starts a command in the group of this process: only there may it read from the terminal. Signals reach the command
-    /// alone.
+    /// Starts a command in the group of this process: only there may it read from the terminal.
     ///
     /// # Errors
     /// The operating system's error.
-    pub fn start_at_terminal(command: std::process::Command) -> std::io::Result<Self> {
-        Self::spawn(command, false)
+    pub fn start_at_terminal(mut command: std::process::Command) -> std::io::Result<Self> {
+        let tree = ProcessTree::marked(&mut command);
+        Self::spawn(command, tree, false)
     }
 
-    fn spawn(command: std::process::Command, has_group: bool) -> std::io::Result<Self> {
+    /// Starts a command that is stopped even if this process is killed. `guard` is a command that calls
+    /// [`guard::run`](super::guard::run).
+    ///
+    /// # Errors
+    /// The operating system's error.
+    pub fn start_guarded(
+        mut command: std::process::Command,
+        guard: std::process::Command,
+        at_terminal: bool,
+    ) -> std::io::Result<Self> {
+        let tree = ProcessTree::marked(&mut command);
+        let mut guard = Guard::start(guard)?;
+        // With the marker, the guard finds the command even if we are killed before we can send its PID.
+        guard.watch(&tree)?;
+        let mut handler = Self::spawn(command, tree, !at_terminal)?;
+        if let Some(tree) = handler.tree.get_mut() {
+            guard.watch(tree)?;
+        }
+        handler.guard = Some(guard);
+        Ok(handler)
+    }
+
+    fn spawn(
+        mut command: std::process::Command,
+        mut tree: ProcessTree,
+        has_group: bool,
+    ) -> std::io::Result<Self> {
+        if has_group {
+            command.process_group(0);
+        }
         let child = Command::from(command).kill_on_drop(true).spawn()?;
-        let pid = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
-        Ok(Self { child, pid, has_group })
+        if let Some(pid) = pid(&child) {
+            tree.started(pid, has_group);
+        }
+        Ok(Self { child, tree: Mutex::new(Some(tree)), is_terminating: AtomicBool::new(false), guard: None })
     }
 
     /// Gives it its input, and waits for its end. What it does not read is dropped.
@@ -124,66 +167,99 @@ impl Handler {
             }
         });
         let mut is_fed = false;
-        let ended = loop {
+        loop {
             tokio::select! {
                 // Something that it left in the background may keep the input open for ever.
-                ended = self.child.wait() => break ended,
+                ended = self.wait() => return ended,
                 () = &mut feeding, if !is_fed => is_fed = true,
             }
-        };
-        self.pid = None;
-        ended
+        }
     }
 
-    /// Waits for its end.
+    /// Waits until the first process has exited. If that was caused by a signal, the other processes still belong to the
+    /// command: [`Handler::end`] stops them, and dropping the handler kills them.
     ///
     /// # Errors
     /// The operating system's error.
     pub async fn wait(&mut self) -> std::io::Result<ExitStatus> {
-        let ended = self.child.wait().await;
-        self.pid = None;
-        ended
+        let status = self.child.wait().await?;
+        if status.signal().is_none() && !*self.is_terminating.get_mut() {
+            *self.tree.get_mut() = None;
+        }
+        Ok(status)
     }
 
-    /// Sends it a signal; does nothing if it has ended.
+    /// Sends a signal to all processes of the command; does nothing if the command is over.
     pub fn signal(&self, signal: Signal) {
-        if let Some(pid) = self.pid {
-            self.send(pid, signal);
+        self.is_terminating.fetch_or(signal == Signal::TERM, Ordering::Relaxed);
+        if let Some(tree) = &mut *self.tree.lock() {
+            tree.signal(signal, pid(&self.child));
         }
     }
 
-    fn send(&self, pid: Pid, signal: Signal) {
-        let sent = if self.has_group { kill_process_group(pid, signal) } else { kill_process(pid, signal) };
-        if let Err(error) = sent {
+    /// Sends a signal to the first process only, so that a reload does not kill a server's workers.
+    pub fn signal_program(&self, signal: Signal) {
+        if let Some(Err(error)) = pid(&self.child).map(|pid| kill_process(pid, signal)) {
             tracing::debug!("the signal did not reach the command: {error}");
         }
     }
 
-    /// Asks it to end, and after a pause kills it with all that it has started.
-    pub async fn end(&mut self, signal: Signal, grace: Duration) {
-        let Some(pid) = self.pid else { return };
-        self.send(pid, signal);
-        let asked = tokio::time::timeout(grace, self.child.wait()).await;
-        // The group may have members that outlive its first one.
-        if asked.is_err() || self.has_group {
-            self.send(pid, Signal::KILL);
+    /// Sends `signal` to all processes of the command, waits until they have exited, and kills them after `grace`.
+    pub async fn end(&mut self, mut signal: Signal, grace: Duration) {
+        if self.child.id().is_none() && *self.is_terminating.get_mut() {
+            // The remaining processes are already shutting down, and many programs abort that at a second signal.
+            signal = Signal::TERM;
+        } else {
+            self.signal(signal);
         }
-        if asked.is_err()
-            && let Err(error) = self.child.wait().await
-        {
-            tracing::debug!("the command's end was not seen: {error}");
+        let Some(tree) = self.tree.get_mut() else { return };
+        let exited = async {
+            drop(self.child.wait().await);
+            tree.exited(signal).await;
+        };
+        if tokio::time::timeout(grace, exited).await.is_err() {
+            tracing::debug!("the command is killed, because it is still running after {grace:?}");
         }
-        self.pid = None;
+        tree.kill_and_wait().await;
+        // This fails if the first process has been reaped above.
+        drop(self.child.kill().await);
+        *self.tree.get_mut() = None;
     }
 }
 
 impl Drop for Handler {
     /// When nobody waits for it any more, such as when the agent stops, all that it has started ends too.
     fn drop(&mut self) {
-        if self.has_group {
-            self.signal(Signal::KILL);
+        if let Some(tree) = self.tree.get_mut() {
+            tree.kill();
         }
     }
+}
+
+/// `None` once the child has been reaped.
+fn pid(child: &Child) -> Option<Pid> {
+    Pid::from_raw(i32::try_from(child.id()?).ok()?)
+}
+
+/// Runs a command without input and collects its output. Dropping the future kills all processes of the command.
+///
+/// # Errors
+/// The operating system's error.
+pub async fn output(mut command: std::process::Command) -> std::io::Result<Output> {
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    // In our process group, Ctrl-C reaches it too.
+    let mut handler = Handler::start_at_terminal(command)?;
+    let (stdout, stderr) = (read_all(handler.child.stdout.take()), read_all(handler.child.stderr.take()));
+    let (stdout, stderr) = tokio::try_join!(stdout, stderr)?;
+    Ok(Output { status: handler.wait().await?, stdout, stderr })
+}
+
+async fn read_all(pipe: Option<impl AsyncRead + Unpin>) -> std::io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if let Some(mut pipe) = pipe {
+        pipe.read_to_end(&mut bytes).await?;
+    }
+    Ok(bytes)
 }
 
 /// Starts a command as [`Handler::start`] does, without the capabilities of this process. They are those of the thread that
@@ -251,7 +327,7 @@ mod tests {
 
     use rustix::process::Signal;
 
-    use super::{Handler, Line, failure, with_input};
+    use super::{Handler, Line, failure, output, with_input};
 
     #[tokio::test]
     async fn a_command_reads_its_input_and_tells_how_it_ended() {
@@ -268,6 +344,39 @@ mod tests {
         }
         assert_eq!(failure(ExitStatus::from_raw(15)).unwrap(), "signal: terminated");
         assert!(Handler::start(Line::Program(vec!["/no/such/program".to_owned()]).command()).is_err());
+    }
+
+    #[tokio::test]
+    async fn cancelling_a_command_kills_processes_outside_its_group() {
+        for has_group in [true, false] {
+            let directory = tempfile::tempdir().unwrap();
+            let file = directory.path().join("pid");
+            // `timeout` moves to a process group of its own.
+            let script = format!("timeout 600 sh -c 'echo $$ > {}; exec sleep 600'; true", file.display());
+            let command = Line::script(script).command();
+            let running = async {
+                if has_group {
+                    Handler::start(command).unwrap().wait().await.unwrap();
+                } else {
+                    output(command).await.unwrap();
+                }
+            };
+            let read_pid = || std::fs::read_to_string(&file).unwrap_or_default();
+            tokio::select! {
+                () = running => panic!("the command has exited by itself"),
+                () = until(|| read_pid().ends_with('\n')) => {}
+            }
+            // The link cannot be read for a zombie either.
+            until(|| std::fs::read_link(format!("/proc/{}/exe", read_pid().trim())).is_err()).await;
+        }
+    }
+
+    async fn until(condition: impl Fn() -> bool) {
+        let deadline = Instant::now() + Duration::from_mins(1);
+        while !condition() {
+            assert!(Instant::now() < deadline, "the condition was not met in time");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
     }
 
     #[tokio::test]

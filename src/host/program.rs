@@ -1,11 +1,11 @@
 //! Runs programs and blocking calls with a timeout.
 
-use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use tokio::sync::oneshot;
 
+use super::handler;
 use crate::model::fleet::shell::quote;
 
 /// The kernel appends this to the path of a program that was replaced while it runs, as an upgrade does.
@@ -18,16 +18,15 @@ pub fn own_path() -> String {
     path.unwrap_or_else(|| "corediscover".to_owned())
 }
 
-/// Runs a program and returns its output. After `deadline` the program is killed.
+/// Runs a program and returns its output. After `deadline` the program is killed, with all that it has started.
 ///
 /// # Errors
 /// If it fails; names the program, its arguments and its error output.
 pub async fn run(program: &str, arguments: &[&str], deadline: Duration) -> anyhow::Result<String> {
-    let mut command = tokio::process::Command::new(program);
+    let mut command = std::process::Command::new(program);
     // English messages without colours.
-    command.args(arguments).env("LC_ALL", "C").env("SYSTEMD_COLORS", "0").stdin(Stdio::null());
-    let running = command.kill_on_drop(true).output();
-    let output = tokio::time::timeout(deadline, running)
+    command.args(arguments).env("LC_ALL", "C").env("SYSTEMD_COLORS", "0");
+    let output = tokio::time::timeout(deadline, handler::output(command))
         .await
         .with_context(|| format!("`{program} {}` takes longer than {deadline:?}", arguments.join(" ")))?
         .with_context(|| format!("cannot start {program}"))?;

@@ -1,6 +1,6 @@
 //! Commands that people give, with a limit to their time and the environment that is meant for them.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail};
 use rustix::process::Signal;
 use tokio::time::timeout;
 
-use crate::host::handler::{self, GRACE, Handler, Line};
+use crate::host::handler::{self, GRACE, Handler, Line, Signals};
 use crate::model::fleet::requirements::glob;
 use crate::model::fleet::shell::quote;
 
@@ -63,7 +63,7 @@ impl Command {
     /// # Errors
     /// How it failed.
     pub(super) async fn run(&self, variables: &[(String, String)]) -> anyhow::Result<()> {
-        let mut command = self.line.command();
+        let mut command = self.line.command_with(self.environment.path().as_deref(), Signals::default());
         command.stdin(Stdio::null());
         self.environment.give(&mut command, variables);
         if self.time_max.is_zero() {
@@ -75,6 +75,8 @@ impl Command {
             running.end(Signal::TERM, GRACE).await;
             bail!("it took longer than {:?} and was ended", self.time_max);
         };
+        // If a signal has killed the shell, its programs may still be running.
+        running.end(Signal::TERM, GRACE).await;
         match handler::failure(ended?) {
             Some(failure) => bail!(failure),
             None => Ok(()),
@@ -93,6 +95,14 @@ impl Environment {
         let seen = variables.iter().filter(|(name, _)| may_see(name));
         command.envs(seen.map(|(name, value)| (name, value)));
         command.envs(self.custom.iter().filter_map(|text| text.split_once('=')));
+    }
+
+    /// The `PATH` that a command gets.
+    pub fn path(&self) -> Option<OsString> {
+        let custom = self.custom.iter().rev().find_map(|text| text.strip_prefix("PATH="));
+        let inherited =
+            || std::env::var_os("PATH").filter(|_| !self.pristine && self.admits("PATH".as_ref()));
+        custom.map(OsString::from).or_else(inherited)
     }
 
     fn admits(&self, name: &OsStr) -> bool {

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,9 +68,9 @@ impl Facts for World {
 }
 
 async fn run(program: &str, arguments: &[String]) -> Result<Vec<u8>, String> {
-    let mut command = tokio::process::Command::new(program);
-    command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
-    let output = timeout(PLUGIN_TIME_MAX, command.output())
+    let mut command = std::process::Command::new(program);
+    command.args(arguments);
+    let output = timeout(PLUGIN_TIME_MAX, handler::output(command))
         .await
         .map_err(|_| format!("it took longer than {PLUGIN_TIME_MAX:?}"))?
         .map_err(|error| format!("it cannot be started: {error}"))?;

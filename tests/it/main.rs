@@ -9,6 +9,7 @@ mod bootstrap;
 mod checks;
 mod cli;
 mod cluster;
+mod commands;
 mod compatibility;
 mod consul_answers;
 mod consul_cli;

@@ -24,7 +24,8 @@ use super::signals::Passed;
 use super::watch::line;
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on};
 use crate::hint::{causes, fault};
-use crate::host::handler::{self, GRACE, Handler, Line};
+use crate::host::guard;
+use crate::host::handler::{self, GRACE, Handler, Line, Signals};
 use crate::model::duration;
 
 /// Exit code for a failed command with `-child-exit-code`.
@@ -37,11 +38,15 @@ const TOKEN_VARIABLE: &str = "COREDISCOVER_FENCING_TOKEN";
 const PASSED: [Signal; 6] =
     [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
 /// Those that ask both of them to end.
-const STOPPING: [Signal; 2] = [Signal::INT, Signal::TERM];
+const STOPPING: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::QUIT];
+/// Signals that are only forwarded to the command.
+const FORWARDED: [Signal; 3] = [Signal::HUP, Signal::USR1, Signal::USR2];
 /// Those that do not end the wait for the lock: they have a meaning for the command alone.
 const UNRELATED: [Signal; 2] = [Signal::USR1, Signal::USR2];
 /// This program, also after its file was replaced.
 const OWN_PROGRAM: &str = "/proc/self/exe";
+/// The guard's name in `ps`. It differs from ours, so that killing `lock` by name does not kill the guard too.
+const GUARD_NAME: &str = "command-guard";
 
 /// Arguments of `lock`.
 #[derive(clap::Args)]
@@ -75,6 +80,9 @@ pub(crate) struct Args {
     /// Become the command, which then ends with the parent process.
     #[arg(long, hide = true)]
     end_with_parent: bool,
+    /// Stop the command of the parent `lock` when that process dies.
+    #[arg(long, hide = true)]
+    guard: bool,
     /// The lock's key prefix, and the command.
     #[arg(value_name = "PREFIX COMMAND")]
     words: Vec<String>,
@@ -94,6 +102,10 @@ enum End {
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if args.end_with_parent {
         return become_command(&args.words);
+    }
+    if args.guard {
+        guard::run(GRACE)?;
+        return Ok(EXIT_FINE);
     }
     let mut refuse = |text: &str| {
         output.note(text);
@@ -249,7 +261,7 @@ async fn hold(
     told.detail("Starting handler");
     let mut child = match start(line, token, args.pass_stdin == Some(true)) {
         Ok(child) => child,
-        Err(error) => return End::Itself(Some(format!("Error starting handler: {error}"))),
+        Err(error) => return End::Itself(Some(format!("Error starting handler: {line}: {error}"))),
     };
     let mut lost = pin!(lost);
     loop {
@@ -260,14 +272,7 @@ async fn hold(
                 child.end(Signal::TERM, GRACE).await;
                 return End::Lost(error);
             }
-            ended = child.wait() => {
-                told.detail("Child terminated, releasing lock");
-                let failure = match ended {
-                    Ok(status) => handler::failure(status),
-                    Err(error) => Some(error.to_string()),
-                };
-                return End::Itself(failure.map(|failure| format!("Error running handler: {failure}")));
-            }
+            // Ctrl-C reaches the command too, and its exit is then no failure.
             signal = signals.next() => {
                 if STOPPING.contains(&signal) {
                     told.detail("Shutdown triggered, killing child");
@@ -275,6 +280,16 @@ async fn hold(
                     return End::Stopped;
                 }
                 child.signal(signal);
+            }
+            ended = child.wait() => {
+                // If a signal has killed a shell, its programs must not outlive the lock.
+                child.end(Signal::TERM, GRACE).await;
+                told.detail("Child terminated, releasing lock");
+                let failure = match ended {
+                    Ok(status) => handler::failure(status),
+                    Err(error) => Some(error.to_string()),
+                };
+                return End::Itself(failure.map(|failure| format!("Error running handler: {failure}")));
             }
         }
     }
@@ -293,15 +308,8 @@ pub(super) fn ending_with_us() -> Vec<String> {
 
 /// Starts the command, which ends with this process, because nobody would renew the session then.
 fn start(line: &Line, token: Option<u64>, passes_stdin: bool) -> std::io::Result<Handler> {
-    let direct = line.command();
-    let mut command = match ending_with_us().split_first() {
-        Some((program, words)) => {
-            let mut command = Command::new(program);
-            command.arg0(super::NAME).args(words).arg(direct.get_program()).args(direct.get_args());
-            command
-        }
-        None => direct,
-    };
+    let signals = Signals { stopping: &STOPPING, others: &FORWARDED };
+    let mut command = line.command_with(std::env::var_os("PATH").as_deref(), signals);
     command.env(HELD_VARIABLE, "true");
     match token {
         Some(token) => command.env(TOKEN_VARIABLE, token.to_string()),
@@ -310,10 +318,15 @@ fn start(line: &Line, token: Option<u64>, passes_stdin: bool) -> std::io::Result
     };
     if !passes_stdin {
         command.stdin(Stdio::null());
-    } else if std::io::stdin().is_terminal() {
-        return Handler::start_at_terminal(command);
     }
-    Handler::start(command)
+    let at_terminal = passes_stdin && std::io::stdin().is_terminal();
+    // The guard needs /proc too, to find the command's processes.
+    if !Path::new(OWN_PROGRAM).exists() {
+        return if at_terminal { Handler::start_at_terminal(command) } else { Handler::start(command) };
+    }
+    let mut guard = Command::new(OWN_PROGRAM);
+    guard.arg0(GUARD_NAME).args(["lock", "--guard"]);
+    Handler::start_guarded(command, guard, at_terminal)
 }
 
 /// Replaces this process by the command.

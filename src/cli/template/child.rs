@@ -10,7 +10,7 @@ use rustix::process::Signal;
 
 use super::process::Process;
 use crate::cli::signals::Passed;
-use crate::host::handler::Handler;
+use crate::host::handler::{Handler, Signals};
 
 /// What shells add to the number of a signal that has ended a program.
 const SIGNAL_BASE: i32 = 128;
@@ -19,37 +19,50 @@ const EXIT_UNKNOWN: u8 = 255;
 
 /// The program, if it runs.
 #[derive(Default)]
-pub(super) struct Child(Option<Handler>);
+pub(super) struct Child {
+    handler: Option<Handler>,
+    /// Whether the first process is a shell, so that signals must go to all processes to reach the program.
+    has_shell: bool,
+}
 
 impl Child {
     pub(super) fn is_running(&self) -> bool {
-        self.0.is_some()
+        self.handler.is_some()
     }
 
     /// Starts it, if there is one.
     pub(super) fn start(&mut self, process: &Process, variables: &[(String, String)]) -> anyhow::Result<()> {
         let Some(line) = process.enabled_line() else { return Ok(()) };
-        let mut command = line.command();
+        let stopping = [Signal::INT, Signal::TERM, process.kill_signal];
+        let mut others = vec![Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
+        others.extend(process.reload_signal);
+        others.retain(|signal| *signal != process.kill_signal);
+        let path = process.environment.path();
+        let mut command =
+            line.command_with(path.as_deref(), Signals { stopping: &stopping, others: &others });
+        self.has_shell = line.keeps_shell(path.as_deref());
         process.environment.give(&mut command, variables);
         // Only in the group of this process may it read from a terminal.
         let start = if std::io::stdin().is_terminal() { Handler::start_at_terminal } else { Handler::start };
         let handler = start(command).with_context(|| format!("cannot start `{line}`"))?;
-        self.0 = Some(handler);
+        self.handler = Some(handler);
         Ok(())
     }
 
-    /// Completes when it ends by itself, with its exit code. Without a program, it never does.
+    /// Completes when it ends by itself, with its exit code. Without a program, it never does. Call [`Child::end`]
+    /// afterwards, for the processes that remain when a signal has killed the first one.
     pub(super) async fn ended(&mut self) -> anyhow::Result<u8> {
-        let Some(handler) = &mut self.0 else { return std::future::pending().await };
+        let Some(handler) = &mut self.handler else { return std::future::pending().await };
         let status = handler.wait().await.context("the program's end was not seen")?;
-        self.0 = None;
         Ok(exit_code(status))
     }
 
     /// Hands a signal on.
     pub(super) fn signal(&self, signal: Signal) {
-        if let Some(handler) = &self.0 {
-            handler.signal(signal);
+        match &self.handler {
+            Some(handler) if self.has_shell || signal == Signal::TERM => handler.signal(signal),
+            Some(handler) => handler.signal_program(signal),
+            None => {}
         }
     }
 
@@ -62,7 +75,7 @@ impl Child {
         stop: Option<Signal>,
     ) -> anyhow::Result<()> {
         let mut missed: Vec<Signal> = Vec::new();
-        if let Some(mut handler) = self.0.take() {
+        if let Some(mut handler) = self.handler.take() {
             let mut ending = pin!(handler.end(process.kill_signal, process.kill_timeout));
             loop {
                 tokio::select! {
@@ -84,7 +97,7 @@ impl Child {
 
     /// Ends it. Whoever asks for that a second time does not want to wait.
     pub(super) async fn end(&mut self, process: &Process, signals: &mut Passed, impatient: Option<Signal>) {
-        let Some(mut handler) = self.0.take() else { return };
+        let Some(mut handler) = self.handler.take() else { return };
         let asked_again = async { while Some(signals.next().await) != impatient {} };
         tokio::select! {
             () = handler.end(process.kill_signal, process.kill_timeout) => {}

@@ -153,6 +153,7 @@ async fn supervise(
             }
             code = child.ended() => {
                 let code = code?;
+                child.end(&draft.exec, signals, draft.kill_signal).await;
                 if code != EXIT_FINE {
                     tracing::error!("child process exited with code {code}");
                 }

@@ -59,7 +59,7 @@ pub(super) fn wait(item: Item<'_>) -> Converted<Option<Wait>> {
     Ok(Some(Wait { min, max }))
 }
 
-/// One text is for a shell; a list of several words is a program with its arguments.
+/// One string is a command line, which gets a shell only if it needs one; a list of several words is a program with its arguments.
 pub(super) fn line(item: Item<'_>) -> Converted<Option<Line>> {
     let words = item.texts()?;
     Ok(match words.as_slice() {
