@@ -17,8 +17,8 @@ use super::follow::Catalog;
 use super::process::{Files, Process};
 use super::program::Program;
 use crate::host::descriptors;
-use crate::host::interfaces::not_bound;
-use crate::model::proxy::{self, Groups, Kind, Limits, Site, Wanted};
+use crate::host::interfaces::{self, not_bound};
+use crate::model::proxy::{self, Groups, Kind, Limits, Listeners, Site, Wanted};
 
 /// Shortest time between two configurations. After a failure it doubles, up to the longest.
 const RENEW_PAUSE: Duration = Duration::from_secs(1);
@@ -47,6 +47,8 @@ pub(super) struct Supervisor {
     is_stale: bool,
     /// Ports for services that other programs use.
     busy: BTreeSet<u16>,
+    /// The addresses of this machine, as last read.
+    local: Vec<IpAddr>,
     /// What was logged as not served.
     faults: BTreeSet<String>,
     /// When the last configuration was made.
@@ -71,6 +73,7 @@ impl Supervisor {
             has_served: false,
             is_stale: false,
             busy: BTreeSet::new(),
+            local: Vec::new(),
             faults: BTreeSet::new(),
             renewed: None,
             failures: 0,
@@ -125,14 +128,13 @@ impl Supervisor {
             self.busy = still.collect();
             self.retired.retain_mut(|process| !process.has_ended());
         }
-        let Wanted { mut groups, mut faults } = proxy::groups(&catalog.services, &self.settings.site);
-        groups.retain(|_, group| !matches!(group.kind, Kind::Tcp(port) if self.busy.contains(&port)));
+        let (Wanted { groups, mut faults }, must_close_port) = self.plan(catalog);
         faults.extend(catalog.faults.iter().cloned());
         for fault in faults.difference(&self.faults) {
             tracing::warn!("{fault}");
         }
         self.faults = faults;
-        let mut is_needed = self.is_stale || self.limits != catalog.limits;
+        let mut is_needed = self.is_stale || must_close_port || self.limits != catalog.limits;
         if let Some(current) = &self.current {
             let change = self.site.change(&groups);
             is_needed |= change.is_partial || (is_tidying && change.has_leftovers);
@@ -140,9 +142,8 @@ impl Supervisor {
                 tracing::warn!("{error:#}; it gets a new configuration");
                 (self.is_stale, is_needed) = (true, true);
             }
-            if change.has_leftovers || !self.busy.is_empty() || !self.retired.is_empty() {
-                self.tidy_at.get_or_insert(now + TIDY_PAUSE);
-            }
+            // Also without leftovers, because the machine may get an address that makes an instance a loop.
+            self.tidy_at.get_or_insert(now + TIDY_PAUSE);
         } else {
             is_needed = true;
         }
@@ -156,24 +157,41 @@ impl Supervisor {
         Ok(())
     }
 
+    /// Decides what is served, and whether HAProxy holds a port that belongs to an instance on this machine.
+    fn plan(&mut self, catalog: &Catalog) -> (Wanted, bool) {
+        match interfaces::addresses() {
+            Ok(addresses) => self.local = addresses.into_iter().map(|(_, address)| address).collect(),
+            Err(error) => tracing::warn!("{error:#}; the proxy uses the addresses that it read before"),
+        }
+        let listeners = Listeners { settings: &self.settings.site, local: &self.local };
+        let open = if self.current.is_some() { self.site.ports() } else { BTreeSet::new() };
+        let mut wanted = proxy::groups(&catalog.services, &self.settings.site);
+        let left = listeners.leave_ports_to_instances(&mut wanted);
+        for (name, group) in &wanted.groups {
+            if let Kind::Tcp(port) = group.kind
+                && !open.contains(&port)
+                && !self.busy.contains(&port)
+                && let Some(error) = self.in_use(port)
+            {
+                tracing::warn!(
+                    "port {port} for the backend {name} is not served: {error}; it is tried again"
+                );
+                self.busy.insert(port);
+            }
+        }
+        wanted.groups.retain(|_, group| !matches!(group.kind, Kind::Tcp(port) if self.busy.contains(&port)));
+        listeners.remove_loops(&mut wanted, &open);
+        (wanted, !left.is_disjoint(&open))
+    }
+
     /// Makes a new configuration, and a process for it.
     ///
     /// # Errors
     /// If there was never one that worked.
-    async fn renew(&mut self, mut groups: Groups, limits: &Limits) -> anyhow::Result<()> {
+    async fn renew(&mut self, groups: Groups, limits: &Limits) -> anyhow::Result<()> {
         if !self.has_served {
             self.check_own_ports()?;
         }
-        let open = if self.current.is_some() { self.site.ports() } else { BTreeSet::new() };
-        groups.retain(|name, group| {
-            let Kind::Tcp(port) = group.kind else { return true };
-            let Some(error) = (!open.contains(&port)).then(|| self.in_use(port)).flatten() else {
-                return true;
-            };
-            tracing::warn!("port {port} for the backend {name} is not served: {error}; it is tried again");
-            self.busy.insert(port);
-            false
-        });
         let site = Site::new(&groups);
         let started = self.start(&site, limits).await;
         self.renewed = Some(Instant::now());
@@ -188,6 +206,10 @@ impl Supervisor {
                 }
                 self.retired.retain_mut(|process| !process.has_ended());
                 tracing::info!("HAProxy serves {} backends (configuration {})", groups.len(), self.number);
+                if !self.site.ports().is_subset(&site.ports()) {
+                    // Instances at a port that is now closed can be served again.
+                    self.renew_at = Some(Instant::now());
+                }
                 (self.site, self.limits) = (site, limits.clone());
                 (self.has_served, self.is_stale, self.failures) = (true, false, 0);
                 self.tidy_at.get_or_insert(Instant::now() + TIDY_PAUSE);

@@ -1,6 +1,7 @@
 //! `corediscover proxy` with the real HAProxy: who answers at which URL, and what happens to clients when something changes.
 
 mod peers;
+mod ports;
 
 use std::collections::BTreeSet;
 use std::fs;

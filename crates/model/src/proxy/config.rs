@@ -76,16 +76,18 @@ fn write(
     }
     if !tcp.is_empty() {
         let Limits { connect, .. } = limits;
+        // The algorithm is named because HAProxy 3.3 changed its default to `random`.
         write!(
             text,
-            "\ndefaults\n    mode tcp\n    option redispatch 1\n    retries 3\n    timeout connect {connect}\n    \
+            "\ndefaults\n    mode tcp\n    balance roundrobin\n    option redispatch 1\n    retries 3\n    timeout connect {connect}\n    \
              timeout client 1h\n    timeout server 1h\n"
         )?;
     }
     for (name, backend, port) in tcp {
-        writeln!(text, "\nfrontend {name}")?;
+        // Since 3.3, HAProxy refuses a frontend and a backend with the same name. One `listen` section is both, so
+        // statistics and metrics have this name for both sides.
+        writeln!(text, "\nlisten {name}")?;
         binds(text, settings, port, "")?;
-        writeln!(text, "    default_backend {name}\n\nbackend {name}")?;
         servers(text, backend)?;
     }
     Ok(())
@@ -268,8 +270,8 @@ mod tests {
             "\nfrontend http:\n    bind 0.0.0.0:80\n    http-request disable-l7-retry unless METH_GET\n",
             "\nbackend web\n    server s1 10.0.0.1:32768\n    server s2 127.0.0.1:1 disabled\n    server s3 127.0.0.1:1 disabled\n",
             "\nbackend a.b:x:y\n    http-request set-path /%[path,bytes(3)]\n    server s1 10.0.0.1:80\n",
-            "\nfrontend tcp:5432\n    bind 0.0.0.0:5432\n    default_backend tcp:5432\n",
-            "\nbackend tcp:5432\n    server s1 10.0.0.1:80 send-proxy\n    server s2 127.0.0.1:1 send-proxy disabled\n",
+            "\nlisten tcp:5432\n    bind 0.0.0.0:5432\n    server s1 ",
+            "\n    server s1 10.0.0.1:80 send-proxy\n    server s2 127.0.0.1:1 send-proxy disabled\n",
             "\nfrontend statistics:\n    bind 127.0.0.1:1936\n",
         ] {
             has(&text, part);

@@ -39,7 +39,8 @@ pub fn answers(bytes: &[u8]) {
     let wanted = groups(&services, &settings).groups;
     let mut site = Site::new(&wanted);
     let written = config(&site, &settings, &limits, &process);
-    let backends = written.lines().filter(|line| line.starts_with("backend ")).count();
+    let is_backend = |line: &&str| line.starts_with("backend ") || line.starts_with("listen ");
+    let backends = written.lines().filter(is_backend).count();
     assert_eq!(backends, wanted.len() + 1, "one for each group, and one for unknown names: {written}");
     assert!(map(&site).lines().all(|line| line.split(' ').count() == 2), "a URL and its backend");
     assert_eq!(site.change(&wanted), Change::default(), "a new configuration has all");

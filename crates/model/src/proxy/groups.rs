@@ -151,7 +151,7 @@ impl Planner<'_> {
     /// Adds an instance to all that leads to it. `known_port` is the port by which people know it.
     fn serve(&mut self, name: &str, instance: &Instance, known_port: Option<u16>) {
         let Instance { node, id, address, port, tags, healthy } = instance;
-        let Some(ip) = address.parse::<IpAddr>().ok().filter(|ip| !ip.is_unspecified()) else {
+        let Some(ip) = address.parse::<IpAddr>().ok().filter(|ip| !ip.to_canonical().is_unspecified()) else {
             self.faults.insert(format!(
                 "the instance {id:?} of {name:?} on {node:?} is not served: it has no IP address, but {address:?}"
             ));

@@ -1,0 +1,87 @@
+//! TCP routes: their sections in the configuration, and instances that are at the proxy's own listeners.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::TcpListener;
+
+use serde_json::json;
+
+use super::peers::{Visitor, instance, serve};
+use super::{HTTP, Proxy, STATISTICS, curl};
+use crate::support::eventually;
+use crate::support::machine::PATIENCE;
+
+/// HAProxy 3.3 and later refuse two sections with one name, even a frontend and a backend.
+#[test]
+fn all_sections_have_different_names_and_a_port_keeps_its_name_in_the_metrics() {
+    let directory = tempfile::tempdir().unwrap();
+    let proxy = Proxy::start(&["--run-dir", directory.path().to_str().unwrap()]);
+    let address = proxy.machine.address;
+    for name in ["http", "statistics", "unknown", "defaults", "tcp"] {
+        let tags = [format!("urlprefix-{name}/"), format!("urlprefix-{name}/: strip=/:")];
+        proxy.register(name, name, instance(address, name), json!({ "Tags": tags }));
+    }
+    let tags = [
+        "urlprefix-:5432 proto=tcp",
+        "urlprefix-:5433 proto=tcp pxyproto=true",
+        "urlprefix-tcp/5433 strip=/5433",
+        "urlprefix-/secure proto=https tlsskipverify=true",
+        "urlprefix-/rpc proto=grpc",
+    ];
+    proxy.register("db", "db", instance(address, "db"), json!({ "Tags": tags }));
+    eventually(PATIENCE, "the port is served", || Visitor::new((address, 5432).into()).get("", "any", "/"));
+    let mut ports = 0;
+    for file in fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().path()) {
+        if file.extension().is_some_and(|extension| extension == "cfg") {
+            // The files of an earlier configuration may be removed at any moment.
+            let config = fs::read_to_string(file).unwrap_or_default();
+            let sections = config.lines().filter_map(|line| line.split_once(' '));
+            let sections = sections.filter(|(kind, _)| ["frontend", "backend", "listen"].contains(kind));
+            let mut names = BTreeSet::new();
+            for (_, name) in sections {
+                assert!(names.insert(name), "{name} is used twice in: {config}");
+            }
+            ports += usize::from(names.contains("tcp:5432"));
+        }
+    }
+    assert!(ports > 0, "no configuration has the port");
+    eventually(PATIENCE, "the metrics have both sides of the port", || {
+        let metrics = curl(&[&format!("http://{}/metrics", proxy.machine.socket(STATISTICS))]);
+        let has =
+            |side: &str| metrics.contains(&format!("haproxy_{side}_sessions_total{{proxy=\"tcp:5432\"}}"));
+        (has("frontend") && has("backend")).then_some(())
+    });
+}
+
+#[test]
+fn the_proxy_never_connects_to_its_own_listeners() {
+    let proxy = Proxy::start(&[]);
+    let address = proxy.machine.address;
+    let logs = |part: &str| eventually(PATIENCE, part, || proxy.log().contains(part).then_some(()));
+    let tags = json!({ "Tags": ["urlprefix-:5432 proto=tcp"] });
+    proxy.register("db-1", "db", instance(address, "db"), tags.clone());
+    eventually(PATIENCE, "the port is served", || Visitor::new((address, 5432).into()).get("", "any", "/"));
+    proxy.register("web", "web", instance(address, "web"), json!({}));
+    proxy.answers("web", "/", "web");
+
+    // These instances would fit into the free server slots of the running HAProxy.
+    for (port, fix) in [(HTTP, "--http-port"), (STATISTICS, "--stats")] {
+        proxy.register(&format!("web-{port}"), "web", port, json!({}));
+        logs(&format!("{address}:{port} is the proxy's own listener"));
+        logs(&format!("move the listener with {fix}"));
+    }
+    for _ in 0..6 {
+        let (status, body) = proxy.get("web", "/").unwrap();
+        assert!(status == 200 && body.starts_with("web\n"), "{status} {body}");
+        assert_eq!(body.matches("x-forwarded-for").count(), 1, "{body}");
+    }
+
+    // The proxy gives the port up, so that the instance can start.
+    proxy.register("db-2", "db", 5432, tags);
+    let message = "port 5432 is not served on this machine";
+    logs(message);
+    serve(eventually(PATIENCE, "the port is free", || TcpListener::bind((address, 5432)).ok()), "local");
+    proxy.answers("db", "/", "local");
+    assert_eq!(proxy.log().matches(message).count(), 1, "{}", proxy.log());
+    logs("use another port in the tag `urlprefix-:5432`");
+}
