@@ -18,6 +18,7 @@ mod passphrase;
 mod remote;
 mod session;
 pub mod settings;
+mod snapshot;
 mod terminal;
 mod transport;
 pub mod units;

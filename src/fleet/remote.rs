@@ -177,14 +177,14 @@ impl Connection {
         }
     }
 
-    fn start(&self, command: &str) -> anyhow::Result<Channel> {
+    pub(super) fn start(&self, command: &str) -> anyhow::Result<Channel> {
         let mut channel = self.open_channel()?;
         channel.exec(command).context("the machine runs no command")?;
         Ok(channel)
     }
 
     /// Transfers data in both directions until the program ends, for at most `limit`; returns its exit code.
-    fn pump(
+    pub(super) fn pump(
         &self,
         channel: &mut Channel,
         mut input: &[u8],

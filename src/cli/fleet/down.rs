@@ -1,10 +1,12 @@
 //! `fleet down`: takes machines out of their cluster, one after the other, and everything away that is installed on them.
 
+use std::path::PathBuf;
+
 use serde_json::Value;
 
 use super::machines::MachineArgs;
 use super::up::read_binary;
-use super::{Fleet, tell_failure};
+use super::{Fleet, last_copy, tell_failure};
 use crate::cli::{EXIT_FAILED, Output};
 use crate::fleet::Machine;
 use crate::hint::fault;
@@ -20,6 +22,12 @@ pub(super) struct Args {
     /// Delete their data and configuration too. Without it these stay, and the machines can join a cluster as new ones.
     #[arg(long)]
     purge: bool,
+    /// Where --purge saves a snapshot before it deletes the last servers of a cluster.
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    snapshot_dir: PathBuf,
+    /// Let --purge delete the last copy of a cluster's data without saving a snapshot.
+    #[arg(long, requires = "purge")]
+    no_snapshot: bool,
     /// Go on if an agent does not answer, or if the other servers have no majority without these.
     #[arg(long)]
     force: bool,
@@ -48,6 +56,9 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     let names: Vec<String> = fleet.machines.iter().map(|machine| machine.survey.node_name()).collect();
     let leaving: Vec<Leaving<'_>> =
         names.iter().zip(&statuses).map(|(name, status)| Leaving { name, status }).collect();
+    if args.purge && !args.no_snapshot {
+        last_copy::save(&fleet.machines, &leaving, &args.snapshot_dir, output)?;
+    }
     let order = order(&leaving);
     for (at, (number, is_whole)) in order.iter().enumerate() {
         let machine = &fleet.machines[*number];

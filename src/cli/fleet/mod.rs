@@ -3,6 +3,7 @@
 mod apply;
 mod down;
 mod formed;
+mod last_copy;
 mod list;
 mod machines;
 mod read;

@@ -1,8 +1,11 @@
 //! `fleet down` takes machines away.
 
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
 use super::machine::PATIENCE;
 use super::up::Site;
-use crate::support::eventually;
+use crate::support::{corediscover, eventually, said};
 
 /// What may be left of corediscover on a machine.
 const TRACES: [&str; 5] = [
@@ -35,4 +38,60 @@ fn machines_leave_without_a_trace_and_can_come_back() {
     // Once more changes nothing.
     let (code, _, stderr) = site.fleet(&["--accept-new", "down"], &[0]);
     assert_eq!(code, 0, "{stderr}");
+}
+
+/// Runs `fleet down --purge` with further flags; returns the exit code and stderr.
+fn purge(site: &Site, directory: &Path, flags: &[&str], numbers: &[usize]) -> (i32, String) {
+    let words = ["--accept-new", "down", "--purge", "--snapshot-dir", directory.to_str().unwrap()];
+    let (code, _, stderr) = site.fleet(&[&words[..], flags].concat(), numbers);
+    (code, stderr)
+}
+
+fn has_data(site: &Site, number: usize) -> bool {
+    site.machines[number].path("lib/private/corediscover").exists()
+}
+
+#[test]
+fn purging_all_machines_saves_a_snapshot_first() {
+    let site = Site::new(2);
+    let (code, stdout, stderr) = site.up(2, &[]);
+    assert_eq!(code, 0, "{stdout}{stderr}");
+    site.ssh(0, &["/opt/bin/corediscover", "kv", "put", "precious", "value"]);
+    let directory = tempfile::tempdir().unwrap();
+    let (code, stderr) = purge(&site, &directory.path().join("missing"), &["--force"], &[0, 1]);
+    assert!(code == 1 && stderr.contains("with --snapshot-dir; to delete"), "{stderr}");
+    assert!(has_data(&site, 0) && has_data(&site, 1));
+
+    let (code, stderr) = purge(&site, directory.path(), &[], &[0, 1]);
+    assert!(code == 0 && !has_data(&site, 0) && !has_data(&site, 1), "{stderr}");
+    // The second time there is nothing to save.
+    let (code, again) = purge(&site, directory.path(), &[], &[0, 1]);
+    assert_eq!(code, 0, "{again}");
+    let files: Vec<_> = directory.path().read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
+    let [file] = &files[..] else { panic!("{files:?}") };
+    assert!(stderr.contains(&format!("a snapshot of its cluster in {};", file.display())), "{stderr}");
+    assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
+    let inspected = corediscover().args(["snapshot", "inspect", "-kvdetails"]).arg(file).output().unwrap();
+    assert!(said(&inspected).1.contains("precious"), "{inspected:?}");
+}
+
+#[test]
+fn the_last_copy_is_only_purged_without_a_snapshot_on_request() {
+    let site = Site::new(1);
+    let (code, stdout, stderr) = site.up(1, &[]);
+    assert_eq!(code, 0, "{stdout}{stderr}");
+    let directory = tempfile::tempdir().unwrap();
+    let is_refused = |fix: &str| {
+        let (code, stderr) = purge(&site, directory.path(), &["--force"], &[0]);
+        assert!(code == 1 && stderr.contains("nothing was changed") && has_data(&site, 0), "{stderr}");
+        assert!(stderr.contains(fix) && stderr.contains("add --no-snapshot"), "{stderr}");
+    };
+    site.ssh(0, &["systemctl", "stop", "corediscover-agent.service"]);
+    is_refused("systemctl start corediscover-agent");
+    // Without --purge the data is set aside, and is still the last copy.
+    assert_eq!(site.fleet(&["--accept-new", "down"], &[0]).0, 0);
+    is_refused("may have the last copy");
+    let (code, stderr) = purge(&site, directory.path(), &["--no-snapshot"], &[0]);
+    assert!(code == 0 && !has_data(&site, 0), "{stderr}");
+    assert_eq!(directory.path().read_dir().unwrap().count(), 0);
 }

@@ -13,6 +13,7 @@ pub mod offers;
 pub mod overview;
 pub mod patterns;
 pub mod placement;
+pub mod purge;
 pub mod requirements;
 pub mod route;
 pub mod schedule;

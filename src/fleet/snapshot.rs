@@ -1,0 +1,52 @@
+//! Fetches a snapshot of the cluster from a machine, before `fleet down --purge` deletes its data.
+
+use anyhow::ensure;
+
+use super::Machine;
+use super::look::with_variable;
+use super::remote::Stream;
+use crate::model::fleet::shell::command_line;
+
+/// Prints the Raft directories that a purge would delete: the agent's, and those that an earlier `down` has set aside.
+const FIND_LOGS: &str = r#"for data in /var/lib/corediscover /var/lib/private/corediscover; do
+  for log in "$data"/raft "$data"/*/raft; do if [ -d "$log" ]; then echo "$log"; fi; done
+done"#;
+/// Runs `snapshot save` into a private directory and prints the file. The directory is also removed if the connection breaks.
+const PRINT_SNAPSHOT: &str = r#"directory=$(mktemp -d) || exit
+trap 'rm -rf "$directory"' EXIT
+trap 'exit 1' HUP INT PIPE TERM
+"$@" "$directory/snapshot" >/dev/null && cat "$directory/snapshot""#;
+
+impl Machine {
+    /// Whether the machine's disk has the Raft log of a current or former server.
+    ///
+    /// # Errors
+    /// If the data directory cannot be searched.
+    pub fn has_raft_log(&self) -> anyhow::Result<bool> {
+        let found = self.connection.look(&self.words_as_root(&["sh", "-c", FIND_LOGS]))?;
+        Ok(!found.expect_success("searching the data directory")?.trim().is_empty())
+    }
+
+    /// Takes a snapshot through the machine's agent, and returns the content of the file.
+    ///
+    /// # Errors
+    /// The error of `snapshot save` on the machine, or a lost connection.
+    pub fn snapshot(&self) -> anyhow::Result<Vec<u8>> {
+        let agent = self.agent_variable();
+        let save = ["sh", "-c", PRINT_SNAPSHOT, "sh", self.program(), "snapshot", "save"];
+        let (words, input) = self.connection.with_token(&with_variable(agent.as_deref(), &save));
+        // `Connection::run` has a limit on output that a large snapshot would exceed.
+        let mut channel = self.connection.start(&command_line(&self.words_as_root(&words)))?;
+        let (mut snapshot, mut errors) = (Vec::new(), Vec::new());
+        let code = self.connection.pump(&mut channel, &input, None, &mut |stream, bytes| {
+            let kept = if stream == Stream::Stdout { &mut snapshot } else { &mut errors };
+            kept.extend_from_slice(bytes);
+            Ok(())
+        })?;
+        let errors = String::from_utf8_lossy(&errors);
+        // A hint from there is about flags that `fleet down` does not have.
+        let error = errors.split("\nhint: ").next().unwrap_or_default().trim();
+        ensure!(code == 0, "`snapshot save` exited with status {code}: {error}");
+        Ok(snapshot)
+    }
+}
