@@ -86,6 +86,24 @@ fn the_last_copy_is_only_purged_without_a_snapshot_on_request() {
         assert!(code == 1 && stderr.contains("nothing was changed") && has_data(&site, 0), "{stderr}");
         assert!(stderr.contains(fix) && stderr.contains("add --no-snapshot"), "{stderr}");
     };
+    let acl =
+        r#"{"acl": {"enabled": true, "default_policy": "deny", "tokens": {"initial_management": "secret"}}}"#;
+    site.machines[0].put("lib/acl.json", acl, 0o600);
+    let unit = "system/corediscover-agent.service";
+    let with_acl =
+        site.machines[0].read(unit).replace(" -data-dir ", " -config-file /var/lib/acl.json -data-dir ");
+    site.machines[0].put(unit, &with_acl, 0o644);
+    site.ssh(0, &["systemctl", "restart", "corediscover-agent.service"]);
+    eventually(PATIENCE, "the management token works", || {
+        let save = "CONSUL_HTTP_TOKEN=secret /opt/bin/corediscover snapshot save /var/lib/test.snap";
+        (site.types_on(0, save).0 == 0).then_some(())
+    });
+    is_refused("--token-file");
+    // With the token the snapshot is fetched, and only the directory is wrong.
+    site.machines[0].put("token", "secret\n", 0o600);
+    let token = site.machines[0].path("token").display().to_string();
+    let (code, stderr) = purge(&site, &directory.path().join("missing"), &["--token-file", &token], &[0]);
+    assert!(code == 1 && stderr.contains("cannot save a snapshot in"), "{stderr}");
     site.ssh(0, &["systemctl", "stop", "corediscover-agent.service"]);
     is_refused("systemctl start corediscover-agent");
     // Without --purge the data is set aside, and is still the last copy.
