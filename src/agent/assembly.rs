@@ -114,6 +114,7 @@ pub(super) fn http_settings(
     Ok(http::Settings {
         limits,
         access: http::Access { blocked: rules.blocked.clone(), writers: rules.writers.clone() },
+        allowed_hosts: rules.allowed_hosts.clone(),
         headers: http::ResponseHeaders::new(&rules.response_headers)?,
         telemetry: settings.telemetry.clone(),
         reload: Some(reload),

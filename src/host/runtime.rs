@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::num::NonZero;
 use std::sync::LazyLock;
+use std::task::Poll;
 
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::sync::Semaphore;
@@ -34,6 +35,33 @@ pub async fn compute<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
     tokio::task::block_in_place(work)
 }
 
+/// Runs a future that may compute for long between its awaits, as [`compute`] runs a closure. While the future waits, it
+/// occupies no thread.
+pub async fn compute_each_poll<T>(future: impl Future<Output = T>) -> T {
+    // Not the semaphore of `compute`: the future may call that, and would then wait for a permit that it holds itself.
+    static RUNNING: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores()));
+    let is_multi_thread = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
+    let mut future = std::pin::pin!(future);
+    loop {
+        // It is never closed.
+        let permit = if is_multi_thread { RUNNING.acquire().await.ok() } else { None };
+        let polled = std::future::poll_fn(|context| {
+            let mut poll = || future.as_mut().poll(context);
+            Poll::Ready(if is_multi_thread { tokio::task::block_in_place(poll) } else { poll() })
+        });
+        if let Poll::Ready(output) = polled.await {
+            return output;
+        }
+        drop(permit);
+        // The future has registered this task's waker, so the task continues when the future can.
+        let mut was_woken = false;
+        std::future::poll_fn(|_| {
+            if std::mem::replace(&mut was_woken, true) { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+}
+
 /// Tokio's `spawn_blocking`: the work begins at once, and completes even if the result is not awaited.
 ///
 /// Tokio compiles some 80 functions for each type of closure and result, so both are passed in boxes.
@@ -60,7 +88,7 @@ mod tests {
     use std::sync::mpsc;
     use std::time::Duration;
 
-    use super::{compute, spawn_blocking, workers};
+    use super::{compute, compute_each_poll, spawn_blocking, workers};
 
     #[tokio::test]
     async fn blocking_work_gives_its_result_or_its_panic_and_runs_without_being_awaited() {
@@ -76,6 +104,19 @@ mod tests {
     async fn other_tasks_go_on_during_a_long_computation() {
         let (beat, heard) = mpsc::channel();
         let long = tokio::spawn(compute(true, move || {
+            tokio::spawn(async move { beat.send(()) });
+            heard.recv_timeout(Duration::from_mins(1))
+        }));
+        assert_eq!(long.await.unwrap(), Ok(()));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    #[allow(clippy::disallowed_methods, reason = "it is about the runtime itself")]
+    async fn other_tasks_go_on_while_a_future_computes_between_its_awaits() {
+        let long = tokio::spawn(compute_each_poll(async {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            compute(true, || ()).await;
+            let (beat, heard) = mpsc::channel();
             tokio::spawn(async move { beat.send(()) });
             heard.recv_timeout(Duration::from_mins(1))
         }));

@@ -8,12 +8,14 @@ pub struct Lines {
     line: usize,
     /// By key in an object, by position in a list.
     below: BTreeMap<String, Self>,
+    /// Whether the value is a list that was made of repeated blocks. Without this, adding a block would scan all earlier ones.
+    pub(crate) is_repeated_block: bool,
 }
 
 impl Lines {
     /// A value on this line, from 1, without others in it.
     pub fn at(line: usize) -> Self {
-        Self { line, below: BTreeMap::new() }
+        Self { line, ..Self::default() }
     }
 
     /// The value's own line.

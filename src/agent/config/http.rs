@@ -15,6 +15,7 @@ pub struct HttpFragment {
     pub response_headers: BTreeMap<String, String>,
     pub block_endpoints: Vec<String>,
     pub allow_write_http_from: Vec<String>,
+    pub allowed_hosts: Vec<String>,
     pub socket_mode: Option<String>,
     pub socket_user: Option<String>,
     pub socket_group: Option<String>,
@@ -32,6 +33,8 @@ pub struct HttpRules {
     pub blocked: Vec<String>,
     /// From where requests may change anything; empty for everywhere.
     pub writers: Vec<Network>,
+    /// Host names, besides `localhost`, under which browsers may use a loopback listener.
+    pub allowed_hosts: Vec<String>,
     /// Owner and permissions of unix sockets.
     pub sockets: Rights,
     /// Longest TLS handshake; `None` for the usual one.
@@ -57,6 +60,7 @@ impl HttpFragment {
             }
             "http_config.block_endpoints" => self.block_endpoints.extend(texts()?),
             "http_config.allow_write_http_from" => self.allow_write_http_from.extend(texts()?),
+            "http_config.allowed_hosts" => self.allowed_hosts.extend(texts()?),
             "unix_sockets.mode" => self.socket_mode = item.given_text()?,
             "unix_sockets.user" => self.socket_user = item.given_text()?,
             "unix_sockets.group" => self.socket_group = item.given_text()?,
@@ -74,6 +78,7 @@ impl HttpFragment {
         self.response_headers.extend(later.response_headers);
         self.block_endpoints.extend(later.block_endpoints);
         self.allow_write_http_from.extend(later.allow_write_http_from);
+        self.allowed_hosts.extend(later.allowed_hosts);
         Self {
             socket_mode: later.socket_mode.or(self.socket_mode),
             socket_user: later.socket_user.or(self.socket_user),
@@ -94,10 +99,19 @@ impl HttpFragment {
             u32::from_str_radix(text, 8)
                 .hint("unix_sockets.mode is a number as chmod takes it, such as \"0770\"")
         };
+        let is_name =
+            |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+        if let Some(wrong) = self.allowed_hosts.iter().find(|name| !is_name(name)) {
+            anyhow::bail!(
+                "http_config.allowed_hosts: `{wrong}` is not a host name; write it without scheme, port or wildcard, such as \
+                 \"consul.example.com\""
+            );
+        }
         Ok(HttpRules {
             response_headers: self.response_headers,
             blocked: self.block_endpoints,
             writers: self.allow_write_http_from.iter().map(network).collect::<anyhow::Result<_>>()?,
+            allowed_hosts: self.allowed_hosts,
             sockets: Rights {
                 mode: self.socket_mode.as_ref().map(mode).transpose()?,
                 user: self.socket_user,

@@ -158,6 +158,7 @@ pub const KEYS: Keys = &[
     // HTTP.
     ("http_config.block_endpoints", Works),
     ("http_config.allow_write_http_from", Works),
+    ("http_config.allowed_hosts", Works),
     ("http_config.response_headers", Works),
     ("http_config.use_cache", NoEffect),
     ("http_config.max_header_bytes", NoEffect),

@@ -143,6 +143,8 @@ fn log_telemetry_and_http_rules_are_read_and_checked() {
     assert!(filter.contains("must begin with either '+' or '-': \"consul.http\""), "{filter}");
     let network = error(r#"{"http_config": {"allow_write_http_from": ["everywhere"]}}"#);
     assert!(network.contains("http_config.allow_write_http_from has networks"), "{network}");
+    let host = error(r#"{"http_config": {"allowed_hosts": ["ui.test:8500"]}}"#);
+    assert!(host.contains("http_config.allowed_hosts: `ui.test:8500` is not a host name"), "{host}");
 }
 
 #[test]

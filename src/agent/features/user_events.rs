@@ -47,22 +47,22 @@ fn hand_on(event: &UserEvent, jobs: Option<&Jobs>) {
     }
 }
 
-/// An expression that this release cannot read matches nothing.
-fn matches(filter: &str, texts: &[&str]) -> bool {
-    regexp::compile(filter).is_ok_and(|filter| texts.iter().any(|text| filter.is_match(text)))
-}
-
+/// An expression that this release cannot compile matches nothing. Each is compiled once, however many services there are.
 fn concerns(event: &UserEvent, node: &str, services: impl FnOnce() -> Vec<Arc<Service>>) -> bool {
-    if !event.node_filter.is_empty() && !matches(&event.node_filter, &[node]) {
+    let matches_node = || regexp::compile(&event.node_filter).is_ok_and(|filter| filter.is_match(node));
+    if !event.node_filter.is_empty() && !matches_node() {
         return false;
     }
     if event.service_filter.is_empty() {
         return true;
     }
+    let (Ok(name), Ok(tag)) = (regexp::compile(&event.service_filter), regexp::compile(&event.tag_filter))
+    else {
+        return false;
+    };
     services().iter().any(|service| {
-        let tags: Vec<&str> = service.tags.iter().map(String::as_str).collect();
-        matches(&event.service_filter, &[&service.name, &service.id])
-            && (event.tag_filter.is_empty() || matches(&event.tag_filter, &tags))
+        (name.is_match(&service.name) || name.is_match(&service.id))
+            && (event.tag_filter.is_empty() || service.tags.iter().any(|own| tag.is_match(own)))
     })
 }
 

@@ -39,6 +39,8 @@ const HEADERS_MAX: usize = 100;
 struct Shared {
     api: Arc<Api>,
     slot: Arc<Slot>,
+    /// See [`Api::handle`].
+    loopback_port: Option<u16>,
     /// The query for which the connection is to be parked.
     waiting: Mutex<Option<Waiting>>,
     /// The answer to the stand-in.
@@ -56,11 +58,13 @@ pub(super) async fn serve(
     api: Arc<Api>,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     slot: Arc<Slot>,
+    loopback_port: Option<u16>,
     stop: CancellationToken,
 ) {
     let stream = HeaderTimeout::new(stream, Arc::clone(&slot), api.settings.limits.head_deadline);
     let mut stream = Prefixed { prefix: Vec::new(), stream };
-    let shared = Arc::new(Shared { api, slot, waiting: Mutex::default(), answer: Mutex::default() });
+    let shared =
+        Arc::new(Shared { api, slot, loopback_port, waiting: Mutex::default(), answer: Mutex::default() });
     // In a box, so that a parked connection has no memory for it.
     while let Some((parked, mut waiting)) = Box::pin(exchange(stream, &shared, &stop)).await {
         stream = parked;
@@ -140,7 +144,7 @@ impl Shared {
         let response = match answer {
             Some(answer) => answer,
             None if may_park && is_blocking_query(&request) => self.answer_or_park(request).await,
-            None => self.api.handle(request, self.slot.client()).await,
+            None => self.api.handle(request, self.slot.client(), self.loopback_port).await,
         };
         Ok(response.map(|body| Sending::new(body, Arc::clone(&self.slot))))
     }
@@ -148,8 +152,8 @@ impl Shared {
     /// Returns only if the query is answered at once.
     async fn answer_or_park(&self, request: Request<Incoming>) -> Response<Body> {
         let stand_in = stand_in(&request);
-        let (api, client) = (Arc::clone(&self.api), self.slot.client());
-        let mut handler = async move { api.handle(request, client).await }.boxed();
+        let (api, client, port) = (Arc::clone(&self.api), self.slot.client(), self.loopback_port);
+        let mut handler = async move { api.handle(request, client, port).await }.boxed();
         if let Some(response) = poll_immediate(&mut handler).await {
             return response;
         }

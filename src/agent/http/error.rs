@@ -2,10 +2,11 @@
 
 use hyper::StatusCode;
 
+use super::browser;
 use super::response::Answer;
 use crate::agent::acl::Denied;
 use crate::agent::handle::{LocalError, NoLeader, NoSuchMember, ProposeError, ReadError};
-use crate::model::api::filter::FilterError;
+use crate::model::api::filter::{self, FilterError};
 use crate::model::api::{ApiError, DecodeError};
 
 /// Part of Consul's error text, which scripts may search for.
@@ -32,7 +33,19 @@ pub(super) enum HttpError {
     NoSuchMember(#[from] NoSuchMember),
     /// An invalid `?filter=`.
     #[error("Failed to create boolean expression evaluator: {0}")]
-    Filter(#[from] FilterError),
+    Filter(FilterError),
+    /// 400 for a `?filter=` that exceeds a limit.
+    #[error("Invalid filter: {0}")]
+    FilterLimit(#[from] filter::LimitError),
+    /// 403 for a request from a web page.
+    #[error(transparent)]
+    Browser(#[from] browser::Refusal),
+    /// 403 for a body larger than this, from a caller who could not be allowed anything in it.
+    #[error(
+        "Permission denied: the request's token lacks permission for anything that this endpoint does, so a body of more \
+         than {0} bytes is not read. Send a token that has the permission."
+    )]
+    BodyNotPermitted(usize),
     /// `?dc=` names another datacenter; there are no routes between datacenters.
     #[error("No path to datacenter")]
     NoPathToDatacenter,
@@ -85,6 +98,15 @@ impl From<DecodeError> for HttpError {
     }
 }
 
+impl From<FilterError> for HttpError {
+    fn from(error: FilterError) -> Self {
+        match error {
+            FilterError::Limit(limit) => limit.into(),
+            error => Self::Filter(error),
+        }
+    }
+}
+
 impl From<ReadError> for HttpError {
     fn from(error: ReadError) -> Self {
         match error {
@@ -109,7 +131,9 @@ impl HttpError {
         match self {
             Self::Api(ApiError::Decode(_) | ApiError::Invalid(_) | ApiError::InvalidCheck(_))
             | Self::Invalid(_)
+            | Self::FilterLimit(_)
             | Self::BodyBroken(_) => StatusCode::BAD_REQUEST,
+            Self::Browser(_) | Self::BodyNotPermitted(_) => StatusCode::FORBIDDEN,
             Self::Local(
                 LocalError::UnknownService(_)
                 | LocalError::UnknownCheck(_)

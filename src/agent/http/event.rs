@@ -7,10 +7,11 @@ use super::Api;
 use super::error::HttpError;
 use super::request::Request;
 use super::response::Answer;
+use crate::host::runtime::compute;
 use crate::model::acl::{Access, Resource};
 use crate::model::api::go;
 use crate::model::membership::{USER_EVENT_BYTES_MAX, UserEvent, UserEventId};
-use crate::model::regexp;
+use crate::model::regexp::{self, Budget};
 
 /// The version of the format, which has never changed.
 const VERSION: u8 = 1;
@@ -59,26 +60,32 @@ pub(super) async fn fire(api: &Api, request: &Request) -> Result<Answer, HttpErr
         service_filter: text("service"),
         tag_filter: text("tag"),
     };
-    check(&event).map_err(HttpError::Internal)?;
+    check(&event).await?;
     let answer = Answer::value(&Row::from(&event))?;
     api.agent.members.fire(event).await;
     Ok(answer)
 }
 
-/// Refuses an event as Consul's agents do.
-fn check(event: &UserEvent) -> Result<(), String> {
+/// Refuses an event as Consul's agents do, and one whose filters are too expensive: every agent compiles them.
+async fn check(event: &UserEvent) -> Result<(), HttpError> {
     if !event.tag_filter.is_empty() && event.service_filter.is_empty() {
-        return Err("Cannot provide tag filter without service filter".to_owned());
+        return Err(HttpError::Internal("Cannot provide tag filter without service filter".to_owned()));
+    }
+    if event.size() > USER_EVENT_BYTES_MAX {
+        return Err(HttpError::Internal(format!(
+            "user event exceeds configured limit of {USER_EVENT_BYTES_MAX} bytes before encoding"
+        )));
     }
     let filters =
         [("node", &event.node_filter), ("service", &event.service_filter), ("tag", &event.tag_filter)];
-    for (what, filter) in filters {
-        regexp::compile(filter).map_err(|error| format!("Invalid {what} filter: {error}"))?;
-    }
-    if event.size() > USER_EVENT_BYTES_MAX {
-        return Err(format!(
-            "user event exceeds configured limit of {USER_EVENT_BYTES_MAX} bytes before encoding"
-        ));
+    let mut budget = Budget::default();
+    for (what, filter) in filters.into_iter().filter(|(_, filter)| !filter.is_empty()) {
+        let compiled = compute(true, || budget.compile(filter, regexp::COMPILED_BYTES_MAX)).await;
+        if compiled.map_err(|error| HttpError::Invalid(format!("Invalid {what} filter: {error}")))?.is_none()
+        {
+            regexp::compile(filter)
+                .map_err(|error| HttpError::Internal(format!("Invalid {what} filter: {error}")))?;
+        }
     }
     Ok(())
 }

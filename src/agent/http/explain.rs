@@ -14,12 +14,19 @@ use crate::model::dns::{Name, Queries, RecordType, View, Zones};
 use crate::model::explain::{self, Facts};
 use crate::model::membership::Member;
 
+/// Longest name in bytes. It is compared with every name in the catalog, to suggest similar ones.
+const NAME_BYTES_MAX: usize = 1024;
+
 /// Explains the name in the path; without one, all that is not in DNS. `?type=SRV` asks for records of that type.
 pub(super) async fn explain(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let agent = &api.agent;
     let identity = &*agent.identity;
     let options = request.read_options(identity)?;
     let record = record_type(request.query.text("type"))?;
+    if request.rest.len() > NAME_BYTES_MAX {
+        let text = format!("The name to explain is limited to {NAME_BYTES_MAX} bytes; use a shorter name");
+        return Err(HttpError::Invalid(text));
+    }
     // An explanation is most wanted when there is no leader, so that is a fact here and no error.
     let confirmed = match options.mode {
         ReadMode::Stale => None,

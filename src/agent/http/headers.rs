@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{ACCESS_CONTROL_ALLOW_ORIGIN, HeaderMap, HeaderName, HeaderValue};
 
 /// The fields, which replace those of an answer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,6 +21,15 @@ impl ResponseHeaders {
             anyhow::Ok((key, HeaderValue::from_str(value).with_context(wrong)?))
         };
         fields.iter().map(field).collect::<anyhow::Result<_>>().map(Self)
+    }
+
+    /// Whether `Access-Control-Allow-Origin` allows pages of this origin.
+    pub(super) fn allow_origin(&self, origin: &str) -> bool {
+        let allowed = self.0.iter().rfind(|(name, _)| name == ACCESS_CONTROL_ALLOW_ORIGIN);
+        let allowed = allowed.and_then(|(_, value)| value.to_str().ok()).map(str::trim);
+        allowed.is_some_and(|allowed| {
+            allowed == "*" || (!origin.is_empty() && allowed.eq_ignore_ascii_case(origin))
+        })
     }
 
     pub(super) fn add_to(&self, headers: &mut HeaderMap) {

@@ -56,7 +56,13 @@ enum Listener {
 }
 
 pub(super) enum Stream {
-    Tcp(TcpStream, IpAddr, Option<tls::Served>),
+    Tcp {
+        stream: TcpStream,
+        peer: IpAddr,
+        tls: Option<tls::Served>,
+        /// The listener's port, if it is bound to a loopback address.
+        loopback_port: Option<u16>,
+    },
     Unix(UnixStream),
 }
 
@@ -114,9 +120,11 @@ impl Listeners {
     pub(super) fn poll_accept(&self, context: &mut Context<'_>) -> Poll<std::io::Result<Stream>> {
         for listener in &self.0 {
             let accepted = match listener {
-                Listener::Tcp(listener, tls) => listener
-                    .poll_accept(context)
-                    .map_ok(|(stream, peer)| Stream::Tcp(stream, peer.ip().to_canonical(), tls.clone())),
+                Listener::Tcp(listener, tls) => listener.poll_accept(context).map_ok(|(stream, peer)| {
+                    let own = listener.local_addr().ok().filter(|own| own.ip().to_canonical().is_loopback());
+                    let (peer, loopback_port) = (peer.ip().to_canonical(), own.map(|own| own.port()));
+                    Stream::Tcp { stream, peer, tls: tls.clone(), loopback_port }
+                }),
                 Listener::Unix(listener, _) => {
                     listener.poll_accept(context).map_ok(|(stream, _)| Stream::Unix(stream))
                 }

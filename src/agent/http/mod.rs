@@ -9,6 +9,7 @@
 mod access;
 mod acl;
 mod agent;
+mod browser;
 mod cache;
 mod cache_control;
 mod catalog;
@@ -18,6 +19,7 @@ mod coordinate;
 mod error;
 mod event;
 mod explain;
+mod filter;
 #[cfg(any(test, feature = "fuzz"))]
 pub(crate) mod fuzz;
 mod header_timeout;
@@ -68,7 +70,7 @@ use self::request::Request;
 use self::response::{Answer, ReadMeta};
 use crate::agent::handle::{AgentHandle, Freshness, ReloadRequest};
 use crate::agent::telemetry;
-use crate::host::runtime::compute;
+use crate::host::runtime::{compute, compute_each_poll};
 use crate::model::dns::{Name, Policy};
 
 pub use self::access::Access;
@@ -88,6 +90,8 @@ pub struct Settings {
     pub limits: Limits,
     /// Which requests are refused.
     pub access: Access,
+    /// Host names, besides `localhost`, under which browsers may use a loopback listener (`http_config.allowed_hosts`).
+    pub allowed_hosts: Vec<String>,
     /// What every answer has.
     pub headers: ResponseHeaders,
     /// The names of metrics.
@@ -115,15 +119,12 @@ struct Api {
 impl Api {
     /// Answers a request after its route was found and its body was read.
     async fn answer(&self, route: &Route, request: &Request) -> Answer {
-        let dispatched = if request.may_wait() {
-            tokio::select! {
-                answer = self.dispatch_blocking(route, request) => answer,
-                () = self.stop.cancelled() => Err(HttpError::Stopping),
-            }
+        let dispatched = if request.has_costly_filter() {
+            Box::pin(compute_each_poll(self.dispatch(route, request))).await
         } else {
-            router::dispatch(route, self, request).await
+            self.dispatch(route, request).await
         };
-        let mut answer = match dispatched {
+        let mut answer = match request.check_filter_work().and(dispatched) {
             Ok(answer) => answer,
             Err(error) => refusal(route, &error),
         };
@@ -134,6 +135,16 @@ impl Api {
             compute(answer.body_bytes() >= read::BYTES_MANY, || answer.indent()).await;
         }
         answer
+    }
+
+    async fn dispatch(&self, route: &Route, request: &Request) -> Result<Answer, HttpError> {
+        if !request.may_wait() {
+            return router::dispatch(route, self, request).await;
+        }
+        tokio::select! {
+            answer = self.dispatch_blocking(route, request) => answer,
+            () = self.stop.cancelled() => Err(HttpError::Stopping),
+        }
     }
 }
 

@@ -76,6 +76,15 @@ impl Permission {
     }
 }
 
+/// Whether a caller may send a large body to a route. Where the handler checks each item, the names to check are in the body,
+/// so it has to be parsed first. That is only worth doing for a caller who could be allowed some item.
+pub(super) fn may_send_large_body(route: &Route, caller: &Caller) -> bool {
+    // A transaction may consist of reads.
+    let needed = if route.takes_value() { Access::Read } else { Access::Write };
+    route.permission != Permission::PerItem
+        || caller.permissions().is_none_or(|permissions| permissions.allows_any(needed, |_| true))
+}
+
 /// The token of a request; empty without one. As in Consul, that in the URL counts before those in header fields.
 pub(super) fn token_of(query: &Query, headers: &HeaderMap) -> Secret {
     let field = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -130,6 +139,7 @@ impl Api {
         let again = request.at_once(caller);
         let answer = dispatch(route, self, &again).await;
         request.hides.store(again.has_hidden(), Ordering::Relaxed);
+        *request.filter_work.lock() = again.filter_work.into_inner();
         answer
     }
 }

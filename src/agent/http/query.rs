@@ -8,16 +8,19 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::error::HttpError;
-use super::read::Read;
+use super::read::{ROWS_MANY, Read};
 use super::request::{Request, parse_truth};
 use super::response::Answer;
 use super::{Api, cache_control};
-use crate::agent::handle::{ReadMode, Topic};
+use crate::agent::handle::{ProposeError, ReadMode, Topic};
+use crate::host::runtime::compute;
 use crate::model::acl::{Access, Resource, Secret};
 use crate::model::api::{health, json, prepared_query as definition};
 use crate::model::catalog::tables::prepared_queries::{
-    self, DnsOptions, PreparedQueries, PreparedQuery, PreparedQueryCommand, Source,
+    self, DnsOptions, PreparedQueries, PreparedQuery, PreparedQueryCommand, PreparedQueryError, Source,
+    TemplateError,
 };
+use crate::model::catalog::tables::sessions::Sessions;
 use crate::model::catalog::{Catalog, Command, Extent, Listed as _, TableCommand};
 use crate::model::names::{is_uuid, uuid_text};
 
@@ -102,11 +105,16 @@ pub(super) async fn get(api: &Api, request: &Request) -> Result<Answer, HttpErro
 
 /// A query as the caller may see it. As in Consul, whoever knows the id of one without a name may read it.
 fn shown(request: &Request, query: PreparedQuery) -> Result<PreparedQuery, HttpError> {
-    if request.caller.allows(Resource::Acl, Access::Write) {
-        return Ok(query);
-    }
-    may(request, &query, Access::Read)?;
-    Ok(query.without_token())
+    may_read(request, &query)?;
+    Ok(if manages_acls(request) { query } else { query.without_token() })
+}
+
+fn may_read(request: &Request, query: &PreparedQuery) -> Result<(), HttpError> {
+    if manages_acls(request) { Ok(()) } else { may(request, query, Access::Read) }
+}
+
+fn manages_acls(request: &Request) -> bool {
+    request.caller.allows(Resource::Acl, Access::Write)
 }
 
 /// Refuses a caller who lacks an access to a query. One without a name needs none.
@@ -115,12 +123,21 @@ fn may(request: &Request, query: &PreparedQuery, access: Access) -> Result<(), H
     Ok(request.caller.check(Resource::Query(name), access)?)
 }
 
-/// As [`may`], to write the query that has this id now.
-async fn may_change(api: &Api, request: &Request, id: &str) -> Result<(), HttpError> {
+/// As [`may`], to write the query that has this id now. Returns whether there is one.
+async fn may_change(api: &Api, request: &Request, id: &str) -> Result<bool, HttpError> {
     let catalog =
         api.knowing(request, |catalog| catalog.table::<PreparedQueries>().get(id).is_some()).await?;
     let present = catalog.table::<PreparedQueries>().get(id);
-    present.map_or(Ok(()), |query| may(request, query, Access::Write))
+    present.map_or(Ok(false), |query| may(request, query, Access::Write).map(|()| true))
+}
+
+/// With ACLs, refuses a write that names something unknown, with the error that the leader would return. No rule covers such a
+/// write, so proposing it would let anybody append to the Raft log. [`Api::knowing`] has caught up with the leader before.
+fn refuse_unknown(request: &Request, exists: bool, error: PreparedQueryError) -> Result<(), HttpError> {
+    if exists || !request.caller.is_restricted() {
+        return Ok(());
+    }
+    Err(ProposeError::Rejected(error.into()).into())
 }
 
 async fn table(api: &Api, request: &Request) -> Result<Read, HttpError> {
@@ -134,8 +151,9 @@ pub(super) async fn create(api: &Api, request: &Request) -> Result<Answer, HttpE
         let text = "ID must be empty when creating a new prepared query";
         return Err(HttpError::Internal(text.to_owned()));
     }
-    check(&query)?;
     may(request, &query, Access::Write)?;
+    let has_session = check(api, request, &query).await?;
+    refuse_unknown(request, has_session, PreparedQueryError::UnknownSession(query.session.clone()))?;
     let id = uuid_text(rand::random());
     query.id.clone_from(&id);
     propose(api, PreparedQueryCommand::Create(Box::new(query))).await?;
@@ -146,16 +164,19 @@ pub(super) async fn update(api: &Api, request: &Request) -> Result<Answer, HttpE
     request.write_options(&api.agent.identity)?;
     let id = id_of(request, "Prepared Query lookup failed: failed prepared query lookup")?;
     let query = PreparedQuery { id: id.to_owned(), ..definition::decode(&request.json()?)? };
-    check(&query)?;
     may(request, &query, Access::Write)?;
-    may_change(api, request, id).await?;
+    let exists = may_change(api, request, id).await?;
+    let has_session = check(api, request, &query).await?;
+    refuse_unknown(request, exists, PreparedQueryError::Unknown(id.to_owned()))?;
+    refuse_unknown(request, has_session, PreparedQueryError::UnknownSession(query.session.clone()))?;
     propose(api, PreparedQueryCommand::Update(Box::new(query))).await
 }
 
 pub(super) async fn delete(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = id_of(request, "Prepared Query lookup failed: failed prepared query lookup")?;
-    may_change(api, request, id).await?;
+    let exists = may_change(api, request, id).await?;
+    refuse_unknown(request, exists, PreparedQueryError::Unknown(id.to_owned()))?;
     propose(api, PreparedQueryCommand::Delete { id: id.to_owned() }).await
 }
 
@@ -164,15 +185,26 @@ async fn propose(api: &Api, command: PreparedQueryCommand) -> Result<Answer, Htt
     Ok(Answer::empty())
 }
 
-/// Checks all that does not depend on other queries and on sessions.
-fn check(query: &PreparedQuery) -> Result<(), HttpError> {
+/// Checks a definition and the limits on it. This compiles and interpolates a template, so the permission is checked before.
+/// Returns whether the query's session, if it names one, exists.
+async fn check(api: &Api, request: &Request, query: &PreparedQuery) -> Result<bool, HttpError> {
     definition::validate(query).map_err(HttpError::Internal)?;
     if !query.session.is_empty() && !is_uuid(&query.session) {
         return Err(HttpError::Internal(format!("raft apply failed: invalid session: {NO_UUID}")));
     }
-    prepared_queries::check(query).map_err(|error| {
-        HttpError::Internal(format!("raft apply failed: failed compiling template: {error}"))
-    })
+    let session = query.session.to_ascii_lowercase();
+    let has_session =
+        |catalog: &Catalog| session.is_empty() || catalog.table::<Sessions>().get(&session).is_some();
+    let catalog = api.knowing(request, has_session).await?;
+    let check = || {
+        let within_limits = catalog.table::<PreparedQueries>().check_limits(query);
+        within_limits.map_err(|error| HttpError::Invalid(format!("Invalid prepared query: {error}")))?;
+        prepared_queries::check(query).map_err(|error| {
+            HttpError::Internal(format!("raft apply failed: failed compiling template: {error}"))
+        })
+    };
+    compute(query.is_template(), check).await?;
+    Ok(has_session(&catalog))
 }
 
 /// The id in the path; `failed` begins the error text.
@@ -214,7 +246,8 @@ pub(super) async fn execute(api: &Api, request: &Request) -> Result<Answer, Http
         near: request.query.text("near"),
         seed: rand::random(),
     };
-    let mut found = query.run(&catalog, &source);
+    let is_long = catalog.service(&query.service.service).is_some_and(|row| row.instances.len() >= ROWS_MANY);
+    let mut found = compute(is_long, || query.run(&catalog, &source)).await;
     found.truncate(limit.unwrap_or(usize::MAX));
     let mut nodes = Vec::with_capacity(1024);
     json::list(&mut nodes, found, health::service_row);
@@ -233,6 +266,10 @@ pub(super) async fn execute(api: &Api, request: &Request) -> Result<Answer, Http
 
 pub(super) async fn explain(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let read = api.read_now(request).await?;
+    // A template is interpolated only for a caller who may see the result.
+    if let Some(stored) = read.whole.table::<PreparedQueries>().find(&request.rest) {
+        may_read(request, stored)?;
+    }
     let Some(query) = resolve(&read.whole, request)? else { return Ok(not_found()) };
     let query = shown(request, query)?;
     Ok(Answer::value(&Explained { query: &query, meta: Meta::of(&read) })?.meta(read.meta))
@@ -241,7 +278,10 @@ pub(super) async fn explain(api: &Api, request: &Request) -> Result<Answer, Http
 /// The query that the path names, with its texts filled in.
 fn resolve(catalog: &Catalog, request: &Request) -> Result<Option<PreparedQuery>, HttpError> {
     let found = catalog.table::<PreparedQueries>().resolve(request.name("Missing Query ID")?);
-    let found = found.map_err(|error| HttpError::Internal(error.to_string()))?;
+    let found = found.map_err(|error| match error {
+        TemplateError::NameTooLong | TemplateError::TooLong => HttpError::Invalid(error.to_string()),
+        _ => HttpError::Internal(error.to_string()),
+    })?;
     Ok(found.map(Cow::into_owned))
 }
 

@@ -9,11 +9,11 @@ use super::Api;
 use super::cache::Listing;
 use super::cache_control::Source;
 use super::error::HttpError;
+use super::filter::RowFilter;
 use super::request::{ReadOptions, Request};
 use super::response::{Answer, ReadMeta};
 use crate::agent::handle::{Freshness, ReadMode, Topic, blocking};
 use crate::host::runtime::compute;
-use crate::model::api::filter::{Filter, Shape};
 use crate::model::api::json;
 use crate::model::catalog::{Catalog, Extent, Visible};
 
@@ -236,21 +236,8 @@ impl Api {
     }
 }
 
-impl Request {
-    /// `?filter=` for rows with these fields.
-    pub(super) fn filter(
-        &self,
-        fields: &'static [(&'static str, Shape)],
-    ) -> Result<Option<Filter>, HttpError> {
-        match self.query.first("filter").filter(|text| !text.is_empty()) {
-            None => Ok(None),
-            Some(text) => Ok(Some(Filter::parse(text, fields)?)),
-        }
-    }
-}
-
 /// Whether a row matches the filter, which needs the row as JSON.
-pub(super) fn fits(filter: Option<&Filter>, write: impl FnOnce(&mut Vec<u8>)) -> bool {
+pub(super) fn fits(filter: Option<&RowFilter<'_>>, write: impl FnOnce(&mut Vec<u8>)) -> bool {
     let Some(filter) = filter else { return true };
     let mut row = Vec::new();
     write(&mut row);
@@ -260,7 +247,7 @@ pub(super) fn fits(filter: Option<&Filter>, write: impl FnOnce(&mut Vec<u8>)) ->
 /// Writes a list of the rows that match.
 pub(super) fn list<T>(
     out: &mut Vec<u8>,
-    filter: Option<&Filter>,
+    filter: Option<&RowFilter<'_>>,
     items: impl IntoIterator<Item = T>,
     write: impl Fn(&mut Vec<u8>, T),
 ) {

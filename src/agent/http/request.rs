@@ -6,11 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::error::HttpError;
 use crate::agent::acl::Caller;
 use crate::agent::handle::{Identity, ReadMode};
+use crate::model::api::filter::Work;
 use crate::model::api::syntax;
 use crate::model::catalog::{Instance, Node};
 use crate::model::duration;
@@ -154,6 +156,8 @@ pub(super) struct Request {
     pub(super) caller: Caller,
     /// Whether ACLs have hidden something from the answer.
     pub(super) hides: AtomicBool,
+    /// The work that `?filter=` has done for the response.
+    pub(super) filter_work: Mutex<Work>,
     pub(super) waits: Waits,
 }
 
@@ -205,6 +209,7 @@ impl Request {
             cache_control: self.cache_control.clone(),
             caller,
             hides: AtomicBool::new(false),
+            filter_work: Mutex::default(),
             waits: self.waits,
         }
     }

@@ -12,6 +12,7 @@ use hyper::header::{CACHE_CONTROL, EXPECT};
 use hyper::http::request::Parts;
 use hyper::{Method, Response, StatusCode};
 use nix::errno::Errno;
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -19,11 +20,12 @@ use tokio_util::sync::CancellationToken;
 use super::connection::serve;
 use super::error::HttpError;
 use super::listeners::{Listeners, Stream};
-use super::permission::token_of;
+use super::permission::{Permission, may_send_large_body, token_of};
 use super::request::{Query, Request, Waits};
 use super::response::{Answer, Body, deny_by_default};
 use super::router::{Route, Target, find};
-use super::{Api, Settings, cache, https, not_found, refusal, ui};
+use super::{Api, Settings, browser, cache, https, not_found, refusal, ui};
+use crate::agent::acl::Caller;
 use crate::agent::connection_limits::{self, Connections};
 use crate::agent::handle::AgentHandle;
 use crate::tasks::Spawner;
@@ -34,6 +36,8 @@ const FLEET_LOCK: &str = "fleet-lock-protocol";
 const FORWARDED_FOR: &str = "x-forwarded-for";
 /// Bytes of a refused body that are read and discarded: clients read the error only after they have sent the body.
 const DRAIN_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// Largest body in bytes that is read from a caller without permissions: as much as the request header may have.
+const SMALL_BODY_BYTES_MAX: usize = 64 * 1024;
 /// How long open requests may continue when the agent stops. Blocking queries are answered at once.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 /// Pause after a failed accept, for example without free file descriptors. It prevents a busy loop.
@@ -145,7 +149,7 @@ pub async fn run(
                 }
                 tokio::time::sleep(if closed_one { CLOSE_PAUSE } else { ACCEPT_PAUSE }).await;
             }
-            Ok(Stream::Tcp(stream, peer, tls)) => {
+            Ok(Stream::Tcp { stream, peer, tls, loopback_port }) => {
                 let Some(slot) = open.admit(Some(peer), limits.share_of(peer), limits.connections) else {
                     refused += 1;
                     if refused.is_power_of_two() {
@@ -161,18 +165,19 @@ pub async fn run(
                 let (api, stop) = (api.clone(), stop.child_token());
                 let patience = limits.handshake_deadline;
                 match tls {
-                    None => connections.spawn(serve(api, stream, slot, stop)),
+                    None => connections.spawn(serve(api, stream, slot, loopback_port, stop)),
                     Some(tls) => connections.spawn(async move {
                         let handshake = Box::pin(https::handshake(stream, &tls, patience, &slot, &stop));
                         if let Some(stream) = handshake.await {
-                            serve(api, stream, slot, stop).await;
+                            // The certificate binds the host name, so DNS rebinding does not work here.
+                            serve(api, stream, slot, None, stop).await;
                         }
                     }),
                 };
             }
             Ok(Stream::Unix(stream)) => {
                 if let Some(slot) = open.admit(None, connection_limits::ALL, limits.connections) {
-                    connections.spawn(serve(api.clone(), stream, slot, stop.child_token()));
+                    connections.spawn(serve(api.clone(), stream, slot, None, stop.child_token()));
                 }
             }
         }
@@ -213,13 +218,19 @@ fn prepare(stream: &TcpStream) {
 }
 
 impl Api {
+    /// Responds to a request. `loopback_port` is the listener's port if it serves plain HTTP on a loopback address.
     pub(super) async fn handle(
         &self,
         request: hyper::Request<Incoming>,
         client: Option<IpAddr>,
+        loopback_port: Option<u16>,
     ) -> Response<Body> {
         let (mut head, body) = request.into_parts();
-        let answer = match self.settings.access.check(&head.method, head.uri.path(), client) {
+        let allowed =
+            self.settings.access.check(&head.method, head.uri.path(), client).and_then(|()| {
+                Ok(browser::check(&head.method, &head.headers, loopback_port, &self.settings)?)
+            });
+        let answer = match allowed {
             Ok(()) => self.direct(&mut head, body, client).await,
             Err(error) => self.skip(&head, body).await.err().unwrap_or(error).answer(),
         };
@@ -276,7 +287,7 @@ impl Api {
             Err(error) => return refusal(route, &self.skip(head, body).await.err().unwrap_or(error)),
         };
         let body = if head.method != Method::GET && !body.is_end_stream() {
-            match self.body(route, body).await {
+            match self.body(route, &caller, body).await {
                 Ok(body) => body,
                 Err(error) => return refusal(route, &error),
             }
@@ -300,6 +311,7 @@ impl Api {
             cache_control,
             caller,
             hides,
+            filter_work: Mutex::default(),
             waits,
         };
         // Both keep the buffer that the request was read into, 8 KiB, for as long as a blocking query waits.
@@ -317,7 +329,7 @@ impl Api {
         skipped.map_err(|_| HttpError::BodyTooSlow)
     }
 
-    async fn body(&self, route: &Route, body: Incoming) -> Result<Bytes, HttpError> {
+    async fn body(&self, route: &Route, caller: &Caller, body: Incoming) -> Result<Bytes, HttpError> {
         let limits = &self.settings.limits;
         let (limit, deadline) = if route.takes_value() {
             (limits.value_bytes, limits.body_deadline)
@@ -326,6 +338,9 @@ impl Api {
         } else {
             (limits.body_bytes, limits.body_deadline)
         };
+        let is_unpermitted = !may_send_large_body(route, caller) && limit > SMALL_BODY_BYTES_MAX;
+        let is_small = is_unpermitted || route.permission == Permission::Anyone;
+        let limit = if is_small { limit.min(SMALL_BODY_BYTES_MAX) } else { limit };
         let announced = body.size_hint().lower();
         let reading = async {
             if announced > limit as u64 {
@@ -341,7 +356,12 @@ impl Api {
             })?;
             Ok(collected.to_bytes())
         };
-        tokio::time::timeout(deadline, reading).await.unwrap_or(Err(HttpError::BodyTooSlow))
+        match tokio::time::timeout(deadline, reading).await.unwrap_or(Err(HttpError::BodyTooSlow)) {
+            Err(HttpError::BodyTooLarge { .. } | HttpError::StreamTooLarge(_)) if is_unpermitted => {
+                Err(HttpError::BodyNotPermitted(limit))
+            }
+            read => read,
+        }
     }
 }
 

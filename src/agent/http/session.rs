@@ -41,8 +41,7 @@ pub(super) async fn destroy(api: &Api, request: &Request) -> Result<Answer, Http
     let id = session_id(request.name(MISSING)?)
         .map_err(|error| HttpError::Internal(format!("apply failed: {error}")))?;
     // Where no session was ever created there is nothing to destroy, and nothing to raise the protocol number for.
-    if has_sessions(api).await? {
-        may_end(api, request, &id).await?;
+    if has_sessions(api).await? && may_end(api, request, &id).await? {
         write(api, SessionCommand::Destroy { id }).await?;
     }
     Ok(Answer::boolean(true))
@@ -52,8 +51,7 @@ pub(super) async fn renew(api: &Api, request: &Request) -> Result<Answer, HttpEr
     request.write_options(&api.agent.identity)?;
     let name = request.name(MISSING)?;
     let id = known_id(name)?;
-    let renewed = if has_sessions(api).await? {
-        may_end(api, request, &id).await?;
+    let renewed = if has_sessions(api).await? && may_end(api, request, &id).await? {
         match api.agent.consensus.order(Order::Renew(id)).await {
             Ok(OrderReply::Renewed(session)) => session,
             Ok(_) | Err(OrderError::NoLeader(_)) => return Err(NoLeader.into()),
@@ -96,11 +94,15 @@ pub(super) async fn locks(api: &Api, request: &Request) -> Result<Answer, HttpEr
     Ok(Answer::json(out).meta(meta))
 }
 
-/// Refuses a caller who may not write the sessions of the node that this one belongs to.
-async fn may_end(api: &Api, request: &Request, id: &str) -> Result<(), HttpError> {
+/// Refuses a caller who may not write the sessions of the node that this one belongs to. Returns whether to send the request to
+/// the leader: with ACLs, not for an unknown session, because no rule covers that and anybody could append to the Raft log.
+async fn may_end(api: &Api, request: &Request, id: &str) -> Result<bool, HttpError> {
     let catalog = api.knowing(request, |catalog| catalog.table::<Sessions>().get(id).is_some()).await?;
-    let Some(session) = catalog.table::<Sessions>().get(id) else { return Ok(()) };
-    Ok(request.caller.check(Resource::Session(&session.node), Access::Write)?)
+    let Some(session) = catalog.table::<Sessions>().get(id) else {
+        return Ok(!request.caller.is_restricted());
+    };
+    request.caller.check(Resource::Session(&session.node), Access::Write)?;
+    Ok(true)
 }
 
 fn known_id(text: &str) -> Result<String, HttpError> {

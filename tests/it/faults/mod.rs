@@ -1,5 +1,6 @@
 //! Faults of machines, disks, networks and clients, with real processes.
 
+mod costly_requests;
 mod cuts;
 mod disk;
 mod dns_connections;

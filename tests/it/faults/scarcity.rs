@@ -23,7 +23,7 @@ const MEMORY_LEFT: u64 = 4 << 20;
 /// Size of a large value.
 const VALUE_BYTES: usize = 500_000;
 
-fn limit(machine: &Machine, what: &str) {
+pub(super) fn limit(machine: &Machine, what: &str) {
     let output = Command::new("prlimit").args(["--pid", &machine.id().to_string(), what]).output().unwrap();
     assert!(output.status.success(), "prlimit: {}", String::from_utf8_lossy(&output.stderr));
 }

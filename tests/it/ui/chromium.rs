@@ -1,6 +1,7 @@
 //! Headless Chromium, driven through its `DevTools` protocol: JSON texts that end in a zero byte, over two pipes.
 
 use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{ChildStdin, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -26,8 +27,9 @@ const FLAGS: &[&str] = &[
     // Nothing leaves this machine.
     "--disable-background-networking",
     "--disable-component-update",
-    "--host-resolver-rules=MAP * ~NOTFOUND , EXCLUDE 127.*",
 ];
+/// No host name resolves.
+const NO_NAMES: &str = "MAP * ~NOTFOUND , EXCLUDE 127.*";
 
 /// A browser with one page.
 pub(super) struct Page {
@@ -45,10 +47,22 @@ pub(super) struct Page {
 impl Page {
     /// Starts a browser that opens this address.
     pub(super) fn open(url: &str) -> Self {
+        let mut page = Self::start(NO_NAMES);
+        page.navigate(url);
+        page
+    }
+
+    /// Starts a browser with an empty page, for which all names below `.test` resolve to this address.
+    pub(super) fn resolving_test_names_to(address: Ipv4Addr) -> Self {
+        Self::start(&format!("MAP *.test {address} , {NO_NAMES}"))
+    }
+
+    fn start(resolver_rules: &str) -> Self {
         let profile = tempfile::tempdir().unwrap();
         let folder = format!("--user-data-dir={}", profile.path().display());
         let mut command = bare_command("sh");
         command.args(["-c", START, "sh", &folder]).args(FLAGS).env("HOME", profile.path());
+        command.arg(format!("--host-resolver-rules={resolver_rules}"));
         let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut child = started.expect("a shell starts");
         let (requests, output) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
@@ -77,8 +91,12 @@ impl Page {
         for domain in ["Page", "Runtime", "Log", "Accessibility"] {
             page.call(&format!("{domain}.enable"), json!({}));
         }
-        page.call("Page.navigate", json!({ "url": url }));
         page
+    }
+
+    /// Begins to load a URL.
+    pub(super) fn navigate(&mut self, url: &str) {
+        self.call("Page.navigate", json!({ "url": url }));
     }
 
     fn call(&mut self, method: &str, parameters: Value) -> Value {

@@ -1,6 +1,7 @@
 //! The web interface in a real browser.
 
 mod chromium;
+mod foreign_pages;
 
 use std::time::Instant;
 

@@ -134,6 +134,16 @@ impl Permissions {
             (None, Otherwise::Default(DefaultPolicy::Deny)) => false,
         }
     }
+
+    /// Whether the default policy or any rule of a kind that `is_relevant` grants this access. If not, [`Permissions::allows`]
+    /// is false for every name, and a request can be refused before the names in it are parsed.
+    pub fn allows_any(&self, wanted: Access, is_relevant: impl Fn(Kind) -> bool) -> bool {
+        let Inner { rules, otherwise } = &*self.0;
+        let relevant = rules.0.iter().filter(|(kind, _)| is_relevant(**kind));
+        let mut granted = relevant.flat_map(|(_, names)| names.exact.values().chain(names.prefix.values()));
+        *otherwise != Otherwise::Default(DefaultPolicy::Deny)
+            || granted.any(|granted| *granted != Access::Deny && *granted >= wanted)
+    }
 }
 
 fn of_resource(resource: Resource<'_>) -> (Kind, &str) {

@@ -189,6 +189,10 @@ fn similar<'a>(asked: &str, names: impl Iterator<Item = &'a str>) -> Vec<(&'a st
         if near.strip_prefix(&wanted).is_some_and(is_port) {
             return Some((1, name, "a container with several ports has a service for each"));
         }
+        // The distance is at least the difference in length, and computing it takes the product of the lengths.
+        if near.chars().count().abs_diff(wanted.chars().count()) > distance_max {
+            return None;
+        }
         let distance = strsim::osa_distance(&wanted, &near);
         (distance <= distance_max).then_some((distance, name, "there is a similar name"))
     });

@@ -161,13 +161,14 @@ pub fn insert(object: &mut Map<String, Value>, lines: &mut Lines, key: String, v
         other => other.is_object(),
     };
     let value = match object.remove(&key).zip(lines.take(&key)) {
-        Some(earlier) if is_blocks(&earlier.0) && is_blocks(&value.0) => {
+        Some(earlier) if (earlier.1.is_repeated_block || is_blocks(&earlier.0)) && is_blocks(&value.0) => {
             let (mut list, mut places) = blocks(earlier);
             let (later, later_places) = blocks(value);
             for (position, block) in later.into_iter().enumerate() {
                 places.put(list.len().to_string(), later_places.of(&position.to_string()).clone());
                 list.push(block);
             }
+            places.is_repeated_block = true;
             (Value::Array(list), places)
         }
         _ => value,

@@ -246,6 +246,26 @@ async fn no_route_tells_or_does_anything_without_a_token() {
 }
 
 #[tokio::test]
+async fn without_a_token_a_write_that_names_something_unknown_does_not_reach_the_log() {
+    let subject = Subject::guarded().await;
+    subject.plant().await;
+    let id = "eeeeeeee-1111-4111-8111-111111111111";
+    let nameless = format!(r#"{{"Session":"{id}","Service":{{"Service":"kept"}}}}"#);
+    let before = (subject.replica.load().index(), subject.consensus.orders.lock().len());
+    for (method, path, status, text) in [
+        ("PUT", format!("/v1/session/destroy/{id}"), 200, "true"),
+        ("PUT", format!("/v1/session/renew/{id}"), 404, "not found"),
+        ("POST", "/v1/query".to_owned(), 500, "invalid session"),
+        ("DELETE", format!("/v1/query/{id}"), 500, "Cannot modify non-existent prepared query"),
+        ("PUT", format!("/v1/query/{id}"), 500, "Cannot modify non-existent prepared query"),
+    ] {
+        let reply = subject.send_as("", method, &path, &nameless).await;
+        assert!(reply.status == status && reply.text().contains(text), "{method} {path}: {}", reply.text());
+        assert_eq!((subject.replica.load().index(), subject.consensus.orders.lock().len()), before, "{path}");
+    }
+}
+
+#[tokio::test]
 async fn a_list_has_what_the_token_may_read_and_says_that_there_is_more() {
     let subject = Subject::guarded().await;
     subject.grant("node_prefix \"\" { policy = \"read\" }\nservice \"web\" { policy = \"read\" }");

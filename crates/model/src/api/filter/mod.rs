@@ -1,18 +1,15 @@
 //! `?filter=`: boolean expressions over the JSON fields of a row (the grammar of go-bexpr).
-//!
-//! The parser checks every selector and operator against the fields that the rows can have.
 
+mod limits;
+mod parser;
 mod rows;
 
-use regex::Regex;
 use serde_json::Value;
 
+use self::limits::VISIT_STEPS;
+pub use self::limits::{LimitError, Work};
 pub use self::rows::{CHECK, HEALTH, MEMBER, NODE, SERVICE, SERVICE_NODE};
-
-/// How deep parentheses and `not` may nest; each level costs stack.
-const DEPTH_MAX: usize = 64;
-/// Largest compiled regular expression in bytes: limits the memory of one request.
-const REGEX_BYTES_MAX: usize = 256 * 1024;
+use crate::regexp::Bounded;
 
 /// Why an expression was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -53,6 +50,9 @@ pub enum FilterError {
     /// Not a regular expression.
     #[error("Failed to compile regular expression {0:?}")]
     Regex(String),
+    /// The filter exceeds a limit.
+    #[error(transparent)]
+    Limit(#[from] LimitError),
 }
 
 /// Type of a field.
@@ -110,7 +110,7 @@ enum Test {
     Equal(String),
     Contains(String),
     Empty,
-    Matches(Regex),
+    Matches(Bounded),
 }
 
 impl Filter {
@@ -119,39 +119,67 @@ impl Filter {
     /// # Errors
     /// When it is not an expression, or not valid for these rows.
     pub fn parse(text: &str, fields: &'static [(&'static str, Shape)]) -> Result<Self, FilterError> {
-        let mut parser = Parser { text, position: 0, fields };
-        let expression = parser.alternatives(0)?;
-        parser.skip_blanks();
-        if parser.position < text.len() {
-            return Err(parser.wrong("\"and\", \"or\" or the end"));
-        }
-        Ok(Self { expression })
+        Ok(Self { expression: parser::parse(text, fields)? })
     }
 
-    /// Whether a row, given as JSON, matches.
+    /// Whether a row, given as JSON, matches. A row that alone exceeds the limit on work does not.
     pub fn matches(&self, row: &[u8]) -> bool {
-        serde_json::from_slice(row).is_ok_and(|row: Value| self.expression.holds(&row))
+        self.matches_within(row, &mut Work::default())
+    }
+
+    /// As [`Filter::matches`], for one of the rows of a response. Once `work` is over its limit no row matches, so the caller
+    /// must call [`Work::check`] before it uses the results.
+    pub fn matches_within(&self, row: &[u8], work: &mut Work) -> bool {
+        serde_json::from_slice(row).is_ok_and(|row: Value| self.expression.holds(&row, work) == Ok(true))
     }
 }
 
 impl Expression {
-    fn holds(&self, row: &Value) -> bool {
-        match self {
-            Self::And(left, right) => left.holds(row) && right.holds(row),
-            Self::Or(left, right) => left.holds(row) || right.holds(row),
-            Self::Not(inner) => !inner.holds(row),
-            Self::Match { path, absent, test } => test.any(row, path, *absent),
-        }
+    fn holds(&self, row: &Value, work: &mut Work) -> Result<bool, LimitError> {
+        work.add(1, VISIT_STEPS)?;
+        Ok(match self {
+            Self::And(left, right) => left.holds(row, work)? && right.holds(row, work)?,
+            Self::Or(left, right) => left.holds(row, work)? || right.holds(row, work)?,
+            Self::Not(inner) => !inner.holds(row, work)?,
+            Self::Match { path, absent, test } => test.any(row, path, *absent, work)?,
+        })
     }
 }
 
 impl Test {
     /// Whether the value at `path` passes the test. Where the path crosses a list, one matching element is enough.
-    fn any(&self, value: &Value, path: &[String], absent: Absent) -> bool {
+    fn any(
+        &self,
+        value: &Value,
+        path: &[String],
+        absent: Absent,
+        work: &mut Work,
+    ) -> Result<bool, LimitError> {
+        work.add(1, VISIT_STEPS)?;
         match (path.split_first(), value) {
-            (Some(_), Value::Array(rows)) => rows.iter().any(|row| self.any(row, path, absent)),
-            (Some((name, rest)), value) => self.any(value.get(name).unwrap_or(&Value::Null), rest, absent),
-            (None, value) => self.holds(value, absent),
+            (Some(_), Value::Array(rows)) => {
+                for row in rows {
+                    if self.any(row, path, absent, work)? {
+                        return Ok(true);
+                    }
+                }
+                Ok(false)
+            }
+            (Some((name, rest)), value) => {
+                self.any(value.get(name).unwrap_or(&Value::Null), rest, absent, work)
+            }
+            (None, value) => {
+                match (self, value) {
+                    (Self::Matches(regex), Value::String(text)) => work.add(text.len(), regex.size)?,
+                    (Self::Contains(wanted), Value::String(text)) => {
+                        work.add(text.len() + wanted.len(), 1)?
+                    }
+                    (Self::Contains(_), Value::Array(items)) => work.add(items.len(), VISIT_STEPS)?,
+                    (Self::Equal(wanted), _) => work.add(wanted.len(), 1)?,
+                    _ => {}
+                }
+                Ok(self.holds(value, absent))
+            }
         }
     }
 
@@ -166,7 +194,7 @@ impl Test {
             (Self::Contains(wanted), Value::Array(items)) => items.iter().any(|item| item == wanted),
             (Self::Contains(wanted), Value::Object(map)) => map.contains_key(wanted),
             (Self::Contains(wanted), Value::String(text)) => text.contains(wanted),
-            (Self::Matches(regex), Value::String(text)) => regex.is_match(text),
+            (Self::Matches(bounded), Value::String(text)) => bounded.regex.is_match(text),
             (Self::Empty, Value::Null) => true,
             (Self::Empty, Value::String(text)) => text.is_empty(),
             (Self::Empty, Value::Array(items)) => items.is_empty(),
@@ -176,256 +204,9 @@ impl Test {
     }
 }
 
-struct Parser<'a> {
-    text: &'a str,
-    position: usize,
-    fields: Named,
-}
-
-enum Word {
-    /// A quoted text.
-    Quoted(String),
-    /// A selector, name or number.
-    Bare(String, Vec<String>),
-}
-
-impl Parser<'_> {
-    fn rest(&self) -> &str {
-        &self.text[self.position..]
-    }
-
-    fn skip_blanks(&mut self) {
-        self.position += self.rest().len() - self.rest().trim_start().len();
-    }
-
-    fn wrong(&self, expected: &'static str) -> FilterError {
-        let position = self.text[..self.position].chars().count() + 1;
-        FilterError::Syntax { position, offset: self.position, expected }
-    }
-
-    /// Consumes a keyword, if it is a whole word.
-    fn keyword(&mut self, word: &str) -> bool {
-        self.skip_blanks();
-        let Some(after) = self.rest().strip_prefix(word) else { return false };
-        let symbol = !word.as_bytes()[0].is_ascii_alphabetic();
-        if symbol || !after.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_') {
-            self.position += word.len();
-            return true;
-        }
-        false
-    }
-
-    fn alternatives(&mut self, depth: usize) -> Result<Expression, FilterError> {
-        let mut left = self.conjunction(depth)?;
-        while self.keyword("or") {
-            left = Expression::Or(Box::new(left), Box::new(self.conjunction(depth)?));
-        }
-        Ok(left)
-    }
-
-    fn conjunction(&mut self, depth: usize) -> Result<Expression, FilterError> {
-        let mut left = self.negation(depth)?;
-        while self.keyword("and") {
-            left = Expression::And(Box::new(left), Box::new(self.negation(depth)?));
-        }
-        Ok(left)
-    }
-
-    fn negation(&mut self, depth: usize) -> Result<Expression, FilterError> {
-        if depth == DEPTH_MAX {
-            return Err(self.wrong("fewer levels"));
-        }
-        if self.keyword("not") {
-            return Ok(Expression::Not(Box::new(self.negation(depth + 1)?)));
-        }
-        if self.keyword("(") {
-            let inner = self.alternatives(depth + 1)?;
-            return if self.keyword(")") { Ok(inner) } else { Err(self.wrong("\")\"")) };
-        }
-        self.comparison()
-    }
-
-    fn comparison(&mut self) -> Result<Expression, FilterError> {
-        let first = self.word()?;
-        if self.keyword("in") {
-            return self.membership(first, false);
-        }
-        let mark = self.position;
-        if self.keyword("not") && self.keyword("in") {
-            return self.membership(first, true);
-        }
-        self.position = mark;
-        let Word::Bare(selector, path) = first else { return Err(self.wrong("\"in\" or \"not in\"")) };
-        let (negated, operator) = self.operator()?;
-        let test = match operator {
-            "==" => Test::Equal(self.value()?),
-            "contains" => Test::Contains(self.value()?),
-            "matches" => {
-                let text = self.value()?;
-                let regex = regex::RegexBuilder::new(&text).size_limit(REGEX_BYTES_MAX).build();
-                Test::Matches(regex.map_err(|_| FilterError::Regex(text))?)
-            }
-            _ => Test::Empty,
-        };
-        self.select(selector, path, test, negated)
-    }
-
-    fn operator(&mut self) -> Result<(bool, &'static str), FilterError> {
-        if self.keyword("==") {
-            return Ok((false, "=="));
-        }
-        if self.keyword("!=") {
-            return Ok((true, "=="));
-        }
-        if self.keyword("is") {
-            let negated = self.keyword("not");
-            return if self.keyword("empty") { Ok((negated, "empty")) } else { Err(self.wrong("\"empty\"")) };
-        }
-        let negated = self.keyword("not");
-        for word in ["contains", "matches"] {
-            if self.keyword(word) {
-                return Ok((negated, word));
-            }
-        }
-        Err(self.wrong("an operator"))
-    }
-
-    fn membership(&mut self, value: Word, negated: bool) -> Result<Expression, FilterError> {
-        let (Word::Quoted(value) | Word::Bare(value, _)) = value;
-        match self.word()? {
-            Word::Bare(selector, path) => self.select(selector, path, Test::Contains(value), negated),
-            Word::Quoted(_) => Err(self.wrong("a selector")),
-        }
-    }
-
-    fn value(&mut self) -> Result<String, FilterError> {
-        let (Word::Quoted(value) | Word::Bare(value, _)) = self.word()?;
-        Ok(value)
-    }
-
-    fn word(&mut self) -> Result<Word, FilterError> {
-        self.skip_blanks();
-        if self.rest().starts_with(['"', '`']) {
-            return Ok(Word::Quoted(self.quoted()?));
-        }
-        let start = self.position;
-        let mut path = vec![self.name()?];
-        loop {
-            if self.rest().starts_with('.') {
-                self.position += 1;
-                path.push(self.name()?);
-            } else if self.rest().starts_with("[\"") || self.rest().starts_with("[`") {
-                self.position += 1;
-                path.push(self.quoted()?);
-                if !self.rest().starts_with(']') {
-                    return Err(self.wrong("\"]\""));
-                }
-                self.position += 1;
-            } else {
-                return Ok(Word::Bare(self.text[start..self.position].to_owned(), path));
-            }
-        }
-    }
-
-    fn name(&mut self) -> Result<String, FilterError> {
-        let is_part = |c: char| c.is_ascii_alphanumeric() || "_-/".contains(c);
-        let length = self.rest().find(|c| !is_part(c)).unwrap_or(self.rest().len());
-        if length == 0 {
-            return Err(self.wrong("a selector or a value"));
-        }
-        let name = self.rest()[..length].to_owned();
-        self.position += length;
-        Ok(name)
-    }
-
-    fn quoted(&mut self) -> Result<String, FilterError> {
-        let raw = self.rest().starts_with('`');
-        let mut text = String::new();
-        let mut escaped = false;
-        for (offset, character) in self.rest()[1..].char_indices() {
-            match character {
-                character if escaped => {
-                    escaped = false;
-                    text.push(match character {
-                        'n' => '\n',
-                        't' => '\t',
-                        'r' => '\r',
-                        other => other,
-                    });
-                }
-                '\\' if !raw => escaped = true,
-                '`' if raw => {
-                    self.position += offset + 2;
-                    return Ok(text);
-                }
-                '"' if !raw => {
-                    self.position += offset + 2;
-                    return Ok(text);
-                }
-                other => text.push(other),
-            }
-        }
-        self.position = self.text.len();
-        Err(self.wrong("the end of the text"))
-    }
-
-    fn select(
-        &self,
-        selector: String,
-        path: Vec<String>,
-        test: Test,
-        negated: bool,
-    ) -> Result<Expression, FilterError> {
-        let Some((shape, in_map)) = shape_at(self.fields, &path) else {
-            return Err(FilterError::Selector(selector));
-        };
-        let (fits, operator) = match (&test, shape) {
-            (Test::Equal(_), Shape::Text | Shape::Number | Shape::Boolean) => (true, ""),
-            (Test::Equal(_), _) => (false, if negated { "Not Equal" } else { "Equal" }),
-            (Test::Matches(_), shape) => (matches!(shape, Shape::Text), "Matches"),
-            (Test::Contains(_), shape) => (!matches!(shape, Shape::Number | Shape::Boolean), "In"),
-            (Test::Empty, shape) => (!matches!(shape, Shape::Number | Shape::Boolean), "Is Empty"),
-        };
-        if !fits {
-            return Err(FilterError::Operator { operator, selector });
-        }
-        if let Test::Equal(value) = &test {
-            let parser = match shape {
-                Shape::Number if value.parse::<i64>().is_err() => Some("ParseInt"),
-                Shape::Boolean if !TRUE.iter().chain(&FALSE).any(|known| known == value) => Some("ParseBool"),
-                _ => None,
-            };
-            if let Some(parser) = parser {
-                return Err(FilterError::Value { value: value.clone(), selector, parser });
-            }
-        }
-        let absent = match shape {
-            _ if in_map => Absent::Nothing,
-            Shape::Number => Absent::Zero("0"),
-            Shape::Boolean => Absent::Zero("false"),
-            _ => Absent::Zero(""),
-        };
-        let matching = Expression::Match { path, absent, test };
-        Ok(if negated { Expression::Not(Box::new(matching)) } else { matching })
-    }
-}
-
-/// The type of the field at a path, and whether the last step is a key of a map.
-fn shape_at(fields: Named, path: &[String]) -> Option<(Shape, bool)> {
-    let (name, rest) = path.split_first()?;
-    let (_, shape) = fields.iter().find(|(known, _)| known == name)?;
-    match (shape, rest) {
-        (shape, []) => Some((*shape, false)),
-        (Shape::Fields(inner) | Shape::FieldsList(inner), rest) => shape_at(inner, rest),
-        (Shape::TextMap, [_]) => Some((Shape::Text, true)),
-        (Shape::FieldsMap(inner), [_, rest @ ..]) if !rest.is_empty() => shape_at(inner, rest),
-        _ => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Filter, HEALTH, SERVICE_NODE};
+    use super::{Filter, FilterError, HEALTH, LimitError, SERVICE_NODE, Work};
 
     const ROW: &str = r#"{"Node":"n1","ServiceName":"web","ServiceTags":["v1","a b"],"ServicePort":80,
         "ServiceMeta":{"env":"prod"},"ServiceEnableTagOverride":false,"ServiceAddress":"","NodeMeta":null,
@@ -470,6 +251,31 @@ mod tests {
         assert!(Filter::parse("Checks.Status == critical", HEALTH).unwrap().matches(row));
         assert!(!Filter::parse("Checks.Status == warning", HEALTH).unwrap().matches(row));
         assert!(Filter::parse("Service.Tags contains a and Service.Port == 0", HEALTH).unwrap().matches(row));
+    }
+
+    #[test]
+    fn a_filter_is_accepted_up_to_each_limit_and_refused_past_it() {
+        let chain = |comparison: &str, count: usize| vec![comparison; count].join(" or ");
+        let nested = |depth: usize| format!("{}Node == x", "not ".repeat(depth));
+        let long = |bytes: usize| format!("Node == {}", "x".repeat(bytes - 8));
+        for (within, past, want) in [
+            (chain("Node == x", 512), chain("Node == x", 513), LimitError::Comparisons),
+            (chain("Node matches x", 32), chain("Node matches x", 33), LimitError::Regexes),
+            (nested(64), nested(65), LimitError::Depth),
+            (long(32_768), long(32_769), LimitError::Bytes),
+        ] {
+            Filter::parse(&within, SERVICE_NODE).unwrap().matches(ROW.as_bytes());
+            assert_eq!(Filter::parse(&past, SERVICE_NODE).unwrap_err(), FilterError::Limit(want));
+        }
+    }
+
+    #[test]
+    fn work_adds_up_over_rows_and_negation_does_not_turn_the_limit_into_a_match() {
+        let filter = Filter::parse("Node not matches `^y[ab]{1000}`", SERVICE_NODE).unwrap();
+        let row = format!(r#"{{"Node":"{}"}}"#, "x".repeat(100_000));
+        let mut work = Work::default();
+        let matched = [(); 4].map(|()| filter.matches_within(row.as_bytes(), &mut work));
+        assert_eq!((matched, work.check()), ([true, true, false, false], Err(LimitError::Steps)));
     }
 
     #[test]

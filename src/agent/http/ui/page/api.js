@@ -81,6 +81,8 @@ export async function ask(url, { method = 'GET', body, signal, missing } = {}) {
   let answer, text;
   const sent = token;
   const headers = sent ? { 'X-Consul-Token': sent } : {};
+  // Behind a proxy that rewrites `Host`, this header shows the agent that a write does not come from a foreign page.
+  if (method !== 'GET') headers['X-Requested-With'] = 'corediscover';
   const limit = AbortSignal.timeout(ANSWER_MS_MAX);
   const end = signal ? AbortSignal.any([signal, limit]) : limit;
   try {

@@ -5,13 +5,14 @@ mod execution;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod interpolation;
+mod limits;
 mod template;
 #[cfg(test)]
 mod tests;
 
 use std::borrow::Cow;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,7 @@ pub use self::definition::{
 };
 pub use self::execution::{NEAR_AGENT, NEAR_CLIENT, Source};
 pub use self::interpolation::SyntaxError;
+pub use self::limits::LimitError;
 pub use self::template::{TemplateError, check};
 use super::sessions::Sessions;
 use super::{Applied, Holder, Listed, Table};
@@ -41,8 +43,21 @@ pub struct PreparedQueries {
 #[derive(Debug, Clone)]
 struct Row {
     query: PreparedQuery,
-    /// The regular expression of a template: compiled once, because questions over DNS come by the thousand.
-    regexp: Option<regex::Regex>,
+    /// The regular expression of a template. It is compiled on first use and shared with the copies that tokens see, so
+    /// that neither loading the table nor filtering it for a token compiles anything.
+    regexp: Arc<OnceLock<Result<Option<regex::Regex>, TemplateError>>>,
+}
+
+impl Row {
+    /// The query that this template yields for a name.
+    fn render(&self, name: &str) -> Result<PreparedQuery, TemplateError> {
+        if name.len() > limits::NAME_BYTES_MAX {
+            return Err(TemplateError::NameTooLong);
+        }
+        // If this release cannot compile an expression that another one accepted, executions fail with the reason.
+        let regexp = self.regexp.get_or_init(|| template::regexp_of(&self.query));
+        template::render(&self.query, regexp.as_ref().map_err(Clone::clone)?.as_ref(), name)
+    }
 }
 
 impl PartialEq for Row {
@@ -128,27 +143,31 @@ impl PreparedQueries {
     /// # Errors
     /// If a template was asked for by its id, or cannot be filled in.
     pub fn resolve(&self, asked: &str) -> Result<Option<Cow<'_, PreparedQuery>>, TemplateError> {
-        let key = key_of(asked);
-        if key.is_empty() {
-            return Ok(None);
-        }
-        if let Some(row) = self.by_id.get(&key) {
-            return if row.query.is_template() {
-                Err(TemplateError::AskedById)
-            } else {
-                Ok(Some(Cow::Borrowed(&row.query)))
-            };
-        }
-        let row = self.named(&key).or_else(|| {
-            let mut beginnings = key.char_indices().rev().map(|(end, _)| &key[..end]);
-            beginnings.find_map(|name| self.named(name).filter(|row| row.query.is_template()))
-        });
-        match row {
+        match self.row_for(asked) {
             Some(row) if row.query.is_template() => {
-                template::render(&row.query, row.regexp.as_ref(), asked).map(|query| Some(Cow::Owned(query)))
+                if self.get(asked).is_some() {
+                    return Err(TemplateError::AskedById);
+                }
+                row.render(asked).map(|query| Some(Cow::Owned(query)))
             }
             row => Ok(row.map(|row| Cow::Borrowed(&row.query))),
         }
+    }
+
+    /// The stored query or template that [`PreparedQueries::resolve`] would use. Nothing is compiled or interpolated.
+    pub fn find(&self, asked: &str) -> Option<&PreparedQuery> {
+        self.row_for(asked).map(|row| &row.query)
+    }
+
+    fn row_for(&self, asked: &str) -> Option<&Row> {
+        let key = key_of(asked);
+        if key.is_empty() {
+            return None;
+        }
+        self.by_id.get(&key).map(Arc::as_ref).or_else(|| self.named(&key)).or_else(|| {
+            let mut beginnings = key.char_indices().rev().map(|(end, _)| &key[..end]);
+            beginnings.find_map(|name| self.named(name).filter(|row| row.query.is_template()))
+        })
     }
 
     /// Whether the name of a query ends with `.name`. `name` is in lower case.
@@ -161,15 +180,17 @@ impl PreparedQueries {
     }
 
     fn insert(&mut self, query: PreparedQuery) {
+        self.insert_row(Row { query, regexp: Arc::default() });
+    }
+
+    fn insert_row(&mut self, row: Row) {
+        let query = &row.query;
         let id = key_of(&query.id);
         self.remove(&id);
         if !query.name.is_empty() || query.is_template() {
             self.by_name.insert(key_of(&query.name), id.clone());
         }
-        // An agent refuses a query whose expression cannot be compiled. If this one cannot compile what another
-        // release accepted, executions of the query fail and say why.
-        let regexp = template::regexp_of(&query).ok().flatten();
-        self.by_id.insert(id, Arc::new(Row { query, regexp }));
+        self.by_id.insert(id, Arc::new(row));
     }
 
     fn remove(&mut self, id: &str) -> bool {
@@ -245,11 +266,14 @@ impl Table for PreparedQueries {
             return self.clone();
         }
         // As in Consul, no list has a query without a name: whoever knows its id may read it.
-        let is_listed = |query: &&PreparedQuery| {
+        let is_listed = |query: &PreparedQuery| {
             query.ruled_name().is_some_and(|name| may.allows(Resource::Query(name), Access::Read))
         };
-        let listed = self.all().filter(is_listed).map(|query| query.clone().without_token());
-        listed.collect::<Vec<_>>().into()
+        let mut listed = Self::default();
+        for row in self.by_id.values().filter(|row| is_listed(&row.query)) {
+            listed.insert_row(Row { query: row.query.clone().without_token(), regexp: row.regexp.clone() });
+        }
+        listed
     }
 
     fn written_at(&mut self, index: u64) {

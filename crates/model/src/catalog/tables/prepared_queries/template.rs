@@ -3,6 +3,7 @@
 use regex::Regex;
 
 use super::interpolation::{SyntaxError, fill};
+use super::limits::NAME_BYTES_MAX;
 use super::{NAME_PREFIX_MATCH, PreparedQuery, ServiceQuery};
 use crate::regexp;
 
@@ -44,6 +45,11 @@ pub enum TemplateError {
     /// The name and the template together are too long.
     #[error("The texts of the query have more than {TEXTS_BYTES_MAX} bytes with this name")]
     TooLong,
+    /// The name alone is too long.
+    #[error(
+        "The name for a prepared query template is limited to {NAME_BYTES_MAX} bytes; use a shorter name"
+    )]
+    NameTooLong,
 }
 
 /// What `${…}` can stand for.
@@ -95,10 +101,6 @@ pub(super) fn render(
     regexp: Option<&Regex>,
     name: &str,
 ) -> Result<PreparedQuery, TemplateError> {
-    if regexp.is_none() {
-        // It was accepted by an agent that could compile it.
-        regexp_of(template)?;
-    }
     let group =
         |found: Option<regex::Match<'_>>| found.map_or_else(String::new, |found| found.as_str().into());
     let groups = regexp.and_then(|regexp| regexp.captures(name));

@@ -169,10 +169,11 @@ fn a_template_fills_in_all_texts_below_service() {
     assert_eq!(found.service, decode(&json!({"Service": want})).unwrap().service);
     assert_eq!(found.name, "geo-");
     // A long name cannot make the answer as large as the template has texts.
-    let tags = vec!["${name.full}"; 1000];
+    let tags = vec!["${name.full}"; 2000];
     let body = json!({"Name": "long", "Template": {"Type": "name_prefix_match"}, "Service": {"Service": "w", "Tags": tags}});
     let template = PreparedQuery { id: uuid_text(2), ..decode(&body).unwrap() };
     assert_eq!(create(&mut catalog, &template), Ok(true));
     let queries = catalog.table::<PreparedQueries>();
-    assert!(queries.resolve(&"long".repeat(1000)).is_err());
+    assert_eq!(queries.resolve(&"long".repeat(250)), Err(super::TemplateError::TooLong));
+    assert_eq!(queries.resolve(&"long".repeat(1000)), Err(super::TemplateError::NameTooLong));
 }

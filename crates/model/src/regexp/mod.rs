@@ -1,11 +1,15 @@
 //! Regular expressions that users give, with Go's error texts.
 
+mod budget;
+
 use regex::{Regex, RegexBuilder};
 
-/// Largest compiled expression in bytes. Agents evaluate those that others send them.
-const COMPILED_BYTES_MAX: usize = 1 << 20;
+pub use self::budget::{Bounded, Budget, LimitError};
 
-/// Compiles a regular expression.
+/// Largest compiled expression in bytes. Agents evaluate those that others send them.
+pub const COMPILED_BYTES_MAX: usize = 1 << 20;
+
+/// Compiles a regular expression. One from a request must pass a [`Budget`] first.
 ///
 /// # Errors
 /// What Go says about an invalid one; for rare mistakes, what the crate `regex` says.

@@ -1,0 +1,132 @@
+//! Limits on new and changed prepared queries. Every agent stores every query, and anybody may execute one.
+//!
+//! The agent checks them before it proposes a command. Stored queries are never checked, so they keep working.
+
+use super::{PreparedQueries, PreparedQuery};
+use crate::regexp::{self, Budget};
+
+/// Largest definition in bytes, as JSON. A template is interpolated for every execution.
+const DEFINITION_BYTES_MAX: usize = 16 * 1024;
+/// Longest name of a query, and longest name for which a template is interpolated. A DNS name has at most 255 bytes.
+pub(super) const NAME_BYTES_MAX: usize = 1024;
+/// Most entries in `Tags` and in `IgnoreCheckIDs`. Each is compared with every tag or check of every instance.
+const LIST_ENTRIES_MAX: usize = 256;
+/// Most queries with a name. As many without a name are allowed besides: those need no token, and must not crowd out the others.
+const QUERIES_MAX: usize = 4096;
+/// Most templates with a regular expression, which stays compiled in memory.
+const REGEXPS_MAX: usize = 256;
+
+/// The limit that a prepared query exceeds.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LimitError {
+    /// The definition is too large.
+    #[error("a definition is limited to {DEFINITION_BYTES_MAX} bytes of JSON; shorten it")]
+    Definition,
+    /// The name is too long.
+    #[error("Name is limited to {NAME_BYTES_MAX} bytes; shorten it")]
+    Name,
+    /// This list is too long.
+    #[error("Service.{0} is limited to {LIST_ENTRIES_MAX} entries; remove some")]
+    List(&'static str),
+    /// The regular expression is too expensive.
+    #[error("Template.Regexp: {0}")]
+    Regexp(#[from] regexp::LimitError),
+    /// There are too many queries.
+    #[error(
+        "a cluster is limited to {QUERIES_MAX} prepared queries with a name and {QUERIES_MAX} without one; delete unused \
+         queries, or replace similar ones with a template"
+    )]
+    Queries,
+    /// There are too many regular expressions.
+    #[error("a cluster is limited to {REGEXPS_MAX} templates with a Regexp; delete unused templates")]
+    Regexps,
+}
+
+impl PreparedQueries {
+    /// Checks that a query may be added to this table, or replace the query with the same id.
+    ///
+    /// # Errors
+    /// Names the limit. An invalid regular expression is no error here: [`super::check`] reports it.
+    pub fn check_limits(&self, query: &PreparedQuery) -> Result<(), LimitError> {
+        if query.name.len() > NAME_BYTES_MAX {
+            return Err(LimitError::Name);
+        }
+        let service = &query.service;
+        for (field, list) in [("Tags", &service.tags), ("IgnoreCheckIDs", &service.ignore_check_ids)] {
+            if list.as_ref().is_some_and(|list| list.len() > LIST_ENTRIES_MAX) {
+                return Err(LimitError::List(field));
+            }
+        }
+        if self
+            .is_full(query, QUERIES_MAX, |other| other.ruled_name().is_some() == query.ruled_name().is_some())
+        {
+            return Err(LimitError::Queries);
+        }
+        if has_regexp(query) {
+            if self.is_full(query, REGEXPS_MAX, has_regexp) {
+                return Err(LimitError::Regexps);
+            }
+            Budget::default().compile(&query.template.regexp, regexp::COMPILED_BYTES_MAX)?;
+        }
+        let fits = serde_json::to_vec(query).is_ok_and(|json| json.len() <= DEFINITION_BYTES_MAX);
+        if fits { Ok(()) } else { Err(LimitError::Definition) }
+    }
+
+    /// Whether `query` would be one more of a kind of which there are `limit` already. Replacing one of that kind adds none.
+    fn is_full(
+        &self,
+        query: &PreparedQuery,
+        limit: usize,
+        is_of_kind: impl Fn(&PreparedQuery) -> bool,
+    ) -> bool {
+        !self.get(&query.id).is_some_and(&is_of_kind)
+            && self.all().filter(|other| is_of_kind(other)).count() >= limit
+    }
+}
+
+fn has_regexp(query: &PreparedQuery) -> bool {
+    query.is_template() && !query.template.regexp.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LimitError, QUERIES_MAX, REGEXPS_MAX};
+    use crate::catalog::tables::prepared_queries::{NAME_PREFIX_MATCH, PreparedQueries, PreparedQuery};
+
+    fn named(number: usize) -> PreparedQuery {
+        PreparedQuery { id: format!("id-{number}"), name: format!("q{number}-"), ..PreparedQuery::default() }
+    }
+
+    fn template(number: usize, regexp: &str) -> PreparedQuery {
+        let mut query = named(number);
+        NAME_PREFIX_MATCH.clone_into(&mut query.template.kind);
+        regexp.clone_into(&mut query.template.regexp);
+        query
+    }
+
+    #[test]
+    fn a_full_table_refuses_new_queries_and_accepts_updates() {
+        let table = PreparedQueries::from((0..QUERIES_MAX).map(named).collect::<Vec<_>>());
+        assert_eq!(table.check_limits(&named(QUERIES_MAX)), Err(LimitError::Queries));
+        assert_eq!(table.check_limits(&named(0)), Ok(()));
+        let nameless = PreparedQuery { name: String::new(), ..named(QUERIES_MAX) };
+        assert_eq!(table.check_limits(&nameless), Ok(()));
+
+        let templates = (0..REGEXPS_MAX).map(|number| template(number, "a"));
+        let table = PreparedQueries::from(templates.collect::<Vec<_>>());
+        assert_eq!(table.check_limits(&template(REGEXPS_MAX, "a")), Err(LimitError::Regexps));
+        assert_eq!(table.check_limits(&template(REGEXPS_MAX, "")), Ok(()));
+        assert_eq!(table.check_limits(&template(0, "b")), Ok(()));
+    }
+
+    #[test]
+    fn a_stored_template_over_the_limits_still_loads_and_resolves() {
+        let mut stored = template(1, &format!("^q1-(.*)$|{}", "(x)".repeat(2000)));
+        "${match(1)}".clone_into(&mut stored.service.service);
+        stored.service.tags = Some(vec!["tag".repeat(10); 1000]);
+        assert!(PreparedQueries::default().check_limits(&stored).is_err());
+        let bytes = rmp_serde::to_vec_named(&[stored]).unwrap();
+        let table: PreparedQueries = rmp_serde::from_slice(&bytes).unwrap();
+        assert_eq!(table.resolve("q1-web").unwrap().unwrap().service.service, "web");
+    }
+}
