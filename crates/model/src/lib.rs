@@ -5,6 +5,7 @@
 
 pub mod count;
 pub mod duration;
+pub mod limits;
 pub mod lines;
 pub mod meta_limits;
 pub mod names;
@@ -36,6 +37,7 @@ pub mod reboot;
 pub mod regexp;
 pub mod registration;
 pub mod remote_exec;
+pub mod reserved;
 pub mod resolved;
 pub mod snapshot_file;
 pub mod sync;

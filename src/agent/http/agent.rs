@@ -1,5 +1,6 @@
 //! `/v1/agent`: local services and checks, members, and the commands join, leave and reload.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use crate::model::api::{agent as rows, filter, json};
 use crate::model::catalog::{Check, Service, key_of};
 use crate::model::doctor::other_cluster::{self, Place};
 use crate::model::history::Change;
+use crate::model::limits::Repeats;
 use crate::model::membership::Member;
 
 /// How often a service is looked at for which a client waits. Without a leader, the catalog does not tell of its changes.
@@ -44,6 +46,7 @@ pub(super) fn all_checks(api: &Api, request: &Request) -> Result<Answer, HttpErr
     let checks = api.agent.local.checks();
     let mut out = Vec::new();
     request.hide(|| checks.values().any(|check| !reads_check(api, request, check)));
+    Repeats::default().checks(checks.values().filter(|check| reads_check(api, request, check)))?;
     let wanted = checks.iter().filter(|(_, check)| {
         reads_check(api, request, check) && fits(filter.as_ref(), |row| rows::check(row, check))
     });
@@ -115,13 +118,14 @@ pub(super) fn health_by_id(api: &Api, request: &Request) -> Result<Answer, HttpE
         return Ok(Answer::json(body).status(StatusCode::NOT_FOUND).reason(&reason));
     };
     request.caller.check(Resource::Service(&service.name), Access::Read)?;
-    let checks = checks_of(api, service);
-    let status = rows::aggregated_status(&checks);
+    let checks = ChecksByService::of(api);
+    let status = checks.status(&[service]);
     if wants_text(request) {
         return Ok(Answer::word(status_code(status), status).reason(status));
     }
+    checks.check_limit(&[service])?;
     let mut out = Vec::new();
-    service_health(&mut out, api, service, &checks);
+    service_health(&mut out, api, service, &checks.with_node(service));
     Ok(Answer::json(out).status(status_code(status)).reason(status))
 }
 
@@ -129,11 +133,7 @@ pub(super) fn health_by_name(api: &Api, request: &Request) -> Result<Answer, Htt
     let name = request.name("Missing service Name")?;
     request.caller.check(Resource::Service(name), Access::Read)?;
     let services = api.agent.local.services();
-    let found: Vec<_> = services
-        .values()
-        .filter(|service| service.name == name)
-        .map(|service| (service, checks_of(api, service)))
-        .collect();
+    let found: Vec<_> = services.values().filter(|service| service.name == name).collect();
     if found.is_empty() {
         let reason = format!("ServiceName {name} Not Found");
         let answer = if wants_text(request) {
@@ -143,12 +143,14 @@ pub(super) fn health_by_name(api: &Api, request: &Request) -> Result<Answer, Htt
         };
         return Ok(answer.reason(&reason));
     }
-    let status = rows::aggregated_status(found.iter().flat_map(|(_, checks)| checks));
+    let checks = ChecksByService::of(api);
+    let status = checks.status(&found);
     if wants_text(request) {
         return Ok(Answer::word(status_code(status), status).reason(status));
     }
+    checks.check_limit(&found)?;
     let mut out = Vec::new();
-    json::list(&mut out, &found, |out, (service, checks)| service_health(out, api, service, checks));
+    json::list(&mut out, found, |out, service| service_health(out, api, service, &checks.with_node(service)));
     Ok(Answer::json(out).status(status_code(status)).reason(status))
 }
 
@@ -156,10 +158,38 @@ fn wants_text(request: &Request) -> bool {
     request.query.text("format") == "text"
 }
 
-/// The node's checks and the service's own.
-fn checks_of(api: &Api, service: &Service) -> Vec<Arc<Check>> {
-    let concerns = |check: &Arc<Check>| check.is_node_level() || check.service_id == service.id;
-    api.agent.local.checks().into_values().filter(concerns).collect()
+/// The checks of this agent by service id. Those of the node have the empty id.
+struct ChecksByService(BTreeMap<String, Vec<Arc<Check>>>);
+
+impl ChecksByService {
+    fn of(api: &Api) -> Self {
+        let mut groups: BTreeMap<String, Vec<Arc<Check>>> = BTreeMap::new();
+        for check in api.agent.local.checks().into_values() {
+            groups.entry(check.service_id.clone()).or_default().push(check);
+        }
+        Self(groups)
+    }
+
+    fn get(&self, service_id: &str) -> &[Arc<Check>] {
+        self.0.get(service_id).map_or(&[], Vec::as_slice)
+    }
+
+    /// The node's checks and the service's own, sorted by id.
+    fn with_node(&self, service: &Service) -> Vec<Arc<Check>> {
+        let mut checks = [self.get(""), self.get(&service.id)].concat();
+        checks.sort_by(|one, other| one.check_id.cmp(&other.check_id));
+        checks
+    }
+
+    fn status(&self, services: &[&Arc<Service>]) -> &'static str {
+        rows::aggregated_status(services.iter().flat_map(|service| self.get(&service.id)).chain(self.get("")))
+    }
+
+    fn check_limit(&self, services: &[&Arc<Service>]) -> Result<(), HttpError> {
+        let mut repeats = Repeats::default();
+        repeats.node_checks(self.get(""), services.len().saturating_sub(1))?;
+        Ok(repeats.checks(services.iter().flat_map(|service| self.get(&service.id)))?)
+    }
 }
 
 fn status_code(status: &str) -> StatusCode {

@@ -14,6 +14,7 @@ use crate::agent::handle::Topic;
 use crate::agent::telemetry::CATALOG_SERVICE;
 use crate::model::api::{catalog as rows, filter, json};
 use crate::model::catalog::{Catalog, Command, NodeRow, key_of};
+use crate::model::limits::{self, Repeats};
 
 /// Shortest prefix of a node's ID that finds the node. A shorter text is more likely a name, such as `cafe`.
 const NODE_ID_PREFIX_MIN: usize = 8;
@@ -46,6 +47,11 @@ pub(super) async fn services(api: &Api, request: &Request) -> Result<Answer, Htt
         });
         return Ok(answer.await);
     }
+    if filter.is_some() {
+        // The filter reads each instance with its node.
+        let all = read.catalog.services().flat_map(|row| read.catalog.instances_of(row));
+        Repeats::default().instances(all.filter(|instance| request.wants_node(instance.node())))?;
+    }
     let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
         rows::service_names(out, catalog, |instance| {
             request.wants_node(instance.node())
@@ -61,9 +67,11 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, Http
     let filter = request.filter(filter::SERVICE_NODE)?;
     let topic = Topic::Service(key_of(name));
     let read = api.read_cached(request, topic, |catalog| catalog.service_index(name)).await?;
-    let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
-        let wanted = catalog.instances(name).filter(|instance| request.wants_instance(instance));
-        let wanted = api.nearest_first(request, wanted, |instance| &instance.node().node);
+    let wanted: Vec<_> =
+        read.catalog.instances(name).filter(|instance| request.wants_instance(instance)).collect();
+    Repeats::default().instances(wanted.iter().copied())?;
+    let encode = |out: &mut Vec<u8>, _: &Catalog| {
+        let wanted = api.nearest_first(request, wanted.into_iter(), |instance| &instance.node().node);
         list(out, filter.as_ref(), wanted, rows::service_node);
     };
     Ok(read.json_of_service(name, encode).await)
@@ -152,6 +160,7 @@ pub(super) async fn register(api: &Api, request: &Request) -> Result<Answer, Htt
     };
     let catalog = api.knowing(request, knows).await?;
     Vet { caller: &request.caller, catalog: &catalog }.registration(&registration)?;
+    limits::check_registration(&catalog, &registration)?;
     api.agent.consensus.propose(Command::Register(Box::new(registration))).await?;
     Ok(Answer::boolean(true))
 }

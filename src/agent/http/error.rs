@@ -7,6 +7,7 @@ use crate::agent::acl::Denied;
 use crate::agent::handle::{LocalError, NoLeader, NoSuchMember, ProposeError, ReadError};
 use crate::model::api::filter::FilterError;
 use crate::model::api::{ApiError, DecodeError};
+use crate::model::limits::LimitError;
 
 /// Part of Consul's error text, which scripts may search for.
 const LIMIT_DOCUMENTATION: &str =
@@ -68,6 +69,12 @@ pub(super) enum HttpError {
     /// 413 for a body without `Content-Length`.
     #[error("Request body too large, max size: {0} bytes. See {LIMIT_DOCUMENTATION}.")]
     StreamTooLarge(usize),
+    /// 400 for a request that exceeds a limit, 413 for a response that would.
+    #[error(transparent)]
+    Limit(#[from] LimitError),
+    /// 413 for a transaction or snapshot that expands to more than its limit.
+    #[error("{0}")]
+    ResultTooLarge(String),
     /// 503 for requests that still wait when the agent stops.
     #[error("The agent is shutting down")]
     Stopping,
@@ -109,6 +116,7 @@ impl HttpError {
         match self {
             Self::Api(ApiError::Decode(_) | ApiError::Invalid(_) | ApiError::InvalidCheck(_))
             | Self::Invalid(_)
+            | Self::Limit(LimitError::Request { .. })
             | Self::BodyBroken(_) => StatusCode::BAD_REQUEST,
             Self::Local(
                 LocalError::UnknownService(_)
@@ -119,7 +127,10 @@ impl HttpError {
             Self::Forbidden(_) | Self::Denied(_) => StatusCode::FORBIDDEN,
             Self::AclDisabled => StatusCode::UNAUTHORIZED,
             Self::NoPrometheus => StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            Self::BodyTooLarge { .. } | Self::StreamTooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::BodyTooLarge { .. }
+            | Self::StreamTooLarge(_)
+            | Self::Limit(LimitError::Response { .. })
+            | Self::ResultTooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::BodyTooSlow => StatusCode::REQUEST_TIMEOUT,
             Self::Stopping => StatusCode::SERVICE_UNAVAILABLE,
             Self::Api(ApiError::Server(_) | ApiError::ForeignCheck { .. })

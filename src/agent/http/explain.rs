@@ -9,9 +9,10 @@ use super::request::Request;
 use super::response::Answer;
 use crate::agent::handle::{Identity, ReadMode};
 use crate::model::acl::{Access, Resource};
-use crate::model::catalog::Extent;
+use crate::model::catalog::{Extent, Instance};
 use crate::model::dns::{Name, Queries, RecordType, View, Zones};
 use crate::model::explain::{self, Facts};
+use crate::model::limits::Repeats;
 use crate::model::membership::Member;
 
 /// Explains the name in the path; without one, all that is not in DNS. `?type=SRV` asks for records of that type.
@@ -35,6 +36,10 @@ pub(super) async fn explain(api: &Api, request: &Request) -> Result<Answer, Http
     let seen = request.caller.look(&agent.replica, Extent::ReadableNodes);
     request.hide(|| seen.hides_discovery());
     let catalog = seen.part;
+    // The explanation of each instance goes through the checks of its node.
+    let instances =
+        catalog.nodes().flat_map(|row| row.services.values().map(move |service| Instance { row, service }));
+    Repeats::default().instances_with_node_checks(instances)?;
     let hidden = agent.dead_nodes.load_full();
     let may_read_agent = request.caller.allows(Resource::Agent(&identity.node_name), Access::Read);
     let seen_by_dns = agent.acl.dns().filter(|_| may_read_agent).map(|sight| sight.look());

@@ -12,6 +12,7 @@ use crate::agent::handle::Topic;
 use crate::agent::telemetry::HEALTH_SERVICE;
 use crate::model::api::{filter, health};
 use crate::model::catalog::{Catalog, Check, Status, key_of};
+use crate::model::limits::Repeats;
 
 pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let name = request.name("Missing service name")?;
@@ -20,11 +21,13 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, Http
     let filter = request.filter(filter::HEALTH)?;
     let topic = Topic::Service(key_of(name));
     let read = api.read_cached(request, topic, |catalog| catalog.service_index(name)).await?;
-    let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
-        let instances = catalog.instances(name).filter(|instance| {
-            request.wants_instance(instance) && (!only_passing || instance.status() == Status::Passing)
-        });
-        let instances = api.nearest_first(request, instances, |instance| &instance.node().node);
+    let instances = read.catalog.instances(name).filter(|instance| {
+        request.wants_instance(instance) && (!only_passing || instance.status() == Status::Passing)
+    });
+    let instances: Vec<_> = instances.collect();
+    Repeats::default().health(&instances)?;
+    let encode = |out: &mut Vec<u8>, _: &Catalog| {
+        let instances = api.nearest_first(request, instances.into_iter(), |instance| &instance.node().node);
         list(out, filter.as_ref(), instances, health::service_row);
     };
     Ok(read.json_of_service(name, encode).await)
@@ -35,6 +38,7 @@ pub(super) async fn node(api: &Api, request: &Request) -> Result<Answer, HttpErr
     let filter = request.filter(filter::CHECK)?;
     let read = api.read(request, Topic::Checks, Catalog::checks_index).await?;
     read.note_hidden(request, |catalog| catalog.node(name).map_or(0, |row| row.checks.len()));
+    Repeats::default().checks(read.catalog.node(name).into_iter().flat_map(|row| row.checks.iter()))?;
     Ok(read.json(|out, catalog| {
         let checks = catalog.node(name).into_iter().flat_map(|row| row.checks.iter());
         list(out, filter.as_ref(), checks, |out, check| health::check(out, check));
@@ -45,10 +49,12 @@ pub(super) async fn checks(api: &Api, request: &Request) -> Result<Answer, HttpE
     let name = request.name("Missing service name")?;
     let filter = request.filter(filter::CHECK)?;
     let read = api.read(request, Topic::Service(key_of(name)), |catalog| catalog.service_index(name)).await?;
-    let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
-        let wanted = catalog.instances(name).filter(|instance| request.wants_node(instance.node()));
-        let checks = wanted.flat_map(|instance| instance.row.checks.of_service(&instance.service.id));
-        let checks = api.nearest_first(request, checks, |check| &check.node);
+    let wanted = read.catalog.instances(name).filter(|instance| request.wants_node(instance.node()));
+    let checks: Vec<_> =
+        wanted.flat_map(|instance| instance.row.checks.of_service(&instance.service.id)).collect();
+    Repeats::default().checks(checks.iter().copied())?;
+    let encode = |out: &mut Vec<u8>, _: &Catalog| {
+        let checks = api.nearest_first(request, checks.into_iter(), |check| &check.node);
         list(out, filter.as_ref(), checks, |out, check| health::check(out, check));
     };
     Ok(read.json_of_service(name, encode).await)
@@ -62,6 +68,12 @@ pub(super) async fn state(api: &Api, request: &Request) -> Result<Answer, HttpEr
     read.note_hidden(request, |catalog| catalog.checks().filter(in_state).count());
     let selects = ["node-meta", "near", "peer"].iter().any(|name| request.query.has(name));
     let whole = state == "any" && filter.is_none() && !selects;
+    // A cached body has passed the limit before.
+    if !whole || request.caller.is_restricted() || api.cache.kept(Listing::Checks, read.meta.index).is_none()
+    {
+        let nodes = read.catalog.nodes().filter(|row| request.wants_node(&row.node));
+        Repeats::default().checks(nodes.flat_map(|row| row.checks.iter()).filter(in_state))?;
+    }
     if whole {
         let answer = api.listing(request, Listing::Checks, &read, |out, catalog| {
             list(out, None, catalog.checks(), |out, check| health::check(out, check));

@@ -11,15 +11,18 @@ use crate::host::runtime::compute;
 use crate::model::api::summary::ServiceSummary;
 use crate::model::api::{catalog as rows, health, json};
 use crate::model::catalog::{Catalog, NodeRow};
+use crate::model::limits::Repeats;
 
 pub(super) async fn nodes(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let read = api.read(request, Topic::Discovery, Catalog::discovery_index).await?;
+    Repeats::default().checks(read.catalog.checks())?;
     Ok(read.json_of_all(|out, catalog| json::list(out, catalog.nodes(), node_with_all)).await)
 }
 
 pub(super) async fn node(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let name = request.name("Missing node name")?;
     let read = api.read(request, Topic::Discovery, Catalog::discovery_index).await?;
+    Repeats::default().checks(read.catalog.node(name).into_iter().flat_map(|row| row.checks.iter()))?;
     Ok(match read.catalog.node(name) {
         Some(row) => read.json(|out, _| node_with_all(out, row)),
         None => Answer::empty_with(StatusCode::NOT_FOUND).meta(read.meta),

@@ -19,6 +19,7 @@ use crate::model::catalog::tables::prepared_queries::{
     self, DnsOptions, PreparedQueries, PreparedQuery, PreparedQueryCommand, Source,
 };
 use crate::model::catalog::{Catalog, Command, Extent, Listed as _, TableCommand};
+use crate::model::limits::Repeats;
 use crate::model::names::{is_uuid, uuid_text};
 
 const NOT_FOUND: &str = "Query not found";
@@ -216,6 +217,9 @@ pub(super) async fn execute(api: &Api, request: &Request) -> Result<Answer, Http
     };
     let mut found = query.run(&catalog, &source);
     found.truncate(limit.unwrap_or(usize::MAX));
+    let mut by_node = found.clone();
+    by_node.sort_by_key(|instance| &instance.node().node);
+    Repeats::default().health(&by_node)?;
     let mut nodes = Vec::with_capacity(1024);
     json::list(&mut nodes, found, health::service_row);
     let nodes: &RawValue =

@@ -4,11 +4,14 @@ use super::Api;
 use super::error::HttpError;
 use super::request::{Request, parse_truth};
 use super::response::Answer;
+use super::vet::Vet;
 use crate::agent::acl::Denied;
 use crate::agent::handle::Maintenance;
 use crate::model::acl::{Access, Resource};
 use crate::model::api::{agent as rows, decode_check, decode_service};
-use crate::model::catalog::Status;
+use crate::model::catalog::{Service, Status};
+use crate::model::sync::CheckRegistration;
+use crate::model::{limits, reserved};
 
 /// What is registered at this agent, for a caller who wants to change it.
 struct Own<'a> {
@@ -36,20 +39,46 @@ impl Own<'_> {
 
     /// As [`Own::present_service`], for what the check with this id belongs to.
     fn present_check(&self, check_id: &str) -> Result<(), Denied> {
+        self.present_checks([check_id])
+    }
+
+    fn present_checks<'c>(&self, check_ids: impl IntoIterator<Item = &'c str>) -> Result<(), Denied> {
         if !self.request.caller.is_restricted() {
             return Ok(());
         }
-        match self.api.agent.local.checks().get(check_id) {
-            Some(check) if check.is_node_level() => self.node(),
-            Some(check) => self.service(&check.service_name),
-            None => Ok(()),
+        let checks = self.api.agent.local.checks();
+        check_ids.into_iter().filter_map(|id| checks.get(id)).try_for_each(|check| {
+            if check.is_node_level() { self.node() } else { self.service(&check.service_name) }
+        })
+    }
+
+    /// Refuses a registration that would take over a reserved id or another owner's check, or that exceeds a limit.
+    fn admit(&self, service: Option<&Service>, checks: &[CheckRegistration]) -> Result<(), HttpError> {
+        let catalog = self.api.agent.replica.snapshot();
+        let vet = Vet { caller: &self.request.caller, catalog: &catalog };
+        service.map_or(Ok(()), |service| vet.reserved_service(service))?;
+        self.present_checks(checks.iter().map(|check| check.check_id.as_str()))?;
+        for check in checks {
+            vet.reserved_check(&self.api.agent.identity.node_name, &check.check_id, &check.service_id)?;
+            if reserved::is_built_in_check(&check.check_id) {
+                return Err(HttpError::Invalid(format!(
+                    "Invalid check: the ID {:?} is reserved for a check that the cluster itself maintains: choose another ID",
+                    check.check_id
+                )));
+            }
+            limits::check_definition(check)?;
         }
+        Ok(())
     }
 }
 
 pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.refuse_enterprise()?;
-    let mut registration = decode_service(&request.json()?)?;
+    let mut registration = {
+        let body = request.json()?;
+        limits::service_definition(&api.agent.replica.load(), &api.agent.identity.node_name, &body)?;
+        decode_service(&body)?
+    };
     registration.replace_existing_checks = match request.query.first("replace-existing-checks") {
         None => false,
         Some(text) => text.is_empty() || parse_truth(text).unwrap_or(false),
@@ -57,9 +86,7 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, Http
     let own = Own { api, request };
     own.service(&registration.service.name)?;
     own.present_service(&registration.service.id)?;
-    for check in &registration.checks {
-        own.present_check(&check.check_id)?;
-    }
+    own.admit(Some(&registration.service), &registration.checks)?;
     if registration.token.is_empty() {
         registration.token.clone_from(request.caller.secret());
     }
@@ -78,12 +105,12 @@ pub(super) async fn check(api: &Api, request: &Request) -> Result<Answer, HttpEr
     request.refuse_enterprise()?;
     let mut registration = decode_check(&request.json()?)?;
     let own = Own { api, request };
-    own.present_check(&registration.check_id)?;
     if registration.service_id.is_empty() {
         own.node()?;
     } else {
         own.present_service(&registration.service_id)?;
     }
+    own.admit(None, std::slice::from_ref(&registration))?;
     if registration.token.is_empty() {
         registration.token.clone_from(request.caller.secret());
     }

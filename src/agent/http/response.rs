@@ -33,6 +33,9 @@ const RAW: HeaderValue = HeaderValue::from_static("text/plain");
 const ALLOW_ALL: HeaderValue = HeaderValue::from_static("allow");
 const ACCEPT_ENCODING: HeaderValue = HeaderValue::from_static("Accept-Encoding");
 
+/// Largest indented response in bytes. A larger one is sent without indentation.
+const INDENTED_BYTES_MAX: usize = 64 << 20;
+
 /// Room for the header fields of an answer: reads have seven or eight, and an empty map would grow with the seventh.
 const FIELDS_USUAL: usize = 12;
 
@@ -239,7 +242,7 @@ impl Answer {
 
     /// Indents JSON, and ends it with a newline as Consul does only then.
     pub(super) fn indent(&mut self) {
-        let mut body = go::indent(&self.body);
+        let Some(mut body) = go::indent_within(&self.body, INDENTED_BYTES_MAX) else { return };
         body.push(b'\n');
         self.body = body.into();
     }

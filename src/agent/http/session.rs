@@ -18,6 +18,7 @@ use crate::model::api::session::{SessionError, SessionRow, decode_session};
 use crate::model::api::{ApiError, kv};
 use crate::model::catalog::tables::sessions::{Session, SessionCommand, Sessions, session_id};
 use crate::model::catalog::{Catalog, Command, Listed as _, ServerQuery, Table as _, TableCommand};
+use crate::model::limits;
 
 const MISSING: &str = "Missing session";
 
@@ -32,6 +33,7 @@ pub(super) async fn create(api: &Api, request: &Request) -> Result<Answer, HttpE
     })?;
     names_of(&api.agent.replica.snapshot(), &session.node)
         .try_for_each(|name| request.caller.check(Resource::Session(name), Access::Write))?;
+    limits::check_session(&session)?;
     write(api, SessionCommand::Create(Box::new(session))).await?;
     Answer::value(&std::collections::BTreeMap::from([("ID", id)]))
 }

@@ -10,7 +10,7 @@ use crate::agent::handle::ServerRead;
 use crate::host::runtime;
 use crate::model::catalog::tables::restoring::RestorePart;
 use crate::model::catalog::{Command, Reply, ServerQuery, ServerRows, TableCommand};
-use crate::model::snapshot_file::{self, Meta};
+use crate::model::snapshot_file::{self, Meta, SnapshotFileError};
 
 /// Bytes of the catalog in one log entry, few enough not to delay other writes.
 const PART_BYTES: usize = 256 << 10;
@@ -48,7 +48,12 @@ pub(super) async fn restore(api: &Api, request: &Request) -> Result<Answer, Http
         return Err(HttpError::Internal("stale not allowed for restore".to_owned()));
     }
     let body = request.body.clone();
-    let file = off_thread(move || snapshot_file::read(&body)).await?;
+    let read = runtime::spawn_blocking(move || snapshot_file::read(&body)).await;
+    let file =
+        read.map_err(|error| HttpError::Internal(error.to_string()))?.map_err(|error| match error {
+            SnapshotFileError::TooLarge { .. } => HttpError::ResultTooLarge(error.to_string()),
+            _ => HttpError::Internal(error.to_string()),
+        })?;
     let consensus = &api.agent.consensus;
     let number = file.catalog.protocol();
     if number > api.agent.replica.load().protocol() {

@@ -4,15 +4,20 @@ use hyper::StatusCode;
 
 use super::Api;
 use super::error::HttpError;
+use super::read::{BYTES_MANY, ROWS_MANY};
 use super::request::Request;
 use super::response::{Answer, ReadMeta};
 use super::vet::{Vet, has};
 use crate::agent::handle::{Freshness, ReadMode, ServerRead};
+use crate::host::runtime::compute;
 use crate::model::acl::{Access, Resource};
 use crate::model::api::syntax;
 use crate::model::api::txn::{ReadFields, TxnBodyError, answer, decode_txn};
 use crate::model::catalog::tables::sessions::Sessions;
-use crate::model::catalog::{Catalog, Command, Reply, ServerQuery, TxnAnswer, TxnOp, TxnRow};
+use crate::model::catalog::{
+    Catalog, Command, KvRead, Reply, ServerQuery, TXN_RESULT_BYTES_MAX, TxnAnswer, TxnOp, TxnRow,
+};
+use crate::model::limits;
 
 pub(super) async fn run(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let identity = &api.agent.identity;
@@ -37,29 +42,66 @@ pub(super) async fn run(api: &Api, request: &Request) -> Result<Answer, HttpErro
         for op in &mut transaction.ops {
             if let Err(denied) = vet.operation(op) {
                 *op = TxnOp::Invalid(denied.to_string());
+            } else if is_unreadable_tree(request, op) {
+                // As in Consul, it succeeds without rows. No key is empty, so this operation does that without any work.
+                *op = TxnOp::KvRead(KvRead::CheckNotExists(String::new()));
+                request.hide(|| true);
             }
         }
     }
+    let catalog = api.agent.replica.snapshot();
+    transaction.ops.iter().try_for_each(|op| limits::check_operation(&catalog, op))?;
+    drop(catalog);
     if transaction.is_read {
         let (mut result, freshness) = read(api, transaction.ops, options.mode).await?;
         keep_readable(request, &mut result);
         let last_contact = u64::try_from(freshness.last_contact.as_nanos()).unwrap_or(u64::MAX);
         let fields = ReadFields { last_contact, known_leader: freshness.known_leader };
         let meta = ReadMeta { index: 1, freshness, consistency: None };
-        return Ok(written(&result, Some(fields)).meta(meta).without_index());
+        return Ok(written(&result, Some(fields)).await.meta(meta).without_index());
     }
     // A transaction that cannot succeed needs no entry in the log. What else is wrong with it is found by reading.
     if transaction.ops.iter().any(|op| matches!(op, TxnOp::Invalid(_))) {
         let (result, _) = read(api, transaction.ops, ReadMode::Default).await?;
-        return Ok(written(&result, None));
+        return Ok(written(&result, None).await);
+    }
+    // A dry run refuses a result that is too large while nothing is written yet.
+    if may_return_much(&transaction.ops, api.settings.limits.value_bytes) {
+        read(api, transaction.ops.clone(), ReadMode::Default).await?;
     }
     match api.agent.consensus.propose(Command::Txn(transaction.ops)).await? {
+        Reply::Txn(result) if result.is_too_large() => {
+            Err(HttpError::Internal(format!("The transaction was applied, but {}", too_large())))
+        }
         Reply::Txn(mut result) => {
             keep_readable(request, &mut result);
-            Ok(written(&result, None))
+            Ok(written(&result, None).await)
         }
         _ => Err(HttpError::Internal("the leader did not return the result of the transaction".to_owned())),
     }
+}
+
+/// Whether the keys that these operations read could exceed the limit of a result.
+fn may_return_much(ops: &[TxnOp], value_bytes: usize) -> bool {
+    let bytes = ops.iter().map(|op| match op {
+        TxnOp::KvRead(KvRead::GetTree(_)) => TXN_RESULT_BYTES_MAX,
+        TxnOp::KvRead(KvRead::Get(_) | KvRead::GetOrEmpty(_)) => value_bytes,
+        _ => 0,
+    });
+    bytes.fold(0, usize::saturating_add) >= TXN_RESULT_BYTES_MAX / 2
+}
+
+fn too_large() -> String {
+    format!(
+        "its result exceeds the limit of {} MiB: read fewer keys in one transaction, or use GET /v1/kv/PREFIX?recurse",
+        TXN_RESULT_BYTES_MAX >> 20
+    )
+}
+
+/// Whether an operation reads a prefix under which the caller may read no key.
+fn is_unreadable_tree(request: &Request, op: &TxnOp) -> bool {
+    let TxnOp::KvRead(KvRead::GetTree(prefix)) = op else { return false };
+    request.caller.permissions().is_some_and(|may| !may.may_read_under(prefix))
 }
 
 /// Whether the catalog has the rows by which it is decided who may carry out an operation.
@@ -85,12 +127,22 @@ fn keep_readable(request: &Request, result: &mut TxnAnswer) {
 
 async fn read(api: &Api, ops: Vec<TxnOp>, mode: ReadMode) -> Result<(TxnAnswer, Freshness), HttpError> {
     let (found, freshness) = api.agent.consensus.read(ServerRead::new(ServerQuery::Txn(ops), mode)).await?;
-    Ok((found.rows.into_txn(), freshness))
+    let result = found.rows.into_txn();
+    if result.is_too_large() {
+        return Err(HttpError::ResultTooLarge(format!(
+            "The transaction was refused, because {}",
+            too_large()
+        )));
+    }
+    Ok((result, freshness))
 }
 
-fn written(result: &TxnAnswer, read: Option<ReadFields>) -> Answer {
+async fn written(result: &TxnAnswer, read: Option<ReadFields>) -> Answer {
     let mut out = Vec::with_capacity(256);
-    answer(&mut out, result, read);
+    let value_bytes = |row: &TxnRow| if let TxnRow::Kv(entry) = row { entry.value.len() } else { 0 };
+    let is_long =
+        result.rows.len() >= ROWS_MANY || result.rows.iter().map(value_bytes).sum::<usize>() >= BYTES_MANY;
+    compute(is_long, || answer(&mut out, result, read)).await;
     let status = if result.errors.is_empty() { StatusCode::OK } else { StatusCode::CONFLICT };
     Answer::json(out).status(status)
 }

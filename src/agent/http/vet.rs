@@ -11,8 +11,9 @@ use crate::agent::handle::{NoLeader, ReadMode};
 use crate::model::acl::{Access, Resource};
 use crate::model::catalog::tables::sessions::Sessions;
 use crate::model::catalog::{
-    Catalog, Check, Deregistration, KvRead, Node, NodeRegistration, Registration, RowVerb, TxnOp,
+    Catalog, Check, Deregistration, KvRead, Node, NodeRegistration, Registration, RowVerb, Service, TxnOp,
 };
+use crate::model::reserved::{owner_of_check, owners_of_service};
 
 /// A caller who wants to change the catalog.
 pub(super) struct Vet<'a> {
@@ -76,6 +77,20 @@ impl Vet<'_> {
         self.caller.check(Resource::Service(name), Access::Write)
     }
 
+    /// Refuses a service whose id or name belongs to a service that the caller may not write.
+    pub(super) fn reserved_service(&self, service: &Service) -> Result<(), Denied> {
+        owners_of_service(self.catalog, &service.id, &service.name).try_for_each(|name| self.service(name))
+    }
+
+    /// Refuses a check whose id is reserved for a node or service that the caller may not write.
+    pub(super) fn reserved_check(&self, node: &str, check_id: &str, service_id: &str) -> Result<(), Denied> {
+        match owner_of_check(node, check_id, service_id) {
+            Some(Resource::Node(node)) => self.node(node),
+            Some(owner) => self.caller.check(owner, Access::Write),
+            None => Ok(()),
+        }
+    }
+
     /// The name of a service that is there.
     fn service_name(&self, node: &str, service_id: &str) -> Option<&str> {
         Some(self.catalog.node(node)?.services.get(service_id)?.name.as_str())
@@ -102,12 +117,14 @@ impl Vet<'_> {
         }
         if let Some(service) = &wanted.service {
             self.service(&service.name)?;
+            self.reserved_service(service)?;
             if let Some(present) = self.service_name(name, &service.id) {
                 self.service(present)?;
             }
         }
         for check in &wanted.checks {
             self.present_check(name, &check.check_id)?;
+            self.reserved_check(name, &check.check_id, &check.service_id)?;
             let comes = wanted.service.as_ref().is_some_and(|service| service.id == check.service_id);
             if check.is_node_level() {
                 self.node(name)?;
@@ -163,7 +180,12 @@ impl Vet<'_> {
             TxnOp::Service(verb, node, service) => {
                 let new = Some(service.name.as_str()).filter(|name| !name.is_empty());
                 let mut names = self.service_name(node, &service.id).into_iter().chain(new);
-                names.try_for_each(|name| self.caller.check(Resource::Service(name), needed(*verb)))
+                names.try_for_each(|name| self.caller.check(Resource::Service(name), needed(*verb)))?;
+                if matches!(verb, RowVerb::Set | RowVerb::Cas(_)) {
+                    self.reserved_service(service)
+                } else {
+                    Ok(())
+                }
             }
             TxnOp::Check(verb, check) => self.check_operation(*verb, check),
             TxnOp::SessionDelete(id) => {
@@ -187,7 +209,7 @@ impl Vet<'_> {
             let service = self.service_name(&check.node, &check.service_id).unwrap_or(&check.service_name);
             self.caller.check(Resource::Service(service), needed(verb))?;
         }
-        Ok(())
+        is_new.map_or(Ok(()), |check| self.reserved_check(&check.node, &check.check_id, &check.service_id))
     }
 }
 

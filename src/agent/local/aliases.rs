@@ -1,12 +1,17 @@
 //! Alias checks of services of this node. They follow at once, without a leader, because all they depend on is here.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::state::State;
 use crate::model::catalog::{Check, Status};
-use crate::model::health::alias_result;
+use crate::model::health::{OUTPUT_BYTES_MAX, alias_result};
+
+/// Longest output of an alias: the output of the check that it follows, with room for that check's name. Aliases that follow
+/// each other in a circle would otherwise quote each other without end.
+const ALIAS_OUTPUT_BYTES_MAX: usize = OUTPUT_BYTES_MAX + 512;
 
 impl State {
     /// Brings the alias checks up to date after a change. `output_delay` as in [`State::update`].
@@ -30,11 +35,18 @@ impl State {
                 of_services.entry(&check.service_id).or_default().push(check);
             }
         }
+        // An alias reports the worst check other than itself, which is one of the two worst.
+        for checks in of_services.values_mut() {
+            checks.sort_by_key(|check| Reverse(check.status));
+            checks.truncate(2);
+        }
         let result = |(check_id, service): (&String, &String)| {
             let followed = ["", service.as_str()].into_iter().filter_map(|id| of_services.get(id)).flatten();
             let others = followed.copied().filter(|check| check.check_id != *check_id);
             let exists = service.is_empty() || self.owned.services.contains_key(service);
-            let (status, output) = alias_result("", service, exists, others);
+            let (status, mut output) = alias_result("", service, exists, others);
+            output.truncate(output.floor_char_boundary(ALIAS_OUTPUT_BYTES_MAX));
+            output.shrink_to_fit();
             (check_id.clone(), status, output)
         };
         self.aliases.iter().map(result).collect()

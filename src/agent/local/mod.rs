@@ -10,6 +10,7 @@ mod registrations;
 mod state;
 mod store;
 mod sync;
+mod tags;
 #[cfg(test)]
 mod tests;
 mod timers;

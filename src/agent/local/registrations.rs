@@ -79,7 +79,10 @@ impl Shared {
             self.undo_service_record(&service_id);
             return Err(error);
         }
-        for row in &moved {
+        // Memory no longer has any of them, so one write of a service's file removes all its moved checks.
+        let mut rewritten = BTreeSet::new();
+        for row in moved.iter().filter(|row| row.is_node_level() || rewritten.insert(row.service_id.clone()))
+        {
             self.forget_elsewhere(row);
         }
         Ok(())

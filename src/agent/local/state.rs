@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::store::{CheckOrigin, CheckRecord, ServiceRecord, StateRecord};
 use crate::agent::handle::{ProbeOrder, ProbeOrders};
 use crate::model::acl::Secret;
-use crate::model::catalog::{Check, Service, Status};
+use crate::model::catalog::{Check, Service, SharedTags, Status};
 use crate::model::health::{CheckDefinition, CheckKind, Ttl, maintenance_check};
 use crate::model::names::hidden_from_dns;
 use crate::model::sync::{CheckRegistration, Owned, check_row};
@@ -87,6 +87,8 @@ pub(super) struct State {
     sources: BTreeMap<String, Source>,
     /// The tags that the configuration gives its services, by service id. Those in the catalog may be others.
     pub(super) configured_tags: BTreeMap<String, Vec<String>>,
+    /// The tags that the checks of each service share, by service id.
+    pub(super) shared_tags: BTreeMap<String, SharedTags>,
     /// ACL tokens of services, by service id.
     tokens: BTreeMap<String, Secret>,
     checks: BTreeMap<String, LocalCheck>,
@@ -204,13 +206,6 @@ impl State {
                 "Service name will not be discoverable via DNS due to {reason}"
             );
         }
-        for check_id in self.checks_of(&id) {
-            if let Some(row) = self.owned.checks.get_mut(&check_id) {
-                let row = Arc::make_mut(row);
-                row.service_name.clone_from(&service.name);
-                row.service_tags.clone_from(&service.tags);
-            }
-        }
         self.sources.insert(id.clone(), source);
         if token.is_empty() {
             self.tokens.remove(&id);
@@ -220,6 +215,7 @@ impl State {
         self.aliases_due = true;
         self.dirty.services.insert(id.clone());
         self.owned.services.insert(id.clone(), Arc::new(service));
+        self.share_with_checks(&id);
         self.resume_maintenance(&id);
     }
 
@@ -230,6 +226,7 @@ impl State {
             self.dirty.checks.remove(&check_id);
         }
         self.owned.services.remove(service_id);
+        self.shared_tags.remove(service_id);
         self.sources.remove(service_id);
         self.tokens.remove(service_id);
         self.aliases_due = true;
@@ -251,8 +248,7 @@ impl State {
         }
         let id = registration.check_id.clone();
         let known = self.owned.checks.get(&id).cloned();
-        let service = self.owned.services.get(&registration.service_id);
-        let row = check_row(&registration, service.map(Arc::as_ref), &self.node, known.as_deref());
+        let row = check_row(&registration, None, &self.node, known.as_deref());
         let before = self.checks.get(&id);
         let is_same = before.and_then(LocalCheck::definition) == Some(&registration.definition);
         let generation = match before {
@@ -288,10 +284,6 @@ impl State {
     pub(super) fn put_maintenance(&mut self, service_id: &str, reason: &str) {
         let mut row = maintenance_check(service_id, reason);
         row.node.clone_from(&self.node);
-        if let Some(service) = self.owned.services.get(service_id) {
-            row.service_name.clone_from(&service.name);
-            row.service_tags.clone_from(&service.tags);
-        }
         self.generations += 1;
         let check = LocalCheck {
             origin: CheckOrigin::Maintenance { service_id: service_id.to_owned(), reason: reason.to_owned() },
@@ -304,7 +296,11 @@ impl State {
         self.insert(row, check);
     }
 
-    fn insert(&mut self, row: Check, check: LocalCheck) {
+    fn insert(&mut self, mut row: Check, check: LocalCheck) {
+        if let Some(service) = self.owned.services.get(&row.service_id) {
+            row.service_name.clone_from(&service.name);
+            row.service_tags = self.shared_tags.get(&service.id).cloned().unwrap_or_default();
+        }
         let id = row.check_id.clone();
         match check.definition().and_then(|definition| definition.kind.own_alias()) {
             Some(service) => _ = self.aliases.insert(id.clone(), service.to_owned()),
@@ -401,18 +397,6 @@ impl State {
         output.clone_into(&mut row.output);
         if let Some(ttl) = &mut check.ttl {
             ttl.report(status, output, usize::MAX, now);
-        }
-    }
-
-    /// Replaces a service's tags by those in the catalog, without marking the service as changed.
-    pub(super) fn adopt_tags(&mut self, service_id: &str, tags: &[String]) {
-        if let Some(service) = self.owned.services.get_mut(service_id) {
-            tags.clone_into(&mut Arc::make_mut(service).tags);
-        }
-        for check_id in self.checks_of(service_id) {
-            if let Some(row) = self.owned.checks.get_mut(&check_id) {
-                tags.clone_into(&mut Arc::make_mut(row).service_tags);
-            }
         }
     }
 

@@ -108,7 +108,7 @@ fn stats(catalog: &Catalog, total: usize) -> Vec<Stat> {
         registered.count += 1 + row.services.len() + row.checks.len();
         registered.sum += size(&row.node);
         registered.sum += row.services.values().map(size).sum::<usize>();
-        registered.sum += row.checks.iter().map(size).sum::<usize>();
+        registered.sum += row.stored_checks().map(|check| size(&check)).sum::<usize>();
     }
     let keys = keys(catalog, "");
     let keys =

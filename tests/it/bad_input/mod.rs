@@ -3,6 +3,8 @@
 mod disk;
 mod dns;
 mod http;
+mod limits;
+mod reserved;
 mod start;
 
 use std::fs::{self, File};

@@ -113,6 +113,19 @@ impl Permissions {
         Self(Arc::new(Inner { rules, otherwise: Otherwise::Default(default) }))
     }
 
+    /// Whether any key that begins with `prefix` may be readable. If not, the keys need not be looked at.
+    pub fn may_read_under(&self, prefix: &str) -> bool {
+        // A rule for exactly the key `prefix` says nothing about longer keys, so prefix rules decide for those.
+        let names = self.0.rules.0.get(&Kind::Key);
+        let inherited = names
+            .and_then(|names| names.by_prefix(prefix))
+            .map_or(!matches!(self.0.otherwise, Otherwise::Default(DefaultPolicy::Deny)), |access| {
+                access != Access::Deny
+            });
+        let mut rules = names.into_iter().flat_map(|names| names.exact.iter().chain(&names.prefix));
+        inherited || rules.any(|(name, access)| name.starts_with(prefix) && *access != Access::Deny)
+    }
+
     /// Whether a request may have this access to a resource.
     pub fn allows(&self, resource: Resource<'_>, wanted: Access) -> bool {
         let Inner { rules, otherwise } = &*self.0;

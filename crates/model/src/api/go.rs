@@ -77,10 +77,18 @@ fn write_float(
 
 /// Indents JSON by four spaces a level, without a newline at its end. White space that it has is left out.
 pub fn indent(json: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(json.len() * 2);
+    indent_within(json, usize::MAX).unwrap_or_default()
+}
+
+/// As [`indent`], but gives up when the result grows beyond `max` bytes. Deep nesting can make it a hundred times larger.
+pub fn indent_within(json: &[u8], max: usize) -> Option<Vec<u8>> {
+    let mut out = Vec::with_capacity(max.min(json.len() * 2));
     let mut depth: usize = 0;
     let mut position = 0;
     while let Some(&byte) = json.get(position) {
+        if out.len() > max {
+            return None;
+        }
         position += 1;
         match byte {
             b' ' | b'\t' | b'\r' | b'\n' => {}
@@ -112,7 +120,7 @@ pub fn indent(json: &[u8]) -> Vec<u8> {
             byte => out.push(byte),
         }
     }
-    out
+    Some(out)
 }
 
 fn new_line(out: &mut Vec<u8>, depth: usize) {

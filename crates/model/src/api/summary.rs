@@ -28,20 +28,25 @@ impl<'a> ServiceSummary<'a> {
     /// The summary of a row of this catalog.
     pub fn of(catalog: &'a Catalog, row: &'a ServiceRow, datacenter: &'a str) -> Self {
         let (mut tags, mut nodes) = (BTreeSet::new(), BTreeSet::new());
-        let (mut checks, mut instances) = (Vec::new(), Vec::new());
+        let (mut checks, mut instances) = ([0; 3], [0; 3]);
         for instance in catalog.instances_of(row) {
             tags.extend(instance.service.tags.iter().map(String::as_str));
             nodes.insert(instance.node().node.as_str());
-            checks.extend(instance.checks().map(|check| check.status));
-            instances.push(instance.status());
+            for status in [Status::Passing, Status::Warning, Status::Critical] {
+                checks[status as usize] += instance.row.checks.count_of_node(status);
+            }
+            for check in instance.row.checks.of_service(&instance.service.id) {
+                checks[check.status as usize] += 1;
+            }
+            instances[instance.status() as usize] += 1;
         }
-        let count = |list: &[Status], wanted: Status| list.iter().filter(|status| **status == wanted).count();
+        let count = |counts: &[usize; 3], status: Status| counts[status as usize];
         Self {
             name: &row.name,
             datacenter,
             tags,
             nodes,
-            instance_count: instances.len(),
+            instance_count: instances.iter().sum(),
             checks_passing: count(&checks, Status::Passing),
             checks_warning: count(&checks, Status::Warning),
             checks_critical: count(&checks, Status::Critical),

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use super::rows::Check;
+use super::SharedTags;
+use super::rows::{Check, Service, Status};
 
 /// A node's checks. Both maps hold the same rows; only [`CheckRows::insert`] and [`CheckRows::remove`] change them.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -12,6 +13,8 @@ pub struct CheckRows {
     by_id: OrdMap<Arc<str>, Arc<Check>>,
     /// Those of each service instance, sorted by id; node-level checks have the empty service id.
     by_service: OrdMap<Arc<str>, Vec<Arc<Check>>>,
+    /// The number of node-level checks with each status. Every instance on the node needs them for its own status.
+    node_statuses: [usize; 3],
 }
 
 impl CheckRows {
@@ -40,8 +43,27 @@ impl CheckRows {
         self.by_service.get(service_id).into_iter().flatten()
     }
 
+    /// The number of checks of a service instance.
+    pub fn count_of_service(&self, service_id: &str) -> usize {
+        self.by_service.get(service_id).map_or(0, Vec::len)
+    }
+
+    /// The number of node-level checks with this status.
+    pub fn count_of_node(&self, status: Status) -> usize {
+        self.node_statuses[status as usize]
+    }
+
+    /// The tags for another check of this service: the list that its checks share, or a new list for its first check.
+    pub(super) fn tags_for(&self, service: &Service) -> SharedTags {
+        let sibling = self.of_service(&service.id).next();
+        sibling.map_or_else(|| service.tags.clone().into(), |check| check.service_tags.clone())
+    }
+
     pub(super) fn insert(&mut self, check: Check) {
         self.remove(&check.check_id);
+        if check.is_node_level() {
+            self.node_statuses[check.status as usize] += 1;
+        }
         let check = Arc::new(check);
         let of_service = self.by_service.entry(Arc::from(check.service_id.as_str())).or_default();
         let place = of_service.partition_point(|other| other.check_id < check.check_id);
@@ -51,8 +73,13 @@ impl CheckRows {
 
     pub(super) fn remove(&mut self, check_id: &str) -> Option<Arc<Check>> {
         let check = self.by_id.remove(check_id)?;
+        if check.is_node_level() {
+            self.node_statuses[check.status as usize] -= 1;
+        }
         if let Some(of_service) = self.by_service.get_mut(check.service_id.as_str()) {
-            of_service.retain(|other| other.check_id != check_id);
+            if let Ok(place) = of_service.binary_search_by(|other| other.check_id.as_str().cmp(check_id)) {
+                of_service.remove(place);
+            }
             if of_service.is_empty() {
                 self.by_service.remove(check.service_id.as_str());
             }

@@ -65,7 +65,7 @@ impl Command {
     /// What the other agents apply in place of a command that only servers can apply, after it had this result.
     pub fn for_every_agent(&self, result: &Result<Reply, CatalogError>) -> Option<Self> {
         match (self, result) {
-            (Self::Txn(ops), Ok(Reply::Txn(answer))) if answer.errors.is_empty() => txn::for_every_agent(ops),
+            (Self::Txn(ops), Ok(Reply::Txn(answer))) if answer.has_succeeded() => txn::for_every_agent(ops),
             _ => None,
         }
     }

@@ -12,11 +12,13 @@ mod registration;
 mod rows;
 mod server_query;
 mod servers;
+mod shared_tags;
 mod snapshot;
 pub mod tables;
 #[cfg(test)]
 mod tests;
 mod txn;
+mod txn_result;
 mod visible;
 
 use std::sync::Arc;
@@ -35,9 +37,11 @@ pub use query::Instance;
 pub use rows::{Check, Mesh, Node, Service, ServiceAddress, Status, Weights};
 pub use server_query::{Awaited, ServerAnswer, ServerQuery, ServerRows};
 pub use servers::{Autopilot, Departure, Nomination, Purpose, ServerTable, ServersCommand, Settlement, Swap};
+pub use shared_tags::SharedTags;
 pub use snapshot::{Depth, SnapshotError};
 pub use tables::{Applied, Holder, Indexed, Listed, Table, TableCommand, TableName};
 pub use txn::{KvRead, RowVerb, TxnAnswer, TxnError, TxnOp, TxnRow};
+pub use txn_result::TXN_RESULT_BYTES_MAX;
 pub use visible::{Extent, Visible};
 
 /// Id of the check with a member's gossip state, which the leader writes.

@@ -29,7 +29,11 @@ impl<'a> Instance<'a> {
 
     /// The worst status of its checks; passing when there are none.
     pub fn status(&self) -> Status {
-        self.checks().map(|check| check.status).max().unwrap_or(Status::Passing)
+        let checks = &self.row.checks;
+        let of_node =
+            [Status::Critical, Status::Warning].into_iter().find(|status| checks.count_of_node(*status) > 0);
+        let own = checks.of_service(&self.service.id).map(|check| check.status);
+        own.chain(of_node).max().unwrap_or(Status::Passing)
     }
 
     /// The address for clients: the service's own, or else the node's.

@@ -9,7 +9,7 @@ use imbl::OrdMap;
 use super::change::Changes;
 use super::command::{CatalogError, Deregistration, NodeRegistration, Registration, Reply};
 use super::rows::{Check, Node, Service, Status};
-use super::{Catalog, CheckRows, Key, NodeRow, SERF_HEALTH, ServiceRow, key_of};
+use super::{Catalog, CheckRows, Key, NodeRow, SERF_HEALTH, ServiceRow, SharedTags, key_of};
 
 impl Catalog {
     pub(super) fn register(
@@ -31,10 +31,22 @@ impl Catalog {
         if let Some(service) = &registration.service {
             self.put_service(&key, service, changes)?;
         }
-        for check in &registration.checks {
-            self.put_check(&key, check, changes)?;
+        // Both effects go through all services or sessions of the node, so they happen once and not for each check.
+        let (mut node_check_changed, mut critical) = (false, Vec::new());
+        let written = registration.checks.iter().try_for_each(|check| {
+            if self.put_check(&key, check, changes)? {
+                node_check_changed |= check.is_node_level();
+                critical.extend((check.status == Status::Critical).then_some(check.check_id.as_str()));
+            }
+            Ok(())
+        });
+        if node_check_changed {
+            self.check_changed(&key, None, changes);
         }
-        Ok(Reply::Done)
+        if !critical.is_empty() {
+            self.end_sessions_of_checks(&key, &critical, changes);
+        }
+        written.map(|()| Reply::Done)
     }
 
     pub(super) fn deregister(&mut self, deregistration: &Deregistration, changes: &mut Changes) {
@@ -149,15 +161,15 @@ impl Catalog {
             }
         }
         let id: Arc<str> = Arc::from(service.id.as_str());
-        let (name, tags) = (service.name.clone(), service.tags.clone());
+        let (name, tags) = (service.name.clone(), SharedTags::from(service.tags.clone()));
         row.services.insert(id.clone(), Arc::new(service));
         row.index = index;
-        let stale: Vec<Check> = row
-            .checks
-            .of_service(&id)
-            .filter(|check| check.service_name != name || check.service_tags != tags)
-            .map(|check| Check { modify_index: index, ..Check::clone(check) })
-            .collect();
+        // All checks of a service have the same name and tags, so the first one stands for all.
+        let first = row.checks.of_service(&id).next();
+        let are_stale = first.is_some_and(|check| check.service_name != name || check.service_tags != tags);
+        let stale = row.checks.of_service(&id).take_while(|_| are_stale);
+        let stale: Vec<Check> =
+            stale.map(|check| Check { modify_index: index, ..Check::clone(check) }).collect();
         let check_changed = !stale.is_empty();
         for check in stale {
             row.checks.insert(Check { service_name: name.clone(), service_tags: tags.clone(), ..check });
@@ -183,38 +195,37 @@ impl Catalog {
         Ok(())
     }
 
-    fn put_check(&mut self, key: &Key, wanted: &Check, changes: &mut Changes) -> Result<(), CatalogError> {
+    /// Returns whether the check has changed. The caller records the change of a node-level check, and ends sessions.
+    fn put_check(&mut self, key: &Key, wanted: &Check, changes: &mut Changes) -> Result<bool, CatalogError> {
         let index = self.index;
         let row = Arc::make_mut(self.nodes.get_mut(key).ok_or(CatalogError::MissingNode)?);
         let mut check = Check { create_index: index, modify_index: index, ..wanted.clone() };
         check.node.clone_from(&row.node.node);
         if check.is_node_level() {
             check.service_name = String::new();
-            check.service_tags = Vec::new();
+            check.service_tags = SharedTags::default();
         } else {
             let service = row
                 .services
                 .get(check.service_id.as_str())
                 .ok_or_else(|| CatalogError::MissingService { node: check.node.clone() })?;
             check.service_name.clone_from(&service.name);
-            check.service_tags.clone_from(&service.tags);
+            check.service_tags = row.checks.tags_for(service);
         }
         if let Some(old) = row.checks.get(wanted.check_id.as_str()) {
             check.create_index = old.create_index;
             check.modify_index = old.modify_index;
             if check == **old {
-                return Ok(());
+                return Ok(false);
             }
             check.modify_index = index;
         }
         let service = (!check.is_node_level()).then(|| key_of(&check.service_name));
-        let is_critical = check.status == Status::Critical;
         row.checks.insert(check);
-        self.check_changed(key, service, changes);
-        if is_critical {
-            self.end_sessions_of_checks(key, &[&wanted.check_id], changes);
+        if service.is_some() {
+            self.check_changed(key, service, changes);
         }
-        Ok(())
+        Ok(true)
     }
 
     fn check_changed(&mut self, key: &Key, service: Option<Key>, changes: &mut Changes) {

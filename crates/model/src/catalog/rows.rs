@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::SharedTags;
+
 /// Health of a check. The health of a service instance is the worst of its checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -159,7 +161,7 @@ pub struct Check {
     /// That service's name.
     pub service_name: String,
     /// That service's tags.
-    pub service_tags: Vec<String>,
+    pub service_tags: SharedTags,
     /// `ttl`, `http`, …; empty when unknown.
     pub kind: String,
     /// Go duration text, empty when unknown.
@@ -185,7 +187,7 @@ impl Default for Check {
             output: String::new(),
             service_id: String::new(),
             service_name: String::new(),
-            service_tags: Vec::new(),
+            service_tags: SharedTags::default(),
             kind: String::new(),
             interval: String::new(),
             timeout: String::new(),
@@ -197,6 +199,12 @@ impl Default for Check {
 }
 
 impl Check {
+    /// A copy without the service's tags, for a log entry or a snapshot. The catalog fills them in again.
+    #[must_use]
+    pub fn without_tags(&self) -> Self {
+        Self { service_tags: SharedTags::default(), ..self.clone() }
+    }
+
     /// Whether it belongs to the node itself, and so counts for every service on it.
     pub fn is_node_level(&self) -> bool {
         self.service_id.is_empty()

@@ -9,7 +9,7 @@ use super::kv::KvEntry;
 use super::rows::{Check, Node, Service};
 use super::servers::ServerTable;
 use super::tables::Tables;
-use super::{Catalog, NodeRow, ServiceRow, TableIndexes, key_of};
+use super::{Catalog, CheckRows, NodeRow, ServiceRow, TableIndexes, key_of};
 use crate::names::ClusterId;
 use crate::protocol;
 
@@ -19,6 +19,11 @@ const FORMAT_OF_EVERY_AGENT: u32 = 1;
 
 /// How deep values may nest; ours have eight levels. Decoding deeper ones could overflow the stack.
 const DEPTH_MAX: usize = 64;
+
+/// A service with at most this many checks has its tags in each of them in a snapshot, because release 0.2 reads them there.
+const CHECKS_WITH_TAGS_MAX: usize = 16;
+/// The same holds for a service with more checks while all copies of its tags together cost no more than this.
+const TAG_COPIES_COST_MAX: usize = 256 << 10;
 
 /// How much of the catalog a snapshot holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,8 +100,50 @@ struct WrittenWith {
 struct NodeTable {
     node: Arc<Node>,
     services: Vec<Arc<Service>>,
-    checks: Vec<Arc<Check>>,
+    checks: Vec<StoredCheck>,
     index: u64,
+}
+
+/// A check in a snapshot. Its copy of the tags is dropped as soon as it is decoded, so the copies never add up in memory.
+#[derive(Serialize, Deserialize)]
+#[serde(transparent)]
+struct StoredCheck(#[serde(deserialize_with = "without_tags")] Arc<Check>);
+
+fn without_tags<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Arc<Check>, D::Error> {
+    let check = Check::deserialize(deserializer)?;
+    Ok(Arc::new(Check { service_tags: super::SharedTags::default(), ..check }))
+}
+
+impl NodeRow {
+    /// The checks as a snapshot stores them: without tags where tags times checks would make the snapshot very large.
+    pub fn stored_checks(&self) -> impl Iterator<Item = Arc<Check>> {
+        self.checks.iter().map(|check| {
+            let count = self.checks.count_of_service(&check.service_id);
+            let cost = count.saturating_mul(check.service_tags.cost());
+            if count <= CHECKS_WITH_TAGS_MAX || cost <= TAG_COPIES_COST_MAX {
+                check.clone()
+            } else {
+                Arc::new(check.without_tags())
+            }
+        })
+    }
+}
+
+impl From<NodeTable> for NodeRow {
+    fn from(table: NodeTable) -> Self {
+        let services: OrdMap<Arc<str>, Arc<Service>> =
+            table.services.into_iter().map(|row| (Arc::<str>::from(row.id.as_str()), row)).collect();
+        let mut checks = CheckRows::default();
+        for StoredCheck(check) in table.checks {
+            let mut check = Arc::unwrap_or_clone(check);
+            if let Some(service) = services.get(check.service_id.as_str()).filter(|_| !check.is_node_level())
+            {
+                check.service_tags = checks.tags_for(service);
+            }
+            checks.insert(check);
+        }
+        Self { node: table.node, services, checks, index: table.index }
+    }
 }
 
 impl Catalog {
@@ -121,7 +168,7 @@ impl Catalog {
                 .map(|row| NodeTable {
                     node: row.node.clone(),
                     services: row.services.values().cloned().collect(),
-                    checks: row.checks.iter().cloned().collect(),
+                    checks: row.stored_checks().map(StoredCheck).collect(),
                     index: row.index,
                 })
                 .collect(),
@@ -177,13 +224,7 @@ impl Catalog {
             if !table.node.id.is_empty() {
                 catalog.nodes_by_id.insert(Arc::from(table.node.id.as_str()), key.clone());
             }
-            let row = NodeRow {
-                node: table.node,
-                services: table.services.into_iter().map(|row| (Arc::from(row.id.as_str()), row)).collect(),
-                checks: table.checks.into_iter().collect(),
-                index: table.index,
-            };
-            catalog.nodes.insert(key, Arc::new(row));
+            catalog.nodes.insert(key, Arc::new(NodeRow::from(table)));
         }
         Ok(catalog)
     }

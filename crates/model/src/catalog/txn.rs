@@ -10,6 +10,7 @@ use super::command::{CatalogError, Command, Deregistration, NodeRegistration, Re
 use super::kv::{Condition, KvDelete, KvEntry, KvWrite};
 use super::rows::{Check, Node, Service};
 use super::tables::sessions::{SessionCommand, Sessions, session_id};
+use super::txn_result::Rows;
 use super::{Catalog, TableCommand};
 
 /// One operation.
@@ -92,7 +93,7 @@ pub struct TxnError {
 pub struct TxnAnswer {
     /// The rows, in the order of the operations.
     pub rows: Vec<TxnRow>,
-    /// If there is one, nothing was changed.
+    /// If there is one, nothing was changed, except if [`TxnAnswer::is_too_large`].
     pub errors: Vec<TxnError>,
 }
 
@@ -159,19 +160,18 @@ impl Catalog {
     pub(super) fn txn(&mut self, ops: &[TxnOp], changes: &mut Changes) -> TxnAnswer {
         let mut next = self.clone();
         let mut changed = Changes::default();
-        let mut answer = TxnAnswer::default();
+        let (mut rows, mut errors) = (Rows::default(), Vec::new());
         for (op, operation) in ops.iter().enumerate() {
-            if let Err(what) = next.operate(operation, &mut changed, &mut answer.rows) {
-                answer.errors.push(TxnError { op, what });
+            if let Err(what) = next.operate(operation, &mut changed, &mut rows) {
+                errors.push(TxnError { op, what });
             }
         }
-        if answer.errors.is_empty() {
-            *self = next;
-            changes.merge(changed);
-        } else {
-            answer.rows.clear();
+        if !errors.is_empty() {
+            return TxnAnswer { rows: Vec::new(), errors };
         }
-        answer
+        *self = next;
+        changes.merge(changed);
+        rows.into_answer()
     }
 
     /// Carries out a transaction that changes nothing.
@@ -179,7 +179,7 @@ impl Catalog {
         self.clone().txn(ops, &mut Changes::default())
     }
 
-    fn operate(&mut self, op: &TxnOp, changes: &mut Changes, rows: &mut Vec<TxnRow>) -> Result<(), What> {
+    fn operate(&mut self, op: &TxnOp, changes: &mut Changes, rows: &mut Rows) -> Result<(), What> {
         match op {
             TxnOp::Invalid(what) => return Err(what.clone()),
             TxnOp::KvRead(read) => self.read_keys(read, rows)?,
@@ -229,7 +229,7 @@ impl Catalog {
         Ok(())
     }
 
-    fn read_keys(&self, read: &KvRead, rows: &mut Vec<TxnRow>) -> Result<(), What> {
+    fn read_keys(&self, read: &KvRead, rows: &mut Rows) -> Result<(), What> {
         let get = |key: &String| self.kv.get(key.as_str());
         match read {
             KvRead::Get(key) => {

@@ -2,7 +2,7 @@
 //!
 //! Its indexes rise only when something in it changes, so a blocking query does not tell that something else has.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -139,9 +139,14 @@ impl Catalog {
 
     /// Replaces the instances of a node in the rows of their services.
     fn put_instances(&mut self, node: &Key, old: &Services, new: &Services, now: &Self) {
-        let names: BTreeSet<Key> =
-            old.values().chain(new.values()).map(|service| key_of(&service.name)).collect();
-        for name in names {
+        // For each service name: the ids of its old and of its new instances.
+        let mut names: BTreeMap<Key, [Vec<&Arc<str>>; 2]> = BTreeMap::new();
+        for (side, services) in [old, new].into_iter().enumerate() {
+            for (id, service) in services {
+                names.entry(key_of(&service.name)).or_default()[side].push(id);
+            }
+        }
+        for (name, [old_ids, new_ids]) in names {
             let whole = now.services.get(&name);
             let index = whole.map_or(now.indexes.service_extinction, |row| row.index);
             let row = self.services.get(&name).or(whole);
@@ -149,10 +154,10 @@ impl Catalog {
             if !self.services.contains_key(&name) {
                 row.instances = OrdMap::new();
             }
-            for id in old.keys() {
+            for id in old_ids {
                 row.instances.remove(&(node.clone(), id.clone()));
             }
-            for (id, _) in new.iter().filter(|(_, service)| key_of(&service.name) == name) {
+            for id in new_ids {
                 row.instances.insert((node.clone(), id.clone()), ());
             }
             if row.instances.is_empty() {

@@ -370,7 +370,7 @@ fn service_addresses(
 
 fn srv_records(view: &View<'_>, question: &Question, instances: &[Instance<'_>], ttl: u32) -> Answer {
     let mut answer = Answer::empty(Rcode::NoError);
-    let (mut seen, mut added) = (HashSet::new(), HashSet::new());
+    let (mut seen, mut added, mut described) = (HashSet::new(), HashSet::new(), HashSet::new());
     for instance in instances {
         let node = instance.node();
         if !seen.insert((node.node.as_str(), instance.address(), instance.service.port)) {
@@ -384,7 +384,8 @@ fn srv_records(view: &View<'_>, question: &Question, instances: &[Instance<'_>],
         let weight = if instance.status() == Status::Warning { weights.warning } else { weights.passing };
         let data = RecordData::Srv { priority: 1, weight, port: instance.service.port, target };
         answer.answers.push(Record { name: question.name.clone(), ttl, data });
-        let text = host.filter(|_| view.policy.node_meta_txt).map(|host| node_text(&host, ttl, node));
+        let host = host.filter(|_| view.policy.node_meta_txt && described.insert(node.node.as_str()));
+        let text = host.map(|host| node_text(&host, ttl, node));
         for record in glue.into_iter().chain(text.into_iter().flatten()) {
             if added.insert(record.clone()) {
                 answer.additional.push(record);

@@ -147,14 +147,14 @@ impl Differences<'_> {
             let is_of_new = |check: &&Arc<Check>| new_services.contains(check.service_id.as_str());
             for check in self.owned.checks.values().filter(is_of_new) {
                 if !checks.contains(check.check_id.as_str()) {
-                    checks_to_register.entry(&check.service_id).or_default().push(Check::clone(check));
+                    checks_to_register.entry(&check.service_id).or_default().push(check.without_tags());
                 }
             }
         }
         for check in checks.iter().filter_map(|id| self.owned.checks.get(*id)) {
             let has_home = check.is_node_level() || self.owned.services.contains_key(&check.service_id);
             if has_home && !self.has_check(check) {
-                checks_to_register.entry(&check.service_id).or_default().push(Check::clone(check));
+                checks_to_register.entry(&check.service_id).or_default().push(check.without_tags());
             }
         }
         // The catalog raises only the index of a check's new service, and agents of all releases must apply a command alike.

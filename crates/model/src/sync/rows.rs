@@ -66,7 +66,7 @@ pub fn check_row(
         output,
         service_id: registration.service_id.clone(),
         service_name: service.map(|service| service.name.clone()).unwrap_or_default(),
-        service_tags: service.map(|service| service.tags.clone()).unwrap_or_default(),
+        service_tags: service.map(|service| service.tags.clone().into()).unwrap_or_default(),
         kind: registration.definition.kind.name().to_owned(),
         interval: shown(registration.definition.interval),
         timeout: shown(registration.definition.timeout.unwrap_or_default()),

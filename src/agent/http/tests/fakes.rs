@@ -278,7 +278,7 @@ impl FakeLocal {
             notes: registration.notes.clone(),
             service_id: registration.service_id.clone(),
             service_name: service.name.clone(),
-            service_tags: service.tags.clone(),
+            service_tags: service.tags.clone().into(),
             kind: registration.definition.kind.name().into(),
             ..Check::default()
         };

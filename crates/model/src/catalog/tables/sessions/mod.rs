@@ -11,6 +11,7 @@ mod command;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 #[cfg(any(test, feature = "testing"))]
@@ -313,8 +314,9 @@ impl Catalog {
         changes: &mut Changes,
     ) {
         self.end_sessions(changes, |sessions, catalog, changes| {
+            let checks: BTreeSet<&str> = checks.iter().copied().collect();
             let depends = |session: &&Arc<Session>| {
-                session.needed_checks().any(|needed| checks.contains(&needed.as_str()))
+                session.needed_checks().any(|needed| checks.contains(needed.as_str()))
             };
             let ids: Vec<String> =
                 sessions.of_node(node).filter(depends).map(|session| session.id.clone()).collect();

@@ -2,22 +2,18 @@
 //!
 //! `state.bin` is the whole catalog, `meta.json` describes it, `SHA256SUMS` has the checksums of both.
 
-use std::io::{self, Read as _};
+mod archive;
+
+use std::io;
 
 use bytes::Bytes;
 use flate2::Compression;
-use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Catalog, SnapshotError};
 
-/// Largest content of a snapshot in bytes; a small file can unpack to a large one.
-const UNPACKED_BYTES_MAX: u64 = 1 << 30;
-/// Bytes in front of the compressed data.
-const GZIP_HEADER_BYTES: usize = 10;
-const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// The version of this form.
 const VERSION: u32 = 1;
 
@@ -63,6 +59,16 @@ pub enum SnapshotFileError {
     /// Not an archive with the three files.
     #[error("failed to read snapshot file: {0}")]
     Archive(String),
+    /// A file in the archive is larger than its limit.
+    #[error("failed to read snapshot file: {name} has {size} bytes, and the limit is {limit}")]
+    TooLarge {
+        /// The name of the file.
+        name: &'static str,
+        /// Its size according to its header.
+        size: u64,
+        /// The limit in bytes.
+        limit: u64,
+    },
     /// A newer version wrote the catalog.
     #[error(transparent)]
     TooNew(SnapshotError),
@@ -108,17 +114,11 @@ pub fn write(meta: &Meta, state: &[u8]) -> io::Result<Vec<u8>> {
 /// # Errors
 /// If it is damaged, or was written by another program or a newer version.
 pub fn read(bytes: &[u8]) -> Result<SnapshotFile, SnapshotFileError> {
-    let unpacked = decompress(bytes).map_err(SnapshotFileError::Compression)?;
+    // The first pass keeps no catalog, so a file that is damaged or no snapshot costs almost no memory.
+    let (meta, size) = archive::verify(bytes)?;
     let broken = SnapshotFileError::Archive;
-    let [meta, state, sums] = files(&unpacked).map_err(|error| broken(error.to_string()))?;
-    let sums = String::from_utf8_lossy(&sums);
-    for (name, content) in [(META, &meta), (STATE, &state)] {
-        let line = format!("{}  {name}", sum(content));
-        if !sums.lines().any(|known| known == line) {
-            return Err(broken(format!("hash check failed for {name:?}")));
-        }
-    }
     let meta = serde_json::from_slice(&meta).map_err(|error| broken(format!("{META}: {error}")))?;
+    let state = archive::state(bytes, size)?;
     let catalog = Catalog::from_bytes(&state).map_err(|error| match error {
         SnapshotError::TooNew { .. } => SnapshotFileError::TooNew(error),
         _ => SnapshotFileError::Foreign,
@@ -126,52 +126,19 @@ pub fn read(bytes: &[u8]) -> Result<SnapshotFile, SnapshotFileError> {
     Ok(SnapshotFile { meta, state: state.into(), catalog })
 }
 
-/// Errors are in Go's words.
-fn decompress(bytes: &[u8]) -> Result<Vec<u8>, String> {
-    if bytes.is_empty() {
-        return Err("EOF".to_owned());
-    }
-    if bytes.len() < GZIP_HEADER_BYTES {
-        return Err("unexpected EOF".to_owned());
-    }
-    if !bytes.starts_with(&GZIP_MAGIC) {
-        return Err("gzip: invalid header".to_owned());
-    }
-    let mut unpacked = Vec::new();
-    let read = GzDecoder::new(bytes).take(UNPACKED_BYTES_MAX + 1).read_to_end(&mut unpacked);
-    match read {
-        Ok(length) if length as u64 > UNPACKED_BYTES_MAX => {
-            Err(format!("it has more than {UNPACKED_BYTES_MAX} bytes"))
-        }
-        Ok(_) => Ok(unpacked),
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err("unexpected EOF".to_owned()),
-        Err(error) => Err(error.to_string()),
-    }
-}
-
-/// The contents of the three files, in the order of their constants.
-fn files(archive: &[u8]) -> io::Result<[Vec<u8>; 3]> {
-    let names = [META, STATE, SUMS];
-    let mut found = [None, None, None];
-    for entry in tar::Archive::new(archive).entries()? {
-        let mut entry = entry?;
-        let name = entry.path()?.to_string_lossy().into_owned();
-        let Some(position) = names.iter().position(|known| *known == name) else {
-            return Err(io::Error::other(format!("unexpected file {name:?} in snapshot")));
-        };
-        let mut content = Vec::new();
-        // A file with holes could claim to be much longer than the archive.
-        entry.by_ref().take(archive.len() as u64).read_to_end(&mut content)?;
-        found[position] = Some(content);
-    }
-    let [Some(meta), Some(state), Some(sums)] = found else {
-        return Err(io::Error::other(format!("it needs the files {}", names.join(", "))));
-    };
-    Ok([meta, state, sums])
-}
-
 fn sum(content: &[u8]) -> String {
-    digest(&SHA256, content).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex(digest(&SHA256, content).as_ref())
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[cfg(any(test, feature = "testing"))]
+fn decompress(bytes: &[u8]) -> io::Result<Vec<u8>> {
+    let mut unpacked = Vec::new();
+    io::copy(&mut flate2::read::GzDecoder::new(bytes), &mut unpacked)?;
+    Ok(unpacked)
 }
 
 /// For `corediscover::fuzz`: what is read can be written and read again.
@@ -183,12 +150,12 @@ pub fn fuzz(bytes: &[u8]) {
         assert_eq!((again.meta, again.state), (file.meta, file.state));
     }
     // Damaged copies of a compressed file hardly ever get further than its checksum.
-    drop(files(bytes));
+    drop(archive::verify_unpacked(bytes));
 }
 
 /// A file that was made with `tar` and `gzip`.
 #[cfg(any(test, feature = "testing"))]
-const STORED: &[u8] = include_bytes!("../../../tests/fixtures/snapshot/form-1.snap");
+const STORED: &[u8] = include_bytes!("../../../../tests/fixtures/snapshot/form-1.snap");
 
 /// A whole file, and the archive in it without compression.
 #[cfg(any(test, feature = "testing"))]

@@ -1,0 +1,50 @@
+//! Limits on the memory and CPU time that one request to the catalog can cost. `docs/limits.md` lists them.
+//!
+//! They are checked before a command is proposed or a response is encoded. Stored data may exceed them.
+
+mod registration;
+mod response;
+
+pub use registration::{
+    CHECKS_MAX, check_definition, check_operation, check_registration, check_session, service_definition,
+};
+pub use response::Repeats;
+
+/// The cost of a string beyond its content: its header in memory, or its quotes and indentation in JSON.
+const STRING_COST: usize = 24;
+/// The length of the longest JSON escape, such as `\u003c`.
+const ESCAPE_BYTES: usize = 6;
+
+/// A request exceeds a limit.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LimitError {
+    /// The request has too many items, or one that is too long.
+    #[error("{what} is {found}, and the limit is {limit}: {fix}")]
+    Request {
+        /// The quantity that is limited.
+        what: &'static str,
+        /// Its value in the request.
+        found: usize,
+        /// Its largest allowed value.
+        limit: usize,
+        /// What the caller can do.
+        fix: &'static str,
+    },
+    /// The response would repeat too much data.
+    #[error(
+        "The response would exceed the limit of {} MiB of repeated data, because every check repeats the tags of its service, \
+         and every instance repeats its node. The largest share comes from {largest}: give it fewer tags, checks or instances, \
+         or request fewer rows",
+        response::REPEATED_COST_MAX >> 20
+    )]
+    Response {
+        /// The service or node with the most repeated data.
+        largest: String,
+    },
+}
+
+/// An upper estimate of the bytes that a string takes in memory or in a response.
+pub fn cost_of(text: &str) -> usize {
+    let is_escaped = |byte: &u8| matches!(byte, ..0x20 | b'"' | b'\\' | b'<' | b'>' | b'&');
+    STRING_COST + text.len() + text.bytes().filter(is_escaped).count() * (ESCAPE_BYTES - 1)
+}

@@ -1,0 +1,43 @@
+//! Ids and names that belong to somebody even while no row has them. A caller who uses one needs that owner's permission.
+//!
+//! Consul compares ids without regard to case, and so may its clients, so other spellings are reserved too.
+
+use crate::acl::Resource;
+use crate::catalog::{CONSUL_SERVICE, Catalog, SERF_HEALTH};
+use crate::health::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+use crate::sync::{GOSSIP_PORT_CHECK, STORAGE_CHECK};
+
+/// Whether the cluster itself writes the check with this id for its members, so that no agent can run such a check.
+pub fn is_built_in_check(check_id: &str) -> bool {
+    [SERF_HEALTH, GOSSIP_PORT_CHECK, STORAGE_CHECK].contains(&check_id)
+}
+
+/// The resource that a caller must be allowed to write in order to give this id to a check of `service_id` on `node`.
+pub fn owner_of_check<'a>(node: &'a str, check_id: &str, service_id: &str) -> Option<Resource<'a>> {
+    let is = |reserved: &str| check_id.eq_ignore_ascii_case(reserved);
+    if is(STORAGE_CHECK) {
+        return Some(Resource::Service(CONSUL_SERVICE));
+    }
+    let is_foreign_maintenance =
+        check_id.split_at_checked(SERVICE_MAINTENANCE_PREFIX.len()).is_some_and(|(prefix, id)| {
+            prefix.eq_ignore_ascii_case(SERVICE_MAINTENANCE_PREFIX) && id != service_id
+        });
+    (is(SERF_HEALTH) || is(GOSSIP_PORT_CHECK) || is(NODE_MAINTENANCE) || is_foreign_maintenance)
+        .then_some(Resource::Node(node))
+}
+
+/// The service names, besides `name`, that a caller must be allowed to write in order to register this instance.
+///
+/// Names that differ in case are one service in DNS and in the catalog, but ACL rules distinguish them. So a new spelling of a
+/// service needs the permission for the spelling that the catalog has.
+pub fn owners_of_service<'a>(
+    catalog: &'a Catalog,
+    id: &str,
+    name: &str,
+) -> impl Iterator<Item = &'a str> + use<'a> {
+    let is_consul = id.eq_ignore_ascii_case(CONSUL_SERVICE) || name.eq_ignore_ascii_case(CONSUL_SERVICE);
+    let other_spelling = catalog.service(name).filter(|row| {
+        *row.name != *name && catalog.instances_of(row).all(|instance| instance.service.name != name)
+    });
+    is_consul.then_some(CONSUL_SERVICE).into_iter().chain(other_spelling.map(|row| &*row.name))
+}

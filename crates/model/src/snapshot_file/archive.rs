@@ -1,0 +1,140 @@
+//! Reads the archive as a stream, and stops at the first header or file that cannot belong to a snapshot.
+
+use std::cell::{Cell, OnceCell};
+use std::io::{self, Read};
+
+use flate2::read::GzDecoder;
+use ring::digest::{Context, SHA256};
+
+use super::{META, STATE, SUMS, SnapshotFileError, hex, sum};
+
+/// Largest catalog in bytes. A small file can unpack to a large one.
+const STATE_BYTES_MAX: u64 = 1 << 30;
+/// Largest size in bytes of each other file, of the headers before a file, and of the padding after the last file.
+const OTHER_BYTES_MAX: u64 = 1 << 20;
+/// Bytes in front of the compressed data.
+const GZIP_HEADER_BYTES: usize = 10;
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// Every encoded catalog is a `MessagePack` map with this first key, which follows one byte for the size of the map.
+const FIRST_KEY: &[u8] = b"\xa6format";
+
+/// A reader with a limit that its owner renews. The `tar` crate reads long names and extended headers into memory, whatever
+/// size they claim.
+struct Metered<'a, R> {
+    source: R,
+    allowed: &'a Cell<u64>,
+    /// The error of `source`, which the `tar` crate does not pass on unchanged.
+    failure: &'a OnceCell<String>,
+}
+
+impl<R: Read> Read for Metered<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.source.read(buffer).inspect_err(|error| {
+            // Go's words for a file that is cut off.
+            let is_cut = error.kind() == io::ErrorKind::UnexpectedEof;
+            self.failure.get_or_init(|| if is_cut { "unexpected EOF".to_owned() } else { error.to_string() });
+        })?;
+        let left = self.allowed.get().checked_sub(length as u64).ok_or_else(|| {
+            io::Error::other(format!("its headers or padding exceed the limit of {OTHER_BYTES_MAX} bytes"))
+        })?;
+        self.allowed.set(left);
+        Ok(length)
+    }
+}
+
+fn broken(error: io::Error) -> SnapshotFileError {
+    SnapshotFileError::Archive(error.to_string())
+}
+
+/// Checks the whole file in constant memory. Returns the content of `meta.json` and the size of the catalog.
+pub(super) fn verify(bytes: &[u8]) -> Result<(Vec<u8>, u64), SnapshotFileError> {
+    // The errors are in Go's words.
+    let problem = match bytes.len() {
+        0 => "EOF",
+        ..GZIP_HEADER_BYTES => "unexpected EOF",
+        _ if !bytes.starts_with(&GZIP_MAGIC) => "gzip: invalid header",
+        _ => return verify_unpacked(GzDecoder::new(bytes)),
+    };
+    Err(SnapshotFileError::Compression(problem.to_owned()))
+}
+
+/// As [`verify`], for the archive without its compression.
+pub(super) fn verify_unpacked(source: impl Read) -> Result<(Vec<u8>, u64), SnapshotFileError> {
+    let (allowed, failure) = (Cell::new(OTHER_BYTES_MAX), OnceCell::new());
+    let verified = verify_files(Metered { source, allowed: &allowed, failure: &failure }, &allowed);
+    failure.into_inner().map_or(verified, |text| Err(SnapshotFileError::Compression(text)))
+}
+
+fn verify_files(source: impl Read, allowed: &Cell<u64>) -> Result<(Vec<u8>, u64), SnapshotFileError> {
+    let mut archive = tar::Archive::new(source);
+    let (mut meta, mut state, mut sums) = (None, None, None);
+    for entry in archive.entries().map_err(broken)? {
+        let mut entry = entry.map_err(broken)?;
+        let path = entry.path().map_err(broken)?.to_string_lossy().into_owned();
+        let (name, limit) = match path.as_str() {
+            META if meta.is_none() => (META, OTHER_BYTES_MAX),
+            STATE if state.is_none() => (STATE, STATE_BYTES_MAX),
+            SUMS if sums.is_none() => (SUMS, OTHER_BYTES_MAX),
+            _ => return Err(SnapshotFileError::Archive(format!("unexpected file {path:?} in snapshot"))),
+        };
+        let size = entry.size();
+        if size > limit {
+            return Err(SnapshotFileError::TooLarge { name, size, limit });
+        }
+        allowed.set(size);
+        if name == STATE {
+            state = Some((state_sum(&mut entry)?, size));
+        } else {
+            let content = if name == META { &mut meta } else { &mut sums };
+            entry.read_to_end(content.insert(Vec::new())).map_err(broken)?;
+        }
+        allowed.set(OTHER_BYTES_MAX);
+    }
+    let (Some(meta), Some((state_sum, size)), Some(sums)) = (meta, state, sums) else {
+        return Err(SnapshotFileError::Archive(format!("it needs the files {META}, {STATE}, {SUMS}")));
+    };
+    // The checksum of gzip comes after the padding.
+    io::copy(&mut archive.into_inner(), &mut io::sink()).map_err(broken)?;
+    let sums = String::from_utf8_lossy(&sums);
+    for (name, sum) in [(META, sum(&meta)), (STATE, state_sum)] {
+        let line = format!("{sum}  {name}");
+        if !sums.lines().any(|known| known == line) {
+            return Err(SnapshotFileError::Archive(format!("hash check failed for {name:?}")));
+        }
+    }
+    Ok((meta, size))
+}
+
+/// The checksum of the catalog. Content that does not begin like a catalog is refused without reading the rest.
+fn state_sum(mut content: impl Read) -> Result<String, SnapshotFileError> {
+    let mut start = Vec::new();
+    content.by_ref().take(1 + FIRST_KEY.len() as u64).read_to_end(&mut start).map_err(broken)?;
+    if start.get(1..) != Some(FIRST_KEY) {
+        return Err(SnapshotFileError::Foreign);
+    }
+    let mut context = Context::new(&SHA256);
+    context.update(&start);
+    let mut buffer = [0; 8192];
+    loop {
+        match content.read(&mut buffer).map_err(broken)? {
+            0 => return Ok(hex(context.finish().as_ref())),
+            length => context.update(&buffer[..length]),
+        }
+    }
+}
+
+/// The catalog in a file that [`verify`] has accepted with this `size`.
+pub(super) fn state(bytes: &[u8], size: u64) -> Result<Vec<u8>, SnapshotFileError> {
+    let mut state = Vec::new();
+    state.try_reserve_exact(usize::try_from(size).unwrap_or(usize::MAX)).map_err(|_| {
+        SnapshotFileError::Archive(format!("there is not enough memory for the {size} bytes of {STATE}"))
+    })?;
+    for entry in tar::Archive::new(GzDecoder::new(bytes)).entries().map_err(broken)? {
+        let mut entry = entry.map_err(broken)?;
+        if *entry.path_bytes() == *STATE.as_bytes() {
+            entry.read_to_end(&mut state).map_err(broken)?;
+            break;
+        }
+    }
+    Ok(state)
+}

@@ -1,0 +1,28 @@
+//! The tags of local services, which all checks of a service share.
+
+use std::sync::Arc;
+
+use super::state::State;
+use crate::model::catalog::SharedTags;
+
+impl State {
+    /// Replaces a service's tags by those in the catalog, without marking the service as changed.
+    pub(super) fn adopt_tags(&mut self, service_id: &str, tags: &[String]) {
+        if let Some(service) = self.owned.services.get_mut(service_id) {
+            tags.clone_into(&mut Arc::make_mut(service).tags);
+        }
+        self.share_with_checks(service_id);
+    }
+
+    /// Gives the checks of a service its current name and tags.
+    pub(super) fn share_with_checks(&mut self, service_id: &str) {
+        let Some(service) = self.owned.services.get(service_id) else { return };
+        let tags = SharedTags::from(service.tags.clone());
+        for row in self.owned.checks.values_mut().filter(|row| row.service_id == service_id) {
+            let row = Arc::make_mut(row);
+            row.service_name.clone_from(&service.name);
+            row.service_tags = tags.clone();
+        }
+        self.shared_tags.insert(service_id.to_owned(), tags);
+    }
+}
