@@ -22,6 +22,7 @@ use crate::model::catalog::tables::prepared_queries::{
 };
 use crate::model::catalog::tables::sessions::Sessions;
 use crate::model::catalog::{Catalog, Command, Extent, Listed as _, TableCommand};
+use crate::model::limits::Repeats;
 use crate::model::names::{is_uuid, uuid_text};
 
 const NOT_FOUND: &str = "Query not found";
@@ -249,6 +250,9 @@ pub(super) async fn execute(api: &Api, request: &Request) -> Result<Answer, Http
     let is_long = catalog.service(&query.service.service).is_some_and(|row| row.instances.len() >= ROWS_MANY);
     let mut found = compute(is_long, || query.run(&catalog, &source)).await;
     found.truncate(limit.unwrap_or(usize::MAX));
+    let mut by_node = found.clone();
+    by_node.sort_by_key(|instance| &instance.node().node);
+    Repeats::default().health(&by_node)?;
     let mut nodes = Vec::with_capacity(1024);
     json::list(&mut nodes, found, health::service_row);
     let nodes: &RawValue =
