@@ -67,6 +67,12 @@ pub(super) fn stays(shell: &str, script: &str, path: Option<&OsStr>) -> bool {
 }
 
 fn start<'a>(shell: &str, script: &'a str, path: Option<&OsStr>) -> Start<'a> {
+    // As in consul-template, a single word may be a path with any characters.
+    let is_path =
+        script.contains('/') && !script.contains(char::is_whitespace) && find(script, None).is_some();
+    if is_minimal(shell) && is_path && kernel_can_run(Path::new(script)) {
+        return Start::Direct(vec![script]);
+    }
     let Some(words) = plain_words(script) else { return Start::Shell };
     // Our container image has no shell.
     if shell.contains('/') && !Path::new(shell).exists() {
@@ -131,12 +137,16 @@ mod tests {
     #[test]
     fn only_plain_words_that_name_a_program_bypass_the_shell() {
         let directory = tempfile::tempdir().unwrap();
-        for (name, content) in [("app", "#!/bin/sh\n"), ("echo", "#!/bin/sh\n"), ("bare", "true\n")] {
+        for (name, content) in
+            [("app", "#!/bin/sh\n"), ("echo", "#!/bin/sh\n"), ("a(1)", "#!/bin/sh\n"), ("bare", "true\n")]
+        {
             write_atomic(&directory.path().join(name), content.as_bytes(), 0o700).unwrap();
         }
         let path = Some(directory.path().as_os_str());
         assert_eq!(start("/bin/sh", " app -v\ta=b\n", path), Start::Direct(vec!["app", "-v", "a=b"]));
         assert_eq!(start("/bin/sh", "/bin/sh", None), Start::Direct(vec!["/bin/sh"]));
+        let unusual = directory.path().join("a(1)").display().to_string();
+        assert_eq!(start("/bin/sh", &unusual, None), Start::Direct(vec![&unusual]));
         assert_eq!(start("/bin/sh", "bare x", path), Start::Exec);
         for script in ["", "echo a", "exit 3", "A=b app", "app $A", "app 'a'", "app\napp", "app >a", "~/app"]
         {

@@ -32,7 +32,7 @@ resolvers consul
     timeout resolve 200ms
     timeout retry 200ms
     hold valid 200ms
-frontend web
+frontend entry
     bind {web}
     http-response set-header X-Instance %si
     default_backend web

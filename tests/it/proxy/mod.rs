@@ -321,6 +321,10 @@ fn haproxy_is_started_again_and_ends_with_the_proxy() {
     let port = instance(proxy.machine.address, "web");
     proxy.register("web", "web", port, json!({}));
     proxy.answers("web", "/", "web");
+    // HAProxy answers a moment before the proxy has seen it start, and a first start that fails is fatal.
+    eventually(PATIENCE, "the proxy has seen the start", || {
+        proxy.log().contains("HAProxy serves").then_some(())
+    });
     let first = proxy.haproxy().unwrap();
     nix::sys::signal::kill(first, Signal::SIGKILL).unwrap();
     eventually(PATIENCE, "there is another one", || proxy.haproxy().filter(|pid| *pid != first));
