@@ -172,7 +172,7 @@ impl Test {
                 match (self, value) {
                     (Self::Matches(regex), Value::String(text)) => work.add(text.len(), regex.size)?,
                     (Self::Contains(wanted), Value::String(text)) => {
-                        work.add(text.len() + wanted.len(), 1)?
+                        work.add(text.len() + wanted.len(), 1)?;
                     }
                     (Self::Contains(_), Value::Array(items)) => work.add(items.len(), VISIT_STEPS)?,
                     (Self::Equal(wanted), _) => work.add(wanted.len(), 1)?,
