@@ -133,14 +133,15 @@ impl HttpError {
             | Self::Invalid(_)
             | Self::FilterLimit(_)
             | Self::BodyBroken(_) => StatusCode::BAD_REQUEST,
-            Self::Browser(_) | Self::BodyNotPermitted(_) => StatusCode::FORBIDDEN,
             Self::Local(
                 LocalError::UnknownService(_)
                 | LocalError::UnknownCheck(_)
                 | LocalError::UnknownServiceOfCheck(_),
             )
             | Self::NotFound(_) => StatusCode::NOT_FOUND,
-            Self::Forbidden(_) | Self::Denied(_) => StatusCode::FORBIDDEN,
+            Self::Browser(_) | Self::BodyNotPermitted(_) | Self::Forbidden(_) | Self::Denied(_) => {
+                StatusCode::FORBIDDEN
+            }
             Self::AclDisabled => StatusCode::UNAUTHORIZED,
             Self::NoPrometheus => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::BodyTooLarge { .. } | Self::StreamTooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
