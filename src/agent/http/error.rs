@@ -141,7 +141,6 @@ impl HttpError {
             | Self::FilterLimit(_)
             | Self::Limit(LimitError::Request { .. })
             | Self::BodyBroken(_) => StatusCode::BAD_REQUEST,
-            Self::Browser(_) | Self::BodyNotPermitted(_) => StatusCode::FORBIDDEN,
             Self::Local(
                 LocalError::UnknownService(_)
                 | LocalError::UnknownCheck(_)
@@ -149,7 +148,9 @@ impl HttpError {
             )
             | Self::NotFound(_) => StatusCode::NOT_FOUND,
             Self::Stopping | Self::Denied(Denied::PolicyUnknown) => StatusCode::SERVICE_UNAVAILABLE,
-            Self::Forbidden(_) | Self::Denied(_) => StatusCode::FORBIDDEN,
+            Self::Browser(_) | Self::BodyNotPermitted(_) | Self::Forbidden(_) | Self::Denied(_) => {
+                StatusCode::FORBIDDEN
+            }
             Self::AclDisabled => StatusCode::UNAUTHORIZED,
             Self::NoPrometheus => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::BodyTooLarge { .. }
