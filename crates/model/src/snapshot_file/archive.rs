@@ -51,7 +51,7 @@ pub(super) fn verify(bytes: &[u8]) -> Result<(Vec<u8>, u64), SnapshotFileError> 
     // The errors are in Go's words.
     let problem = match bytes.len() {
         0 => "EOF",
-        ..GZIP_HEADER_BYTES => "unexpected EOF",
+        1..GZIP_HEADER_BYTES => "unexpected EOF",
         _ if !bytes.starts_with(&GZIP_MAGIC) => "gzip: invalid header",
         _ => return verify_unpacked(GzDecoder::new(bytes)),
     };
