@@ -37,14 +37,16 @@ impl Guard {
     }
 }
 
-/// The guard process: blocks until standard input closes, then sends the command SIGTERM, and SIGKILL after `grace`.
+/// The guard process: blocks until standard input closes, then sends the command SIGTERM, and SIGKILL after `grace`. The
+/// command's first process must get its SIGTERM from the kernel ([`super::end_with_parent`]), which works even if the guard is killed too.
 ///
 /// # Errors
 /// If standard input is not a pipe from [`Handler::start_guarded`](super::handler::Handler::start_guarded).
 pub fn run(grace: Duration) -> std::io::Result<()> {
     let Some(line) = std::io::stdin().lines().map_while(Result::ok).last() else { return Ok(()) };
     let mut tree: ProcessTree = serde_json::from_str(&line)?;
-    tree.signal(Signal::TERM, None);
+    // Many programs abort their shutdown at a second SIGTERM.
+    tree.signal_others(Signal::TERM);
     tokio::runtime::Builder::new_current_thread().enable_time().build()?.block_on(async {
         let _exited_in_time = tokio::time::timeout(grace, tree.exited(Signal::TERM)).await.is_ok();
         tree.kill_and_wait().await;

@@ -197,6 +197,13 @@ impl Handler {
         }
     }
 
+    /// Sends a signal to the command's process group, which spares workers that a supervisor has moved to groups of their own.
+    pub fn signal_group(&self, signal: Signal) {
+        if let Some(tree) = &mut *self.tree.lock() {
+            tree.signal_group(signal, pid(&self.child));
+        }
+    }
+
     /// Sends a signal to the first process only, so that a reload does not kill a server's workers.
     pub fn signal_program(&self, signal: Signal) {
         if let Some(Err(error)) = pid(&self.child).map(|pid| kill_process(pid, signal)) {

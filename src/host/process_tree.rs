@@ -25,6 +25,8 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct ProcessTree {
     /// The command's own process group, if it has one.
     group: Option<i32>,
+    /// The process that we started.
+    first: Option<i32>,
     /// The value of the marker variable, if it has one.
     marker: Option<String>,
     /// The processes found so far. The start time distinguishes a process from a later one with the same PID.
@@ -42,6 +44,7 @@ impl ProcessTree {
     /// Records the command's first process.
     pub(super) fn started(&mut self, pid: Pid, has_group: bool) {
         let pid = pid.as_raw_nonzero().get();
+        self.first = Some(pid);
         self.group = has_group.then_some(pid);
         self.known.extend(Process::read(pid).map(|process| process.id()));
     }
@@ -57,6 +60,21 @@ impl ProcessTree {
         });
         if let Some(Err(error)) = first.map(|first| kill_process(first, signal)) {
             tracing::debug!("the signal did not reach the command: {error}");
+        }
+    }
+
+    /// Sends a signal to the command's process group, or as [`ProcessTree::signal`] does if it has none.
+    pub(super) fn signal_group(&mut self, signal: Signal, first: Option<Pid>) {
+        if self.group.is_some() { self.send(&[], signal) } else { self.signal(signal, first) }
+    }
+
+    /// Sends a signal to each process except the first one.
+    pub(super) fn signal_others(&mut self, signal: Signal) {
+        let others = self.running().into_iter().filter(|process| Some(process.pid) != self.first);
+        for pid in others.filter_map(|process| Pid::from_raw(process.pid)) {
+            if let Err(error) = kill_process(pid, signal) {
+                tracing::debug!("the signal did not reach a process of the command: {error}");
+            }
         }
     }
 

@@ -61,7 +61,14 @@ fn a_client_without_an_acl_block_is_never_open() {
     // Before it has reached a server, it serves what concerns only itself.
     assert_eq!(anonymous(&client, "GET", "/v1/agent/self"), 200);
     assert!(client.put("/v1/agent/service/register", r#"{"Name": "early"}"#));
-    assert_eq!(anonymous(&client, "GET", "/v1/operator/keyring"), 503);
+    manage(&client, "PUT", "/v1/agent/service/register", &json!({"Name": "web"}));
+    std::thread::scope(|scope| {
+        for (method, path) in [("GET", "/v1/operator/keyring"), ("PUT", "/v1/agent/maintenance?enable=true")]
+        {
+            let client = &client;
+            scope.spawn(move || assert_eq!(anonymous(client, method, path), 503, "{path}"));
+        }
+    });
 
     server.start();
     eventually(PATIENCE, "the client knows the policy", || {
@@ -72,7 +79,6 @@ fn a_client_without_an_acl_block_is_never_open() {
     for path in ["/v1/snapshot", "/v1/operator/keyring", "/v1/kv/a", "/v1/agent/self"] {
         assert_eq!(anonymous(&client, "GET", path), 403, "{path}");
     }
-    manage(&client, "PUT", "/v1/agent/service/register", &json!({"Name": "web", "Token": MANAGEMENT}));
     eventually(PATIENCE, "the service is synced", || {
         (instances(&client, MANAGEMENT, "web")? == 1).then_some(())
     });

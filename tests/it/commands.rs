@@ -142,6 +142,21 @@ fn the_whole_command_ends_when_lock_is_killed() {
 }
 
 #[test]
+fn the_program_gets_sigterm_when_the_guard_of_lock_is_killed_too() {
+    let fixture = Fixture::new();
+    let mut lock = fixture.start(&["lock", "job", "./app"]);
+    let children = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", lock.id())).unwrap();
+    let is_guard =
+        |pid: &&str| std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap().contains("--guard");
+    let guard = children.split_whitespace().find(is_guard).unwrap();
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(guard.parse().unwrap()), Signal::SIGKILL).unwrap();
+    lock.kill();
+    fixture.logs("started\nterm\n");
+    fixture.write("may-exit", "");
+    eventually(PATIENCE, "the app ends", || (!fixture.app_runs()).then_some(()));
+}
+
+#[test]
 fn a_command_on_a_terminal_reads_input_and_ends_at_ctrl_c_or_with_lock() {
     let fixture = Fixture::new();
     for is_killed in [false, true] {

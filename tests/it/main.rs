@@ -39,6 +39,7 @@ mod linearizability;
 mod locks;
 mod log;
 mod manual;
+mod odd_dns_servers;
 mod prepared_queries;
 mod provision;
 mod proxy;

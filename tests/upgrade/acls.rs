@@ -3,7 +3,7 @@
 use crate::cluster::{Cluster, Release, SERVERS};
 use crate::load::Load;
 use crate::new_feature::{OLD_CLIENT, assert_data_is_refused};
-use crate::rolling::{assert_keys, exchange};
+use crate::rolling::exchange;
 use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE};
 
@@ -43,6 +43,10 @@ pub(crate) fn the_policy_waits_for_the_last_old_server(cluster: &mut Cluster, lo
     for number in [0, 1] {
         exchange(cluster, load, number, Release::New);
     }
+    // While a server is old, the way back is open.
+    for release in [Release::Old, Release::New] {
+        exchange(cluster, load, 1, release);
+    }
     assert!(
         !enforces(&cluster.machines[NEW_CLIENT]),
         "with an old server, an agent follows its own configuration"
@@ -63,18 +67,4 @@ pub(crate) fn the_policy_waits_for_the_last_old_server(cluster: &mut Cluster, lo
     assert_named(&cluster.machines[0], "may be open", "m5");
     load.wait_until_served();
     assert_data_is_refused(cluster, load, 0);
-}
-
-#[test]
-fn an_upgrade_can_be_undone_while_every_member_has_its_own_acl_block() {
-    let mut cluster = Cluster::formed(0, Release::Old);
-    let load = Load::on(&cluster);
-    enable_acls(&mut cluster, &load);
-    for release in [Release::New, Release::Old] {
-        for number in 0..SERVERS {
-            exchange(&mut cluster, &load, number, release);
-        }
-    }
-    let acknowledged = load.end();
-    assert_keys(&cluster, &acknowledged);
 }

@@ -9,12 +9,14 @@ use crate::model::acl::Secret;
 
 /// Routes with their own permissions that read only the replica.
 const OF_THE_REPLICA: [&str; 3] = ["/v1/agent/explain", "/v1/agent/history", "/v1/operator/reboot-lock"];
+/// Routes below `/v1/agent/` whose effect reaches the cluster without a later check of the token.
+const CHANGE_THE_CLUSTER: [&str; 3] = ["force-leave/", "maintenance", "service/maintenance/"];
 
 /// Whether a route concerns only this agent. Such routes follow the agent's own configuration, so that an operator can examine a new
 /// member and make it join.
 fn is_local(route: &Route) -> bool {
     match route.path.strip_prefix("/v1/agent/") {
-        Some(rest) => !reads_replica(route) && !rest.starts_with("force-leave/"),
+        Some(rest) => !reads_replica(route) && !CHANGE_THE_CLUSTER.iter().any(|path| rest.starts_with(path)),
         None => route.permission == Permission::Anyone && !route.path.starts_with("/v1/acl/"),
     }
 }

@@ -108,7 +108,8 @@ impl Api {
             if OF_ACLS.iter().any(|beginning| route.path.starts_with(beginning)) {
                 return Err(HttpError::AclDisabled);
             }
-            return Ok(Caller::anybody(Secret::default()));
+            // Registrations keep their token, which they need once the cluster's policy applies here.
+            return Ok(Caller::anybody(token()));
         }
         if route.path == BOOTSTRAP {
             acl.begin().await?;

@@ -10,13 +10,11 @@ use super::MembersReceiver;
 use crate::agent::handle::{Consensus, ReadMode, Replica, Topic};
 use crate::model::acl::{Announcement, Enforcement, TAG_ACL_POLICY};
 use crate::model::catalog::tables::acl::{AclEnforcement, AclTokens};
-use crate::model::catalog::{Catalog, Command, Listed as _, Table as _, TableCommand};
-use crate::model::membership::{Member, MemberList, MemberStatus};
-use crate::model::protocol;
+use crate::model::catalog::{Catalog, Command, Listed as _, TableCommand};
+use crate::model::membership::{Member, MemberList};
 use crate::model::sync::servers::ServerMember;
 
-/// Polling interval while a server's configuration differs from the policy. Changes of raft's membership and of the protocol number
-/// notify nobody.
+/// Polling interval while a server's configuration differs from the policy. Changes of raft's membership notify nobody.
 const POLL: Duration = Duration::from_millis(1024);
 
 /// The duty of one agent.
@@ -90,12 +88,5 @@ fn next_policy(catalog: &Catalog, servers: &[u64], members: &MemberList) -> Opti
         configured(members.servers().find(is_it)?, has_tokens)
     };
     let next = policy(catalog).agreed(&servers.iter().map(of_server).collect::<Vec<_>>());
-    let depends_on_it = |member: &Member| {
-        member.status == MemberStatus::Alive
-            && protocol::of_tags(&member.tags) >= AclEnforcement::PROTOCOL
-            && !configured(member, has_tokens).unwrap_or_default().covers(next)
-    };
-    // The write raises the protocol number, after which an upgrade cannot be undone. That can wait while no member needs the policy.
-    let is_due = || catalog.protocol() >= AclEnforcement::PROTOCOL || members.iter().any(depends_on_it);
-    (next != policy(catalog) && is_due()).then_some(next)
+    (next != policy(catalog)).then_some(next)
 }

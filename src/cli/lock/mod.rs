@@ -279,7 +279,7 @@ async fn hold(
                     child.end(signal, GRACE).await;
                     return End::Stopped;
                 }
-                child.signal(signal);
+                child.signal_group(signal);
             }
             ended = child.wait() => {
                 // If a signal has killed a shell, its programs must not outlive the lock.
@@ -309,7 +309,15 @@ pub(super) fn ending_with_us() -> Vec<String> {
 /// Starts the command, which ends with this process, because nobody would renew the session then.
 fn start(line: &Line, token: Option<u64>, passes_stdin: bool) -> std::io::Result<Handler> {
     let signals = Signals { stopping: &STOPPING, others: &FORWARDED };
-    let mut command = line.command_with(std::env::var_os("PATH").as_deref(), signals);
+    let direct = line.command_with(std::env::var_os("PATH").as_deref(), signals);
+    let mut command = match ending_with_us().split_first() {
+        Some((program, words)) => {
+            let mut command = Command::new(program);
+            command.arg0(super::NAME).args(words).arg(direct.get_program()).args(direct.get_args());
+            command
+        }
+        None => direct,
+    };
     command.env(HELD_VARIABLE, "true");
     match token {
         Some(token) => command.env(TOKEN_VARIABLE, token.to_string()),

@@ -4,7 +4,8 @@
 use std::io::{Error, ErrorKind, Result};
 use std::net::{IpAddr, SocketAddr};
 
-use hickory_proto::rr::{Name, RecordType};
+use hickory_proto::op::ResponseCode;
+use hickory_proto::rr::{Name, RData, Record, RecordType};
 use hickory_resolver::Resolver;
 use hickory_resolver::config::{NameServerConfig, ResolveHosts, ResolverConfig};
 use hickory_resolver::net::{DnsError, NetError};
@@ -45,12 +46,16 @@ pub(super) async fn find(host: &str, configurations: &[ResolvConf]) -> Result<Ve
     let mut last = None;
     for configuration in configurations {
         let mut failure = None;
-        for name in configuration.candidates(host).iter().filter_map(|name| parse(name)) {
+        let mut skips_search = false;
+        for candidate in configuration.candidates(host) {
+            let is_searched = candidate != host.trim_end_matches('.');
+            let Some(name) = parse(&candidate).filter(|_| !(is_searched && skips_search)) else { continue };
             match query_servers(&name, configuration).await {
                 Some(Ok(found)) => return Ok(found),
                 Some(Err(unreachable @ Failure::Unreachable(..))) => {
+                    // As glibc does, give up on the other search domains but still try the name itself.
+                    skips_search |= is_searched;
                     failure = Some(unreachable);
-                    break;
                 }
                 // A server's error is more useful to report than a miss in another search domain.
                 Some(Err(other)) if !matches!(failure, Some(Failure::Rejected(..))) => failure = Some(other),
@@ -89,19 +94,31 @@ async fn query_servers(name: &Name, configuration: &ResolvConf) -> Option<Outcom
 /// Queries one server for A and AAAA records at the same time.
 async fn query(name: &Name, server: SocketAddr, configuration: &ResolvConf) -> Outcome {
     let failure = |error: NetError| match error {
+        // A server that does not recurse for us sends an empty response without an SOA record; the next server may know more.
+        NetError::Dns(DnsError::NoRecordsFound(none))
+            if none.response_code == ResponseCode::NoError && none.soa.is_none() =>
+        {
+            Failure::Rejected(server, "an empty answer".to_owned())
+        }
         NetError::Dns(DnsError::NoRecordsFound(_)) => Failure::NotFound(server),
         NetError::Dns(DnsError::ResponseCode(code)) => Failure::Rejected(server, code.to_string()),
         // hickory reports a closed port and a missing route in this way.
         NetError::NoConnections => Failure::Unreachable(server, "cannot connect".to_owned()),
         other => Failure::Unreachable(server, other.to_string()),
     };
-    let resolver = resolver(server, configuration).map_err(failure)?;
+    let lookup = async |kind, edns| resolver(server, configuration, edns)?.lookup(name.clone(), kind).await;
     let records = async |kind: RecordType| -> Outcome {
         if kind == RecordType::AAAA && configuration.ipv4_only {
             return Err(Failure::NotFound(server));
         }
-        let lookup = resolver.lookup(name.clone(), kind).await.map_err(failure)?;
-        let found: Vec<IpAddr> = lookup.answers().iter().filter_map(|record| record.data.ip_addr()).collect();
+        // Some servers send more than 512 bytes unasked, which hickory only receives with EDNS. Old ones refuse EDNS.
+        let response = match lookup(kind, true).await {
+            Err(NetError::Dns(DnsError::ResponseCode(ResponseCode::FormErr | ResponseCode::NotImp))) => {
+                lookup(kind, false).await
+            }
+            response => response,
+        };
+        let found = addresses(name, response.map_err(failure)?.answers());
         if found.is_empty() { Err(Failure::NotFound(server)) } else { Ok(found) }
     };
     match futures_util::future::join(records(RecordType::A), records(RecordType::AAAA)).await {
@@ -111,9 +128,23 @@ async fn query(name: &Name, server: SocketAddr, configuration: &ResolvConf) -> O
     }
 }
 
+/// The addresses of `name` or of its aliases. Some resolvers put the addresses of name servers into the answer section too.
+fn addresses<'a>(mut name: &'a Name, answers: &'a [Record]) -> Vec<IpAddr> {
+    let mut found = Vec::new();
+    for record in answers {
+        match &record.data {
+            _ if record.name != *name => {}
+            RData::CNAME(alias) => name = &alias.0,
+            data => found.extend(data.ip_addr()),
+        }
+    }
+    found
+}
+
 fn resolver(
     server: SocketAddr,
     configuration: &ResolvConf,
+    edns: bool,
 ) -> std::result::Result<Resolver<Sockets>, NetError> {
     let ip = server.ip();
     let name_server =
@@ -122,7 +153,7 @@ fn resolver(
     let mut builder = Resolver::builder_with_config(servers, Sockets::new(server));
     let options = builder.options_mut();
     options.timeout = configuration.timeout;
-    options.edns0 = configuration.edns;
+    options.edns0 = edns;
     // This is the number of retries.
     options.attempts = 0;
     options.cache_size = 0;

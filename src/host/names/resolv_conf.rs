@@ -23,7 +23,6 @@ pub(super) struct ResolvConf {
     /// The timeout of one query to one server.
     pub(super) timeout: Duration,
     pub(super) attempts: u8,
-    pub(super) edns: bool,
     pub(super) tcp_only: bool,
     pub(super) ipv4_only: bool,
 }
@@ -51,7 +50,6 @@ impl ResolvConf {
             ndots: 1,
             timeout: Duration::from_secs(5),
             attempts: 2,
-            edns: false,
             tcp_only: false,
             ipv4_only: false,
         };
@@ -84,7 +82,6 @@ impl ResolvConf {
             ("ndots", Ok(dots)) => self.ndots = dots.min(15).into(),
             ("timeout", Ok(seconds)) => self.timeout = Duration::from_secs(seconds.clamp(1, 30).into()),
             ("attempts", Ok(attempts)) => self.attempts = attempts.clamp(1, 5),
-            ("edns0", _) => self.edns = true,
             ("use-vc", _) => self.tcp_only = true,
             ("no-aaaa", _) => self.ipv4_only = true,
             _ => {}
