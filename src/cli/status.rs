@@ -195,7 +195,12 @@ fn acl_problems(members: &[Member], own: &Value) -> Vec<acl_policy::Problem> {
             tag: member.tags.get(TAG_ACL_POLICY).map(String::as_str),
         })
         .collect();
-    acl_policy::problems(&members, policy, uses_acls)
+    let mut problems = acl_policy::problems(&members, policy, uses_acls);
+    // An agent of an earlier release does not know the cluster's policy, so its response proves nothing about newer members.
+    if members.iter().any(|member| own["Config"]["NodeName"] == member.name && member.is_old()) {
+        problems.retain(|problem| matches!(problem, acl_policy::Problem::OldMembers(_)));
+    }
+    problems
 }
 
 /// The alarm about a machine that does not come back from its reboot. An agent of release 0.1 has none.

@@ -131,6 +131,15 @@ fn the_policy_follows_the_servers_only_when_all_of_them_agree() {
 }
 
 #[test]
+fn acls_can_be_bootstrapped_before_the_leader_enforces_them() {
+    let server = machine("s1", &["-server", "-bootstrap"], r#"acl { default_policy = "deny" }"#).started();
+    let client =
+        machine("c1", &["-retry-join", &server.address.to_string()], "acl { enabled = true }").started();
+    assert!(client.put("/v1/acl/bootstrap", ""));
+    assert!(server.log().contains("has no effect without `acl.enabled = true`"), "{}", server.log());
+}
+
+#[test]
 fn leftovers_in_the_data_directory_suspend_neither_acls_nor_encryption() {
     let mut server = machine("s1", &["-server", "-bootstrap"], &acls("deny"));
     for directory in ["raft", "replica"] {

@@ -65,6 +65,8 @@ pub(crate) fn the_policy_waits_for_the_last_old_server(cluster: &mut Cluster, lo
     });
     assert!(!enforces(&cluster.machines[OLD_CLIENT]));
     assert_named(&cluster.machines[0], "may be open", "m5");
+    let (_, report, _) = cluster.machines[OLD_CLIENT].command(&["status"]);
+    assert!(!report.contains("are open"), "{report}");
     load.wait_until_served();
     assert_data_is_refused(cluster, load, 0);
 }

@@ -93,8 +93,8 @@ pub enum Denied {
     NoServer,
     /// A new member has not learned the cluster's ACL policy yet. Clients of Consul retry on the first words.
     #[error(
-        "No cluster leader: this agent has not reached a leader yet, so it does not know the cluster's ACL policy; `corediscover \
-         doctor` checks why it has not joined"
+        "No cluster leader: this agent has not reached a leader yet, so it does not know the cluster's ACL policy; its log \
+         (`journalctl -u corediscover-agent`) reports why it has not joined"
     )]
     PolicyUnknown,
     /// The token is not enough.

@@ -44,9 +44,11 @@ impl Acl {
     /// # Errors
     /// If they could not be written.
     pub async fn begin(&self) -> Result<(), ProposeError> {
-        let Some(acl) = self.0.as_ref().filter(|acl| acl.state().waits) else {
+        let Some(acl) = &self.0 else { return Ok(()) };
+        // The leader writes them by itself only if it enforces ACLs, which it does not while the servers are being reconfigured.
+        if !acl.state().waits && acl.has_tokens().await != Some(false) {
             return Ok(());
-        };
+        }
         for command in plan_acl(&acl.replica.snapshot(), None, rand::random(), now()) {
             acl.consensus.propose(command).await?;
         }
@@ -56,7 +58,7 @@ impl Acl {
     /// Whether the cluster has tokens; false if no server responds quickly.
     pub async fn cluster_has_tokens(&self) -> bool {
         let Some(acl) = &self.0 else { return false };
-        timeout(ANSWER_WAIT, acl.cluster_has_tokens()).await.unwrap_or(false)
+        timeout(ANSWER_WAIT, acl.has_tokens()).await == Ok(Some(true))
     }
 
     /// Runs until `stop` is cancelled. `begun` is called when the agent need not wait for its cluster any more.
@@ -110,7 +112,7 @@ impl Inner {
             return std::future::pending().await;
         }
         loop {
-            if state.waits && self.cluster_has_tokens().await {
+            if state.waits && self.has_tokens().await == Some(true) {
                 tracing::info!("the cluster has ACLs: this agent enforces them from now on");
                 begun();
                 self.state.send_modify(|state| state.waits = false);
@@ -141,12 +143,12 @@ impl Inner {
         });
     }
 
-    /// Whether anybody has begun with ACLs in this cluster.
-    async fn cluster_has_tokens(&self) -> bool {
+    /// Whether the cluster has tokens; `None` if no server responds.
+    async fn has_tokens(&self) -> Option<bool> {
         let query = ServerQuery::Acl(AclQuery::Token { accessor_id: ANONYMOUS.to_owned(), now: 0 });
         let read = self.consensus.read(ServerRead::new(query, ReadMode::Stale)).await;
         // The index of a table that was never changed is 1.
-        read.is_ok_and(|(answer, _)| answer.index > 1)
+        read.ok().map(|(answer, _)| answer.index > 1)
     }
 
     /// Finds out what the tokens for DNS may see. Returns whether a server could tell.

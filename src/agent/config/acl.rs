@@ -113,9 +113,14 @@ impl AclFragment {
         }
     }
 
-    pub(super) fn check(self) -> Acl {
+    pub(super) fn check(self, warnings: &mut Vec<String>) -> Acl {
         let usual = acl::Settings::default();
         let enabled = self.enabled.or(self.datacenter).unwrap_or(false);
+        if !enabled && self.enabled.is_none() && self.default_policy == Some(DefaultPolicy::Deny) {
+            warnings.push(
+                "`acl.default_policy = \"deny\"` has no effect without `acl.enabled = true`; add that to switch ACLs on".to_owned(),
+            );
+        }
         let settings = acl::Settings {
             enabled,
             default_policy: self.default_policy.unwrap_or(usual.default_policy),

@@ -294,7 +294,7 @@ impl Settings {
             https,
             tls,
             encrypt: fragment.encrypt.check(dev, &mut warnings)?,
-            acl: fragment.acl.check(),
+            acl: fragment.acl.check(&mut warnings),
             dns,
             ports,
             retry_join: fragment.retry_join,

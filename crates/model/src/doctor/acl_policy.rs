@@ -26,7 +26,8 @@ pub struct Member<'a> {
 }
 
 impl Member<'_> {
-    fn is_old(&self) -> bool {
+    /// Whether its release has no cluster policy.
+    pub fn is_old(&self) -> bool {
         self.protocol < AclEnforcement::PROTOCOL
     }
 

@@ -166,8 +166,8 @@ fn catalog(facts: &Facts<'_>, is_listed: bool) -> Link {
     }
     let (text, remedy) = if facts.is_current {
         (
-            "it is not there yet: the agent tells the servers within seconds",
-            "ask again; `journalctl -u corediscover-agent` says what keeps it",
+            "it is not there yet: the agent syncs it within seconds, unless ACLs refuse its token",
+            "try again; with ACLs, register it with a token that has `service` write. `journalctl -u corediscover-agent` has the reason",
         )
     } else {
         ("there is no leader, so nothing new is taken in", "`corediscover doctor` says what to start")

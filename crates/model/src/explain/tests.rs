@@ -182,7 +182,7 @@ fn each_missing_link_is_named_with_its_remedy() {
         ("redis-6379", PAUSED, Step::Check, "the container is paused", "`docker unpause 0123456789ab` on m1"),
         ("0123456789abcdef", PAUSED, Step::Check, "the container is paused", "docker unpause"),
         ("cache-box", PAUSED, Step::Check, "the container is paused", "docker unpause"),
-        ("new", "new-1", Step::Catalog, "not there yet", "ask again"),
+        ("new", "new-1", Step::Catalog, "not there yet", "try again"),
         ("web.v9", "dots", Step::Dns, "no question can name `web.v9`", "another name"),
         ("v7.web.service.consul", "web-1", Step::Dns, "the tag `v7`", "ask without the tag"),
     ] {
