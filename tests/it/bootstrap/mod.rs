@@ -18,7 +18,7 @@ use corediscover::bootstrap::{self, ClaimStore as _, Embedded, EtcdV3};
 use corediscover::model::election::{Plan, Role};
 
 use self::machines::{Machine, World, is_formed, may_initialise, until};
-use self::suite::{check_store, details, since_start};
+use self::suite::{LONG_TTL, SHORT_TTL, check_store, details, since_start};
 use crate::support::etcd::Etcd;
 
 /// Timeout for a busy machine.
@@ -56,23 +56,24 @@ by_both_apis! {
 
 #[tokio::test]
 async fn the_store_in_memory_passes_the_suite() {
-    let coordinator = Embedded::in_memory(since_start(), Duration::from_secs(1));
-    Box::pin(check_store([coordinator.store(), coordinator.store(), coordinator.store()])).await;
+    let coordinator = Embedded::in_memory(since_start(), LONG_TTL);
+    let short_lived = Embedded::in_memory(since_start(), SHORT_TTL).store();
+    Box::pin(check_store([coordinator.store(), coordinator.store(), coordinator.store()], short_lived)).await;
 }
 
 #[tokio::test]
 async fn the_store_in_a_file_passes_the_suite() {
     let folder = tempfile::tempdir().unwrap();
     let (file, clock) = (folder.path().join("coordinator.json"), since_start());
-    let open = || Embedded::in_file(&file, clock.clone(), Duration::from_secs(1)).store();
-    Box::pin(check_store([open(), open(), open()])).await;
+    let open = |ttl| Embedded::in_file(&file, clock.clone(), ttl).store();
+    Box::pin(check_store([LONG_TTL; 3].map(open), open(SHORT_TTL))).await;
 }
 
 #[tokio::test]
 async fn etcd_passes_the_suite() {
     let etcd = Etcd::start();
-    let open = || EtcdV3::new(vec![etcd.url()], PREFIX, None, Duration::from_secs(1));
-    Box::pin(check_store([open(), open(), open()])).await;
+    let open = |ttl| EtcdV3::new(vec![etcd.url()], PREFIX, None, ttl);
+    Box::pin(check_store([LONG_TTL; 3].map(open), open(SHORT_TTL))).await;
     assert!(
         etcd.pairs(PREFIX)
             .iter()

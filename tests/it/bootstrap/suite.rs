@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use corediscover::bootstrap::ClaimStore;
 use corediscover::bootstrap::embedded::Clock;
 use corediscover::model::election::certificate::{bind, form, freeze};
-use corediscover::model::election::{ClaimDetails, Incarnation, View};
+use corediscover::model::election::{Certificate, ClaimDetails, Incarnation, View};
 use corediscover::model::names::ClusterId;
 
 use super::DEADLINE;
@@ -22,8 +22,14 @@ pub(super) fn details(number: u128) -> ClaimDetails {
     }
 }
 
-/// Tests the requirements for every store. `stores` are connections of three machines, with leases of `ttl`.
-pub(super) async fn check_store<S: ClaimStore>(stores: [S; 3]) {
+/// A lease that outlasts a test on any machine.
+pub(super) const LONG_TTL: Duration = Duration::from_hours(1);
+/// A lease whose expiry a test waits for.
+pub(super) const SHORT_TTL: Duration = Duration::from_secs(1);
+
+/// Tests the requirements for every store. `stores` are connections of three machines, with leases of [`LONG_TTL`]; `short_lived`
+/// has one of [`SHORT_TTL`].
+pub(super) async fn check_store<S: ClaimStore>(stores: [S; 3], short_lived: S) {
     let ids = ["m1", "m2", "m3"].map(|id| id.parse().unwrap());
     let [one, two, three] = &stores;
     assert_eq!(one.snapshot().await.unwrap(), View::default());
@@ -62,20 +68,28 @@ pub(super) async fn check_store<S: ClaimStore>(stores: [S; 3]) {
     let (certificate, _) = two.snapshot().await.unwrap().certificate.unwrap();
     assert_eq!(certificate, next, "every field came back");
 
-    // A released claim disappears at once, and a claim without renewals after its lease. The certificate stays.
+    // A released claim disappears at once.
     two.release().await.unwrap();
     let claims = one.snapshot().await.unwrap().claims;
     assert_eq!(claims.len(), 1, "{claims:?}");
     assert!(!two.renew().await.unwrap(), "nothing is left to renew");
     assert!(one.renew().await.unwrap());
+    check_expiry(short_lived, &certificate).await;
+}
+
+/// Tests that a claim without renewals disappears, and that the certificate stays.
+async fn check_expiry<S: ClaimStore>(store: S, certificate: &Certificate) {
+    let id = "m4".parse().unwrap();
+    store.create_certificate(certificate).await.unwrap();
+    assert!(store.put_claim(&id, "10.0.0.4", &details(4), None).await.unwrap());
     let end = Instant::now() + DEADLINE;
-    while !one.snapshot().await.unwrap().claims.is_empty() {
+    while store.snapshot().await.unwrap().claims.iter().any(|claim| claim.machine_id == id) {
         assert!(Instant::now() < end, "the claim never expires");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    assert!(!one.renew().await.unwrap(), "the lease has ended");
-    assert!(one.put_claim(&ids[0], "10.0.0.1", &details(1), None).await.unwrap(), "a new lease, a new claim");
-    assert!(one.snapshot().await.unwrap().certificate.is_some());
+    assert!(!store.renew().await.unwrap(), "the lease has ended");
+    assert!(store.put_claim(&id, "10.0.0.4", &details(4), None).await.unwrap(), "a new lease, a new claim");
+    assert!(store.snapshot().await.unwrap().certificate.is_some());
 }
 
 pub(super) fn since_start() -> Clock {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use corediscover::bootstrap::{self, Api, ClaimStore as _, EtcdV2};
 use corediscover::hint;
 
-use super::{DEADLINE, PREFIX, check_store, details};
+use super::{DEADLINE, LONG_TTL, PREFIX, SHORT_TTL, check_store, details};
 use crate::support::etcd::Etcd;
 use crate::support::etcd_proxy::Proxy;
 use crate::support::eventually;
@@ -19,13 +19,15 @@ fn open(url: String, ttl: Duration) -> EtcdV2 {
 async fn keeps_its_promises(proxy: &Proxy) {
     let mut stores = Vec::new();
     for _ in 0..3 {
-        let store = open(proxy.url(), Duration::from_secs(1));
+        let store = open(proxy.url(), LONG_TTL);
         // A store detects etcd's abilities with its first watch.
         drop(store.watch().await.unwrap());
         stores.push(store);
     }
     let stores: [EtcdV2; 3] = stores.try_into().unwrap_or_else(|_| panic!("three stores"));
-    Box::pin(check_store(stores)).await;
+    let short_lived = open(proxy.url(), SHORT_TTL);
+    drop(short_lived.watch().await.unwrap());
+    Box::pin(check_store(stores, short_lived)).await;
 }
 
 #[tokio::test]
