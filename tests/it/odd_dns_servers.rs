@@ -27,12 +27,12 @@ fn serve(agent: Ipv4Addr, is_lame: bool) -> Ipv4Addr {
                 "bare.search.test." | "searched.first." => continue,
                 _ if is_lame || query.query_type() != RecordType::A => {}
                 "no-edns.test." if request.edns.is_some() => {
-                    response.metadata.response_code = ResponseCode::FormErr
+                    response.metadata.response_code = ResponseCode::FormErr;
                 }
                 "large.test." => response.answers = vec![right; 40],
                 "mixed.test." => response.answers = vec![record(&"ns.other.".parse().unwrap(), wrong), right],
                 "bare." | "searched.first.search.test." | "no-edns.test." | "plain.test." => {
-                    response.answers = vec![right]
+                    response.answers = vec![right];
                 }
                 _ => response.metadata.response_code = ResponseCode::NXDomain,
             }

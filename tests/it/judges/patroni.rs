@@ -36,6 +36,7 @@ impl Database {
     fn new(name: &str, server: &Machine) -> Self {
         let agent = Machine::agent(name, &["-retry-join", &server.address.to_string()]);
         let folder = tempfile::tempdir().unwrap();
+        #[allow(clippy::disallowed_methods, reason = "tests are linked dynamically, so NSS works")]
         let user = nix::unistd::User::from_name(USER).unwrap().expect("PostgreSQL is installed (postgresql)");
         chown(folder.path(), Some(user.uid.as_raw()), Some(user.gid.as_raw())).unwrap();
         let database = Self { patroni: None, agent, folder };
