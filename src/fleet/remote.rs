@@ -26,6 +26,10 @@ const ENDED_BY_SIGNAL: i32 = 128;
 
 /// libssh2's error if the machine refuses a channel (`LIBSSH2_ERROR_CHANNEL_FAILURE`).
 const REFUSED: i32 = -21;
+/// libssh2's error if the machine denies a request on a channel (`LIBSSH2_ERROR_CHANNEL_REQUEST_DENIED`).
+const DENIED: i32 = -22;
+/// libssh2's error if a call has to wait for the machine (`LIBSSH2_ERROR_EAGAIN`).
+const WOULD_BLOCK: i32 = -37;
 /// How long a machine may refuse a channel. With `MaxSessions 1`, sshd needs a moment to forget the one before.
 const REFUSED_MAX: Duration = Duration::from_secs(5);
 /// Pause before a refused channel is tried again.
@@ -163,7 +167,7 @@ impl Connection {
             match self.session.channel_session() {
                 Ok(channel) => return Ok(channel),
                 Err(error) if error.code() != ErrorCode::Session(REFUSED) => {
-                    return Err(error).context("the machine opens no channel");
+                    return Err(error).context(Lost).hint(LOST_ADVICE);
                 }
                 Err(_) if begun.elapsed() < REFUSED_MAX => std::thread::sleep(REFUSED_WAIT),
                 Err(error) => {
@@ -179,7 +183,7 @@ impl Connection {
 
     pub(super) fn start(&self, command: &str) -> anyhow::Result<Channel> {
         let mut channel = self.open_channel()?;
-        channel.exec(command).context("the machine runs no command")?;
+        granted(channel.exec(command), "the machine runs no command")?;
         Ok(channel)
     }
 
@@ -217,7 +221,7 @@ impl Connection {
                 input_open = ready(channel.send_eof().map_err(Into::into))?.is_none();
                 moved |= !input_open;
             }
-            if channel.eof() && !moved {
+            if channel.eof() && !moved && !still_runs(channel) {
                 break;
             }
             if let Some(limit) = limit.filter(|limit| begun.elapsed() >= *limit) {
@@ -232,6 +236,20 @@ impl Connection {
         }
         drop(unblocked);
         exit_code(channel)
+    }
+}
+
+/// Whether the program runs on after it has closed its outputs; sshd closes the channel only when it has exited.
+fn still_runs(channel: &mut Channel) -> bool {
+    channel.wait_close().is_err_and(|error| error.code() == ErrorCode::Session(WOULD_BLOCK))
+}
+
+/// Checks the reply to a request on a channel; `denial` describes a negative one. Without a reply the outcome is unknown,
+/// because sshd starts a command before it replies.
+pub(super) fn granted(reply: Result<(), ssh2::Error>, denial: &'static str) -> anyhow::Result<()> {
+    match reply {
+        Err(error) if error.code() == ErrorCode::Session(DENIED) => Err(error).context(denial),
+        reply => reply.context(Lost).hint(LOST_ADVICE),
     }
 }
 

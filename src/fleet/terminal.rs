@@ -9,7 +9,7 @@ use rustix::termios::{OptionalActions, Winsize, isatty, tcgetwinsize};
 
 use super::Connection;
 use super::modes::Changed;
-use super::remote::{Unblocked, directions, exit_code, ready};
+use super::remote::{Unblocked, directions, exit_code, granted, ready};
 use crate::hint::fault;
 
 /// Kind of terminal if `TERM` is not set.
@@ -39,10 +39,10 @@ impl Connection {
         let mut size = window();
         let mut channel = self.open_channel()?;
         let (columns, rows) = (size.ws_col.into(), size.ws_row.into());
-        channel
-            .request_pty(terminal.unwrap_or(TERMINAL_DEFAULT), None, Some((columns, rows, 0, 0)))
-            .context("the machine gives no terminal")?;
-        channel.shell().context("the machine starts no shell")?;
+        let terminal = terminal.unwrap_or(TERMINAL_DEFAULT);
+        let reply = channel.request_pty(terminal, None, Some((columns, rows, 0, 0)));
+        granted(reply, "the machine gives no terminal")?;
+        granted(channel.shell(), "the machine starts no shell")?;
         // Pass on every key, including Ctrl-C.
         let raw = Changed::new(&stdin, OptionalActions::Now, rustix::termios::Termios::make_raw)?;
         let unblocked = Unblocked::new(&self.session);

@@ -1,6 +1,7 @@
 //! Unreachable machines are reported, and the others are processed.
 
-use std::net::TcpListener;
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 
 use super::machine::{Machine, PATIENCE, User, nobody};
 use crate::support::{Running, eventually, said};
@@ -100,19 +101,27 @@ fn a_remote_command_gets_its_arguments_unchanged_and_returns_its_exit_code() {
 }
 
 #[test]
+fn a_command_that_closes_its_outputs_may_run_longer_than_the_timeout() {
+    let user = User::new();
+    let machine = Machine::new("host-1").let_in(&user.key()).start();
+    // The default timeout is 10 s.
+    let script = "exec >/dev/null 2>&1; sleep 11; exit 7";
+    let (code, _, stderr) = user.on(&[&machine], &["ssh", &machine.address.to_string(), script]);
+    assert_eq!(code, 7, "{stderr}");
+}
+
+#[test]
 fn a_power_failure_during_a_command_is_reported_as_a_lost_connection() {
     let user = User::new();
     let mut machine = Machine::new("host-1").let_in(&user.key()).start();
     let (spoken, name) = (machine.spoken(), machine.address.to_string());
-    let words = ["--accept-new", "--machines", &spoken, "ssh", &name, "sh", "-c", "echo begun; sleep 1000"];
+    let words =
+        ["--accept-new", "--machines", &spoken, "ssh", &name, "sh", "-c", "touch /opt/begun; sleep 1000"];
     let output = user.home.path().join("output");
     let mut command = user.command(&words);
     command.stderr(std::fs::File::create(&output).unwrap()).stdout(std::process::Stdio::null());
     let mut process = Running::start("fleet ssh", &mut command);
-    eventually(PATIENCE, "the command runs there", || {
-        // The first command reads the machine's facts.
-        (machine.sshd_log().matches("Starting session: command").count() > 1).then_some(())
-    });
+    eventually(PATIENCE, "the command runs there", || machine.path("opt/begun").exists().then_some(()));
     machine.power_off();
     assert_eq!(process.exit_code(PATIENCE), Some(255));
     let told = std::fs::read_to_string(output).unwrap();
@@ -121,6 +130,46 @@ fn a_power_failure_during_a_command_is_reported_as_a_lost_connection() {
     // A machine that is off gives no exit code either.
     let (code, _, stderr) = user.fleet(&words);
     assert!(code == 255 && stderr.contains(&format!("error: {name}: cannot connect to ")), "{stderr}");
+}
+
+/// Relays one connection to `server`, and cuts it when the server sends more than `replies` times.
+fn relay(listener: &TcpListener, server: SocketAddr, replies: usize) {
+    let (client, _) = listener.accept().unwrap();
+    let server = TcpStream::connect(server).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            // Either side may be gone at any time, so errors only end the relay.
+            drop(std::io::copy(&mut &client, &mut &server));
+            drop(server.shutdown(Shutdown::Write));
+        });
+        let mut buffer = vec![0; 64 << 10];
+        for relayed in 0.. {
+            let count = (&server).read(&mut buffer).unwrap_or(0);
+            if count == 0 || relayed == replies || (&client).write_all(&buffer[..count]).is_err() {
+                break;
+            }
+        }
+        drop(client.shutdown(Shutdown::Both));
+    });
+}
+
+#[test]
+fn a_connection_that_is_cut_at_any_step_gives_exit_code_255() {
+    let user = User::new();
+    let machine = Machine::new("host-1").let_in(&user.key()).start();
+    let listener = TcpListener::bind((nobody(), 0)).unwrap();
+    let (name, server) = (listener.local_addr().unwrap().to_string(), machine.address);
+    let words = ["--accept-new", "--machines", &format!("root@{name}"), "ssh", &name, "exit 7"];
+    let succeeds = |replies| {
+        let (code, _, stderr) = std::thread::scope(|scope| {
+            scope.spawn(|| relay(&listener, server, replies));
+            user.fleet(&words)
+        });
+        assert!(code == 255 || code == 7, "exit code {code} after {replies} replies: {stderr}");
+        code == 7
+    };
+    let needed = (0..200).position(succeeds);
+    assert!(needed.is_some_and(|replies| replies > 0), "{needed:?}");
 }
 
 #[test]
