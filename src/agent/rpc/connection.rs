@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -64,6 +64,27 @@ impl Drop for Pending<'_> {
     }
 }
 
+/// Fails the pending requests when the connection's task ends. A stop drops that task, and they would wait for their timeouts.
+struct Closing {
+    shared: Weak<Shared>,
+    reason: String,
+}
+
+impl Closing {
+    fn because(mut self, reason: String) {
+        self.reason = reason;
+    }
+}
+
+impl Drop for Closing {
+    fn drop(&mut self) {
+        if let Some(shared) = self.shared.upgrade() {
+            shared.closed.cancel();
+            shared.fail_all(&self.reason);
+        }
+    }
+}
+
 impl Connection {
     /// Connects and exchanges the handshake.
     ///
@@ -81,6 +102,7 @@ impl Connection {
             closed: closed.clone(),
         });
         let theirs = Arc::downgrade(&shared);
+        let closing = Closing { shared: theirs.clone(), reason: "closed by us".to_owned() };
         spawner.start_short("rpc connection", async move {
             let reading = async {
                 loop {
@@ -105,10 +127,7 @@ impl Connection {
                 () = closed.cancelled() => "closed by us".to_owned(),
                 () = encryption.until_void(ground) => "the cluster's key has changed".to_owned(),
             };
-            closed.cancel();
-            if let Some(shared) = theirs.upgrade() {
-                shared.fail_all(&reason);
-            }
+            closing.because(reason);
         });
         Ok(Self { shared, peer: Arc::new(peer) })
     }

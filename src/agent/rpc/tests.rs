@@ -140,6 +140,21 @@ async fn a_malformed_handshake_only_closes_its_own_connection() {
 }
 
 #[tokio::test]
+async fn a_stop_fails_pending_requests_without_waiting_for_their_timeout() {
+    let (server, client) = (Tasks::default(), Tasks::default());
+    let address = start(&server, None).await;
+    let connection =
+        Connection::open(address, &Identity::new(2, "two", None), &client.spawner()).await.unwrap();
+    let unanswered = connection.call(Method::KvRead, Bytes::new(), WAIT);
+    // Requests are sent in order, so the first one is pending when the second has its answer.
+    let stop = client.run_until(connection.call(Method::Status, Bytes::new(), WAIT));
+    let (answer, stopped) = tokio::join!(biased; unanswered, stop);
+    stopped.unwrap();
+    assert!(matches!(answer, Err(RpcError::Lost(_))), "{answer:?}");
+    assert!(connection.is_closed());
+}
+
+#[tokio::test]
 async fn a_lost_connection_fails_pending_requests_and_is_reopened() {
     let tasks = Tasks::default();
     let first = Tasks::default();
