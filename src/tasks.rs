@@ -83,6 +83,16 @@ impl Spawner {
         self.start_boxed(name, Box::pin(task));
     }
 
+    /// As [`Spawner::start`], for a task that has nothing to clean up: a stop drops it, whatever it is waiting for.
+    pub(crate) fn start_cancellable(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = anyhow::Result<()>> + Send + 'static,
+    ) {
+        let stop = self.stop.clone();
+        self.start(name, async move { stop.run_until_cancelled(task).await.unwrap_or(Ok(())) });
+    }
+
     /// Not generic, so that it is compiled once.
     fn start_boxed(&self, name: &'static str, task: BoxFuture<'static, anyhow::Result<()>>) {
         let (stop, unfinished) = (self.stop.clone(), Arc::clone(&self.unfinished));
@@ -272,6 +282,13 @@ mod tests {
         group.end().await;
         assert!(!tasks.stop_token().is_cancelled());
         tasks.run_until(async {}).await.expect("the end of the group was no failure");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cancellable_task_that_waits_for_ever_does_not_delay_a_stop() {
+        let tasks = Tasks::default();
+        tasks.spawner().start_cancellable("waits", std::future::pending());
+        tasks.run_until(tokio::task::yield_now()).await.expect("stops cleanly");
     }
 
     #[tokio::test]

@@ -5,7 +5,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::MissedTickBehavior;
-use tokio_util::sync::CancellationToken;
 
 use crate::agent::handle::AgentHandle;
 use crate::agent::rpc::{decode, encode};
@@ -23,7 +22,7 @@ const NODES_AT_FULL_PACE: usize = 64;
 const MOVE_MIN: Duration = Duration::from_micros(500);
 
 /// Runs until the agent stops.
-pub(super) async fn run(agent: AgentHandle, stop: CancellationToken) -> anyhow::Result<()> {
+pub(super) async fn run(agent: AgentHandle) -> anyhow::Result<()> {
     let round_trips = agent.members.round_trips();
     let mut measured = round_trips.subscribe();
     // The seed only has to differ between the machines.
@@ -36,7 +35,6 @@ pub(super) async fn run(agent: AgentHandle, stop: CancellationToken) -> anyhow::
     loop {
         tokio::select! {
             biased;
-            () = stop.cancelled() => return Ok(()),
             round_trip = measured.recv() => match round_trip {
                 Ok(round_trip) => {
                     learn(&mut estimator, &round_trip);

@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio_util::sync::CancellationToken;
 
 use crate::agent::handle::{AgentHandle, Order};
 use crate::host::timers;
@@ -27,24 +26,17 @@ const CONTACT_MAX: Duration = Duration::from_secs(5);
 const ASKED_MAX: usize = 8;
 
 /// Runs until the agent stops.
-pub(super) async fn run(agent: AgentHandle, stop: CancellationToken) -> anyhow::Result<()> {
+pub(super) async fn run(agent: AgentHandle) -> anyhow::Result<()> {
     let mut look = timers::ticks(LOOK_INTERVAL);
-    let work = async {
-        let (mut last, mut looks) = (None, 0);
-        loop {
-            look.tick().await;
-            let found = examine(&agent, last.is_some()).await;
-            looks = if found == last { looks + 1 } else { 1 };
-            last = found;
-            if last.is_none() || looks >= LOOKS_MIN {
-                report(&agent, last.as_ref()).await;
-            }
+    let (mut last, mut looks) = (None, 0);
+    loop {
+        look.tick().await;
+        let found = examine(&agent, last.is_some()).await;
+        looks = if found == last { looks + 1 } else { 1 };
+        last = found;
+        if last.is_none() || looks >= LOOKS_MIN {
+            report(&agent, last.as_ref()).await;
         }
-    };
-    tokio::select! {
-        biased;
-        () = stop.cancelled() => Ok(()),
-        () = work => Ok(()),
     }
 }
 

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use tokio_util::sync::CancellationToken;
-
 use crate::agent::handle::{AgentHandle, ReadMode, Topic};
 use crate::model::history::compare;
 
@@ -11,32 +9,25 @@ use crate::model::history::compare;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs until the agent stops.
-pub(super) async fn run(agent: AgentHandle, stop: CancellationToken) -> anyhow::Result<()> {
-    let work = async {
-        // Wait until the replica is up to date: changes from before the start have no known time, so they are not
-        // listed.
-        while agent.consensus.barrier(ReadMode::Default).await.is_err() {
-            tokio::time::sleep(PAUSE).await;
+pub(super) async fn run(agent: AgentHandle) -> anyhow::Result<()> {
+    // Wait until the replica is up to date: changes from before the start have no known time, so they are not
+    // listed.
+    while agent.consensus.barrier(ReadMode::Default).await.is_err() {
+        tokio::time::sleep(PAUSE).await;
+    }
+    let mut registered = agent.replica.watch(Topic::Discovery);
+    let mut servers = agent.replica.watch(Topic::Servers);
+    let mut last = agent.replica.snapshot();
+    loop {
+        tokio::select! {
+            biased;
+            () = registered.changed() => {}
+            () = servers.changed() => {}
         }
-        let mut registered = agent.replica.watch(Topic::Discovery);
-        let mut servers = agent.replica.watch(Topic::Servers);
-        let mut last = agent.replica.snapshot();
-        loop {
-            tokio::select! {
-                biased;
-                () = registered.changed() => {}
-                () = servers.changed() => {}
-            }
-            let now = agent.replica.snapshot();
-            let time = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
-            agent.history.add(compare(&last, &now), &time);
-            last = now;
-            tokio::time::sleep(PAUSE).await;
-        }
-    };
-    tokio::select! {
-        biased;
-        () = stop.cancelled() => Ok(()),
-        () = work => Ok(()),
+        let now = agent.replica.snapshot();
+        let time = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
+        agent.history.add(compare(&last, &now), &time);
+        last = now;
+        tokio::time::sleep(PAUSE).await;
     }
 }

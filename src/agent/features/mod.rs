@@ -13,7 +13,7 @@ use crate::tasks::Spawner;
 pub(super) fn start(agent: &AgentHandle, runs_commands: bool, spawner: &Spawner) {
     let jobs = runs_commands.then(|| remote_exec::start(agent, spawner));
     user_events::start(agent, jobs);
-    spawner.start("network coordinates", coordinates::run(agent.clone(), spawner.stop_token()));
-    spawner.start("history", history::run(agent.clone(), spawner.stop_token()));
-    spawner.start("gossip port", gossip_port::run(agent.clone(), spawner.stop_token()));
+    spawner.start_cancellable("network coordinates", coordinates::run(agent.clone()));
+    spawner.start_cancellable("history", history::run(agent.clone()));
+    spawner.start_cancellable("gossip port", gossip_port::run(agent.clone()));
 }

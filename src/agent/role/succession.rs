@@ -173,11 +173,14 @@ impl Roles {
             return Ok(running);
         }
         let attempt = self.machine.promises.begin();
-        if let Running::Server(server) = &running
-            && let Err(refusal) = self.may_recover(server, &recovery, &attempt).await
-        {
-            recovery.tell(Err(OrderError::Refused(refusal)));
-            return Ok(running);
+        if let Running::Server(server) = &running {
+            // Asking servers that are frozen takes longer than a stop may.
+            let stop = self.machine.spawner.stop_token();
+            let checked = stop.run_until_cancelled(self.may_recover(server, &recovery, &attempt)).await;
+            if let Err(refusal) = checked.unwrap_or_else(|| Err("the agent stops".to_owned())) {
+                recovery.tell(Err(OrderError::Refused(refusal)));
+                return Ok(running);
+            }
         }
         let successor = ClusterId::from_random(self.machine.site.platform.random_bits());
         tracing::warn!(old = %recovery.cluster, new = %successor, "audit: recovering the cluster from this machine");
