@@ -159,7 +159,12 @@ pub(super) async fn register(api: &Api, request: &Request) -> Result<Answer, Htt
         has(catalog, &registration.node.node, service_id, check_ids)
     };
     let catalog = api.knowing(request, knows).await?;
-    Vet { caller: &request.caller, catalog: &catalog }.registration(&registration)?;
+    let vet = Vet { caller: &request.caller, catalog: &catalog };
+    vet.registration(&registration)?;
+    if vet.only_repeats_node(&registration) {
+        // Consul accepts this without a token. It changes nothing, and must not make every server write to its disk.
+        return Ok(Answer::boolean(true));
+    }
     limits::check_registration(&catalog, &registration)?;
     api.agent.consensus.propose(Command::Register(Box::new(registration))).await?;
     Ok(Answer::boolean(true))

@@ -138,6 +138,11 @@ impl Vet<'_> {
         Ok(())
     }
 
+    /// Whether a registration that [`Vet::registration`] has allowed only repeats a node that the caller may not write.
+    pub(super) fn only_repeats_node(&self, wanted: &Registration) -> bool {
+        wanted.service.is_none() && wanted.checks.is_empty() && self.node(&wanted.node.node).is_err()
+    }
+
     /// Whoever may write a node may remove all that is on it.
     pub(super) fn deregistration(&self, wanted: &Deregistration) -> Result<(), HttpError> {
         let Err(denied) = self.node(&wanted.node) else { return Ok(()) };

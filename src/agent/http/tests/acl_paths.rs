@@ -151,3 +151,15 @@ async fn a_templated_policy_gives_what_its_preview_shows() {
     subject.expect_put(&path, &register("web"), 200, "true").await;
     assert_eq!(subject.put(&path, &register("db")).await.status, 403);
 }
+
+#[tokio::test]
+async fn repeating_a_node_without_a_token_adds_nothing_to_the_log() {
+    let subject = start(Some(MANAGEMENT), None).await;
+    let node = |address: &str| json!({"Node": "n9", "Address": address}).to_string();
+    let path = "/v1/catalog/register";
+    subject.expect_put(&format!("{path}?token={MANAGEMENT}"), &node("10.0.0.9"), 200, "true").await;
+    let index = subject.replica.load().index();
+    subject.expect_put(path, &node("10.0.0.9"), 200, "true").await;
+    assert_eq!(subject.put(path, &node("10.0.0.10")).await.status, 403);
+    assert_eq!(subject.replica.load().index(), index);
+}
