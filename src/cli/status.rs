@@ -40,6 +40,8 @@ pub(crate) struct Args {
 /// The state of the cluster as one agent sees it.
 #[derive(Debug, Serialize)]
 pub(super) struct Status {
+    /// Node name of the agent that was asked.
+    pub(super) node: Option<String>,
     /// RPC address of the leader; empty if there is none.
     pub(super) leader: String,
     /// RPC addresses of the voters.
@@ -135,6 +137,7 @@ pub(super) async fn read(client: &Client) -> Result<Status, ClientError> {
     }
     status.disagreements.extend(other_clusters(client).await?.into_iter().map(Disagreement::OtherCluster));
     let own = client.agent_self().await?;
+    status.node = own["Config"]["NodeName"].as_str().map(str::to_owned);
     let full = full_disks(client, &own).await?;
     unable.extend(full.keys().cloned());
     status.disagreements.extend(full.into_values().map(Disagreement::Disk));
@@ -285,6 +288,7 @@ fn assess(
         status: status_text(member.status).to_owned(),
     });
     Status {
+        node: None,
         fault_tolerance: 0,
         members: lines.collect(),
         leader,

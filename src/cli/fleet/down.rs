@@ -53,7 +53,11 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
              `corediscover force-leave NAME` on a member",
         ));
     }
-    let names: Vec<String> = fleet.machines.iter().map(|machine| machine.survey.node_name()).collect();
+    // A configuration file can set another name than the unit suggests. Agents of release 0.2 do not report theirs.
+    let name = |(machine, status): (&Machine, &Value)| {
+        status["node"].as_str().map_or_else(|| machine.survey.node_name(), str::to_owned)
+    };
+    let names: Vec<String> = fleet.machines.iter().zip(&statuses).map(name).collect();
     let leaving: Vec<Leaving<'_>> =
         names.iter().zip(&statuses).map(|(name, status)| Leaving { name, status }).collect();
     if args.purge && !args.no_snapshot {

@@ -76,6 +76,27 @@ fn purging_all_machines_saves_a_snapshot_first() {
 }
 
 #[test]
+fn a_server_that_is_named_in_a_configuration_file_gets_its_snapshot() {
+    let site = Site::new(1);
+    let (code, stdout, stderr) = site.up(1, &[]);
+    assert_eq!(code, 0, "{stdout}{stderr}");
+    site.ssh(0, &["systemctl", "stop", "corediscover-agent.service"]);
+    site.ssh(0, &["rm", "-r", "/var/lib/private/corediscover"]);
+    site.machines[0].put("lib/name.json", r#"{"node_name": "one"}"#, 0o644);
+    let unit = "[Service]\nExecStart=/opt/bin/corediscover agent -server -bootstrap -bind 10.77.0.1 \
+                -config-file /var/lib/name.json -data-dir /var/lib/corediscover\n";
+    site.machines[0].put("system/corediscover-agent.service", unit, 0o644);
+    site.ssh(0, &["systemctl", "start", "corediscover-agent.service"]);
+    eventually(PATIENCE, "the agent takes writes", || {
+        (site.types_on(0, "/opt/bin/corediscover kv put precious value").0 == 0).then_some(())
+    });
+    assert_eq!(site.status(0)["node"], "one");
+    let directory = tempfile::tempdir().unwrap();
+    let (code, stderr) = purge(&site, directory.path(), &[], &[0]);
+    assert_eq!((code, directory.path().read_dir().unwrap().count()), (0, 1), "{stderr}");
+}
+
+#[test]
 fn the_last_copy_is_only_purged_without_a_snapshot_on_request() {
     let site = Site::new(1);
     let (code, stdout, stderr) = site.up(1, &[]);

@@ -10,6 +10,10 @@ use super::departure::Leaving;
 /// A server whose agent is stopped or hides its members is returned too, unless another machine shows that a server remains.
 pub fn snapshot_sources(machines: &[Leaving<'_>], has_log: &[bool]) -> Vec<usize> {
     let is_leaving = |member: &Value| machines.iter().any(|machine| member["name"] == machine.name);
+    // A machine whose name is not among its own members has another name there, and would count as a server that remains.
+    let are_names_known = machines
+        .iter()
+        .all(|machine| members(machine.status).is_empty() || role(machine.status, machine.name).is_some());
     let mut sources = Vec::new();
     for (index, (machine, has_log)) in machines.iter().zip(has_log).enumerate() {
         if !has_log && role(machine.status, machine.name).is_none_or(|role| role == "client") {
@@ -20,10 +24,8 @@ pub fn snapshot_sources(machines: &[Leaving<'_>], has_log: &[bool]) -> Vec<usize
         let witness = witness.unwrap_or(index);
         let status = machines[witness].status;
         let votes = |member: &Value| member["role"] == "leader" || member["role"] == "server";
-        if members(status)
-            .iter()
-            .any(|member| votes(member) && member["status"] == "alive" && !is_leaving(member))
-        {
+        let remains = |member: &Value| votes(member) && member["status"] == "alive" && !is_leaving(member);
+        if are_names_known && members(status).iter().any(remains) {
             continue;
         }
         // Prefer the leader, because only a server's own agent can save a large snapshot.
@@ -77,6 +79,7 @@ mod tests {
         assert_eq!(sources(&[("a", up, true), ("b", up, true), ("x", other, true)]), [0, 2]);
         assert_eq!(sources(&[("a", hidden, true), ("b", hidden, true)]), [0]);
         assert_eq!(sources(&[("b", stopped, true)]), [0]);
+        assert_eq!(sources(&[("host name", other, true)]), [0], "it may be the server `x`");
         for harmless in [
             &[("a", up, true), ("c", up, false)][..],
             &[("b", stopped, true), ("c", &b_failed, false)],
