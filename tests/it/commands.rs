@@ -23,6 +23,13 @@ echo started >> log
 while [ -e app ]; do sleep 0.02; done
 "#;
 
+/// Waits until the main thread of a process blocks.
+fn until_asleep(pid: &str) {
+    eventually(PATIENCE, "the process sleeps", || {
+        fs::read_to_string(format!("/proc/{pid}/stat")).ok()?.contains(") S ").then_some(())
+    });
+}
+
 /// An agent, and a directory with `./app`.
 struct Fixture {
     machine: Machine,
@@ -69,6 +76,8 @@ impl Fixture {
         self.reset();
         let running = Running::start(arguments[0], &mut self.command(binary().to_str().unwrap(), arguments));
         self.logs("started\n");
+        // The app may run before its parent has finished starting it.
+        until_asleep(&running.id().to_string());
         running
     }
 
@@ -116,7 +125,8 @@ fn lock_gives_the_program_its_signals_and_time_to_shut_down() {
     let mut lock = fixture.start(&["lock", "job", "./wrapper"]);
     lock.signal(Signal::SIGTERM);
     fixture.shuts_down(&mut lock, "started\nterm\n");
-    let mut lock = fixture.start(&["lock", "job", "./app & wait"]);
+    let mut lock = fixture.start(&["lock", "job", "echo $$ > shell; ./app & wait"]);
+    until_asleep(fixture.read("shell").trim());
     lock.signal(Signal::SIGHUP);
     eventually(PATIENCE, "the app is stopped", || fixture.read("log").contains("term\n").then_some(()));
     fixture.write("may-exit", "");
@@ -145,6 +155,8 @@ fn the_whole_command_ends_when_lock_is_killed() {
 fn the_program_gets_sigterm_when_the_guard_of_lock_is_killed_too() {
     let fixture = Fixture::new();
     let mut lock = fixture.start(&["lock", "job", "./app"]);
+    let threads = fs::read_dir(format!("/proc/{}/task", lock.id())).unwrap().count();
+    assert_eq!(threads, 1, "the app would get SIGTERM once for each thread");
     let children = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", lock.id())).unwrap();
     let is_guard =
         |pid: &&str| std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap().contains("--guard");

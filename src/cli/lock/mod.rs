@@ -13,6 +13,7 @@ use std::pin::pin;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
@@ -22,7 +23,7 @@ pub(super) use self::session::Session;
 use super::connection::{ConnectionArgs, explain};
 use super::signals::Passed;
 use super::watch::line;
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on};
+use super::{EXIT_FAILED, EXIT_FINE, Output};
 use crate::hint::{causes, fault};
 use crate::host::guard;
 use crate::host::handler::{self, GRACE, Handler, Line, Signals};
@@ -132,7 +133,10 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
     let query = args.connection.query().into_iter().filter(|(name, _)| *name != "stale").collect();
     let keys = Keys { client, query, retries: args.monitor_retry };
-    block_on(async {
+    // If we are killed, the kernel sends the command its parent-death signal once for each of our threads, and many programs
+    // abort their shutdown at a second SIGTERM.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.context("cannot start the runtime")?.block_on(async {
         let signals = Passed::catch(&PASSED)?;
         let session = match Session::create(&keys, &name, args.limit > 1).await {
             Err(error) if !error.is_unreachable() => {
