@@ -75,10 +75,10 @@ pub(crate) fn faketime_library() -> PathBuf {
 pub(crate) fn loopback() -> Ipv4Addr {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    let [high, low] = number.to_be_bytes();
+    let [high, low] = [number / 255, number % 255 + 1].map(|part| u8::try_from(part).unwrap());
     // 127.0.x.y is reserved for users; the process id separates concurrent runs.
     let run = 16 + (std::process::id() % 200) as u8;
-    Ipv4Addr::new(127, run, high, low.wrapping_add(1).max(1))
+    Ipv4Addr::new(127, run, high, low)
 }
 
 /// A process that is killed and reaped when the test ends.

@@ -234,13 +234,16 @@ fn after_a_reload_the_program_waits_for_all_files_again() {
         desk.write("config.hcl", &format!("exec {{\n command = \"{program}\"\n}}\n{templates}"));
     };
     configure(&template("one", "out"));
-    let running = desk.start(&["-config", "config.hcl"]);
+    let mut running = desk.start(&["-config", "config.hcl"]);
     desk.becomes("told", "begin\n");
     configure(&(template("two", "out") + &template("{{ key \\\"late\\\" }}", "late")));
     running.signal(Signal::SIGHUP);
     desk.becomes("out", "two");
     desk.put("late", "there");
     desk.becomes("told", "begin\nint\nbegin there\n");
+    // Killing `template` would leave the program running.
+    running.signal(Signal::SIGINT);
+    assert_eq!(running.exit_code(PATIENCE), Some(12));
 }
 
 #[test]
