@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use rustix::process::Signal;
+use tokio::runtime::Builder;
 use tokio::time::{sleep, timeout};
 
 pub(super) use self::keys::Keys;
@@ -57,7 +58,7 @@ pub(crate) struct Args {
     /// How many may hold the lock at the same time.
     #[arg(long = "n", value_name = "NUMBER", default_value_t = 1)]
     limit: u32,
-    /// Give up when the lock is not free within this time, such as 10s.
+    /// Give up when the lock is not free within this time, such as 10s; 0 waits for ever.
     #[arg(long = "try", alias = "timeout", value_name = "TIME")]
     time_max: Option<String>,
     /// End with 2 if the command fails, instead of 0.
@@ -134,8 +135,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let query = args.connection.query().into_iter().filter(|(name, _)| *name != "stale").collect();
     let keys = Keys { client, query, retries: args.monitor_retry };
     // If we are killed, the kernel sends the command its parent-death signal once for each of our threads, and many programs
-    // abort their shutdown at a second SIGTERM.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    // abort their shutdown at a second SIGTERM. So the thread that resolves the agent's name must not linger either.
+    let runtime = Builder::new_current_thread().thread_keep_alive(Duration::ZERO).enable_all().build();
     runtime.context("cannot start the runtime")?.block_on(async {
         let signals = Passed::catch(&PASSED)?;
         let session = match Session::create(&keys, &name, args.limit > 1).await {
