@@ -23,6 +23,8 @@ const CHUNK_BYTES: usize = 32 << 10;
 const POLL_WAIT: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 /// Base of a shell's exit code for a program that was ended by a signal; the signal's number is added.
 const ENDED_BY_SIGNAL: i32 = 128;
+/// The exit code, as in ssh(1), for a signal that sshd does not name, such as SIGBUS.
+const ENDED_BY_UNKNOWN_SIGNAL: i32 = 255;
 
 /// libssh2's error if the machine refuses a channel (`LIBSSH2_ERROR_CHANNEL_FAILURE`).
 const REFUSED: i32 = -21;
@@ -258,9 +260,8 @@ pub(super) fn exit_code(channel: &mut Channel) -> anyhow::Result<i32> {
     let closed = channel.close().and_then(|()| channel.wait_close());
     let signal = channel.exit_signal().context("the machine does not report how the program ended")?;
     if let Some(name) = signal.exit_signal {
-        // A signal unknown to this system has no number here.
-        let number = Signal::from_str(&format!("SIG{name}")).map_or(0, |signal| signal as i32);
-        return Ok(ENDED_BY_SIGNAL + number);
+        let signal = Signal::from_str(&format!("SIG{name}"));
+        return Ok(signal.map_or(ENDED_BY_UNKNOWN_SIGNAL, |signal| ENDED_BY_SIGNAL + signal as i32));
     }
     let code = channel.exit_status().context("the machine does not report how the program ended")?;
     if code == 0 {

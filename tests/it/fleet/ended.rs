@@ -52,7 +52,8 @@ fn a_connection_lost_before_the_exit_code_is_an_error() {
 #[test]
 fn a_command_ended_by_a_signal_has_the_shells_exit_code() {
     let (user, machine, name) = met();
-    for (signal, want) in [("KILL", 137), ("TERM", 143)] {
+    // sshd does not name the last one.
+    for (signal, want) in [("KILL", 137), ("TERM", 143), ("VTALRM", 255)] {
         let script = format!("kill -{signal} $$");
         let (code, _, stderr) = user.on(&[&machine], &["ssh", &name, "sh", "-c", &script]);
         assert_eq!(code, want, "{stderr}");
