@@ -65,7 +65,7 @@ enum Command {
     ///
     /// The exit code is the command's; 128 plus the signal's number if a signal ended it; 255 if it is unknown
     /// because the machine was not reached or the connection ended first. `reboot` usually ends its own connection:
-    /// 255, or 0 if the command returned before that.
+    /// 255, or 0 if the command returned before that. A command gets no standard input.
     Ssh(ssh::Args),
 }
 
