@@ -133,8 +133,10 @@ fn a_power_failure_during_a_command_is_reported_as_a_lost_connection() {
 }
 
 /// Relays one connection to `server`, and cuts it when the server sends more than `replies` times.
-fn relay(listener: &TcpListener, server: SocketAddr, replies: usize) {
+fn relay(listener: TcpListener, server: SocketAddr, replies: usize) {
     let (client, _) = listener.accept().unwrap();
+    // After a failed key exchange, `fleet` connects again to list the server's algorithms. That must not wait for us.
+    drop(listener);
     let server = TcpStream::connect(server).unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -157,12 +159,13 @@ fn relay(listener: &TcpListener, server: SocketAddr, replies: usize) {
 fn a_connection_that_is_cut_at_any_step_gives_exit_code_255() {
     let user = User::new();
     let machine = Machine::new("host-1").let_in(&user.key()).start();
-    let listener = TcpListener::bind((nobody(), 0)).unwrap();
-    let (name, server) = (listener.local_addr().unwrap().to_string(), machine.address);
-    let words = ["--accept-new", "--machines", &format!("root@{name}"), "ssh", &name, "exit 7"];
+    let (address, server) = (nobody(), machine.address);
     let succeeds = |replies| {
+        let listener = TcpListener::bind((address, 0)).unwrap();
+        let name = listener.local_addr().unwrap().to_string();
+        let words = ["--accept-new", "--machines", &format!("root@{name}"), "ssh", &name, "exit 7"];
         let (code, _, stderr) = std::thread::scope(|scope| {
-            scope.spawn(|| relay(&listener, server, replies));
+            scope.spawn(move || relay(listener, server, replies));
             user.fleet(&words)
         });
         assert!(code == 255 || code == 7, "exit code {code} after {replies} replies: {stderr}");
