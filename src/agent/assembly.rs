@@ -23,8 +23,8 @@ use crate::host::files::{
     write_atomic_on,
 };
 use crate::host::site::Site;
+use crate::model::api::debug_config::IGNORED_PROTECTION;
 use crate::model::dns::{Name, Policy, SoaPolicy};
-use crate::model::doctor::cluster::IGNORED_PROTECTION;
 use crate::model::election::{INCARNATION_FILE, Incarnation};
 use crate::model::sync::{ServiceRegistration, agent_node};
 use crate::tasks::Spawner;

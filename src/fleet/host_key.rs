@@ -19,7 +19,7 @@ use crate::model::fleet::known_hosts::{
     KnownHosts, Verdict, entry_name, fingerprint, kind_of, new_line, preferred_algorithms,
 };
 use crate::model::fleet::route::{HostKeys, Route};
-use crate::model::fleet::shell::quote;
+use crate::model::shell::quote;
 
 /// Machines are checked concurrently; the lock keeps their lines in `known_hosts` apart.
 static ADDING: Mutex<()> = Mutex::new(());

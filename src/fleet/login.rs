@@ -9,7 +9,7 @@ use crate::model::fleet::certificate::{Certificate, SUFFIX};
 use crate::model::fleet::key_file::is_encrypted;
 use crate::model::fleet::known_hosts::kind_of;
 use crate::model::fleet::route::{AgentSocket, Route};
-use crate::model::fleet::shell::quote;
+use crate::model::shell::quote;
 
 /// sshd closes the connection after the sixth refused key (`MaxAuthTries`).
 const TRIES_MAX: usize = 5;

@@ -37,11 +37,11 @@ pub use session::{Connection, Settings};
 
 use crate::hint::{WithHint as _, fault};
 use crate::model::fleet::machines::Target;
-use crate::model::fleet::shell::quote;
 use crate::model::fleet::survey::{self, Survey};
 use crate::model::fleet::tables::Place;
 use crate::model::provision::binary::{BINARY_PATH, LINK_PATH};
 use crate::model::provision::units::AGENT;
+use crate::model::shell::quote;
 
 /// Where the program may be: `fleet up` and user-data put it in the first place, packages in the second, and user-data for
 /// Fedora CoreOS in the third.

@@ -13,7 +13,7 @@ use ssh2::{BlockDirections, Channel, ErrorCode, Session};
 
 use super::{Connection, Machine};
 use crate::hint::{WithHint as _, fault};
-use crate::model::fleet::shell::command_line;
+use crate::model::shell::command_line;
 
 /// Most bytes of a program's output; units and journals are much smaller.
 const ANSWER_BYTES_MAX: usize = 64 << 20;

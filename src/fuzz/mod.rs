@@ -13,7 +13,7 @@ mod seeds;
 mod tests;
 mod texts;
 
-pub(crate) use texts::filter_text;
+use crate::model::testing::take_part;
 
 /// A function that accepts any bytes.
 pub type Target = fn(&[u8]);
@@ -60,13 +60,4 @@ pub const TARGETS: &[(&str, Target)] = &[
 pub fn run(name: &str, bytes: &[u8]) {
     let (_, target) = TARGETS.iter().find(|(known, _)| *known == name).expect("a target of this name");
     target(bytes);
-}
-
-/// Takes the next part of an input with several parts; each follows its length (two bytes, big endian).
-pub(crate) fn take_part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let ([high, low], after) = rest.split_first_chunk::<2>()?;
-    let length = usize::from(u16::from_be_bytes([*high, *low])).min(after.len());
-    let (part, after) = after.split_at(length);
-    *rest = after;
-    Some(part)
 }

@@ -128,20 +128,6 @@ pub(super) fn acl_rules(bytes: &[u8]) {
     }
 }
 
-/// A filter expression, applied to every kind of row.
-pub(crate) fn filter_text(text: &str) {
-    const ROW: &[u8] = br#"{"Node": {"Node": "a"}, "Service": {"Tags": ["x"], "Meta": {"k": "v"}, "Port": 80},
-        "ServiceTags": ["x"], "ServiceMeta": {"k": "v"}, "Checks": [{"Status": "passing"}], "ServiceName": "a"}"#;
-    for fields in
-        [filter::NODE, filter::SERVICE, filter::SERVICE_NODE, filter::CHECK, filter::HEALTH, filter::MEMBER]
-    {
-        if let Ok(filter) = Filter::parse(text, fields) {
-            filter.matches(ROW);
-        }
-    }
-    drop(duration::parse(text));
-}
-
 /// A JSON configuration file of the agent.
 pub(super) fn config_file(bytes: &[u8]) {
     if let Ok(text) = std::str::from_utf8(bytes) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-use crate::model::doctor::docker::Socket;
+use crate::model::host_facts::Socket;
 
 /// Timeout of a listener's answer.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);

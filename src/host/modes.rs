@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::model::doctor::files::{Entry, Purpose};
+use crate::model::host_facts::{Entry, Purpose};
 
 /// Most files that are checked in a data directory; a log has a few dozen.
 const FILES_MAX: usize = 10_000;
@@ -88,7 +88,7 @@ mod tests {
 
     use super::Modes;
     use crate::host::files::{MODE_PUBLIC, write_atomic};
-    use crate::model::doctor::files::Purpose;
+    use crate::model::host_facts::Purpose;
 
     #[test]
     fn files_folders_and_link_targets_are_checked_once() {

@@ -12,7 +12,7 @@ use rustix::thread::{
 
 use super::accounts;
 use crate::hint::{WithHint as _, fault};
-use crate::model::provision::directives::USER_VARIABLE;
+use crate::model::installation::USER_VARIABLE;
 
 /// The only capability that is kept: to listen on port 53.
 const KEPT: CapabilitySet = CapabilitySet::NET_BIND_SERVICE;

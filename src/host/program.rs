@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail};
 use tokio::sync::oneshot;
 
 use super::handler;
-use crate::model::fleet::shell::quote;
+use crate::model::shell::quote;
 
 /// The kernel appends this to the path of a program that was replaced while it runs, as an upgrade does.
 const REPLACED: &str = " (deleted)";

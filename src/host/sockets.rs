@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 
 use super::unit_files;
-use crate::model::doctor::ports::{Holder, Listener, Protocol};
+use crate::model::host_facts::{Holder, Listener, Protocol};
 
 /// States of a listening TCP socket and of an unconnected UDP socket.
 const TCP_LISTENS: &str = "0A";
@@ -179,7 +179,7 @@ mod tests {
     use std::process::{Child, Command};
 
     use super::{listeners, parse_address, row, runs, unit_of};
-    use crate::model::doctor::ports::Protocol;
+    use crate::model::host_facts::Protocol;
 
     #[test]
     fn our_own_listener_is_found_with_its_process() {

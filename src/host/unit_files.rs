@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::DirEntry;
 use std::path::{Path, PathBuf};
 
-use crate::model::fleet::requirements::template_of;
+use crate::model::unit_file::template_of;
 
 /// Units that last until the next boot. The folder exists where systemd is process 1 (`sd_booted(3)`).
 const RUNTIME_FOLDER: &str = "/run/systemd/system";

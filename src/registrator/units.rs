@@ -17,8 +17,8 @@ use super::engine::{Engine, Identity, Listing};
 use super::told;
 use crate::host::unit_files::{FOLDERS, UnitFile, services_with, systemd_runs};
 use crate::host::{self, program};
-use crate::model::fleet::requirements::template_of;
 use crate::model::registration::{Facts, unit};
+use crate::model::unit_file::template_of;
 
 /// The command that lists running services, one a line, with the name as the first word. While a service reads its settings again,
 /// systemd calls it `reloading` or, in later versions, `refreshing`.

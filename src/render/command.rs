@@ -10,8 +10,8 @@ use rustix::process::Signal;
 use tokio::time::timeout;
 
 use crate::host::handler::{self, GRACE, Handler, Line, Signals};
-use crate::model::fleet::requirements::glob;
-use crate::model::fleet::shell::quote;
+use crate::model::glob::glob;
+use crate::model::shell::quote;
 
 /// What stands for a file's path in the command that checks it.
 pub const PATH_PLACE: &str = "%s";

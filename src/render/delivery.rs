@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use super::file::{Draft, FileSettings, Present, write_to_stream};
 use super::settings::{Preview, TemplateSettings};
 use crate::hint::causes;
-use crate::model::provision::diff::unified;
+use crate::model::diff::unified;
 use crate::model::template::{FileToWrite, Rendered};
 
 /// Why a file has not changed.

@@ -4,15 +4,21 @@
 //! Time, randomness and the order of events come in as values.
 
 pub mod count;
+pub mod diff;
 pub mod duration;
+pub mod glob;
+pub mod host_facts;
+pub mod installation;
 pub mod limits;
 pub mod lines;
 pub mod meta_limits;
 pub mod names;
 pub mod pace;
 pub mod protocol;
+pub mod shell;
 pub mod shuffle;
 pub mod text;
+pub mod unit_file;
 pub mod url;
 
 pub mod acl;
@@ -31,6 +37,7 @@ pub mod health;
 pub mod history;
 pub mod key_ring;
 pub mod membership;
+pub mod other_cluster;
 pub mod provision;
 pub mod proxy;
 pub mod reboot;
@@ -45,5 +52,5 @@ pub mod template;
 pub mod version;
 pub mod watch;
 
-#[cfg(test)]
-mod testing;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 const MACHINE_ID_BYTES_MAX: usize = 64;
 /// Longest DNS label in bytes (RFC 1035 §2.3.4).
 pub const DNS_LABEL_BYTES_MAX: usize = 63;
+/// Longest domain in bytes, also for the agent's `domain`. A DNS name has at most 253 bytes, and some are needed for the names of
+/// nodes and services.
+pub const DOMAIN_BYTES_MAX: usize = 199;
 /// Longest datacenter name in bytes: it is one DNS label.
 const DATACENTER_BYTES_MAX: usize = DNS_LABEL_BYTES_MAX;
 

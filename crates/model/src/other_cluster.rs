@@ -3,11 +3,10 @@
 
 use std::net::SocketAddr;
 
-use super::Finding;
 use crate::count::counted;
-use crate::fleet::shell::quote;
 use crate::key_ring::RingState;
 use crate::membership::{Locked, OtherCluster};
+use crate::shell::quote;
 
 /// What `operator reset --encrypt` is told if the next cluster has no key.
 pub const NO_KEY: &str = "none";
@@ -152,21 +151,6 @@ pub fn advice_on_keys(locked: &Locked, has_key: bool, place: &Place) -> String {
     }
 }
 
-/// The agent is configured to join another cluster.
-pub(super) fn finding(other: &OtherCluster, place: &Place) -> Finding {
-    let symptom = symptom(other);
-    let cause = "the clusters were founded separately, while they could not reach each other; two clusters cannot be merged";
-    let fix = moving_command(other, place).unwrap_or_else(|| {
-        let unit = place.unit.as_deref().unwrap_or("corediscover-agent.service");
-        format!(
-            "systemctl cat {} # tells the agent to join {}: remove that, then restart the unit",
-            quote(unit),
-            other.address.ip()
-        )
-    });
-    Finding::error(symptom, cause, fix)
-}
-
 /// The problem, for `status` and `doctor`.
 pub fn symptom(other: &OtherCluster) -> String {
     let OtherCluster { address, cluster, members, own, own_members, .. } = other;
@@ -179,7 +163,7 @@ pub fn symptom(other: &OtherCluster) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Place, advice, advice_on_keys, finding, key_there, moving_command};
+    use super::{Place, advice, advice_on_keys, key_there, moving_command};
     use crate::key_ring::{ClusterKey, KeyRing};
     use crate::membership::{Locked, OtherCluster};
 
@@ -216,10 +200,8 @@ mod tests {
         for (members, own_members) in [(1, 3), (3, 3), (1, 1), (5, 2)] {
             let other = other(members, own_members);
             assert_eq!(moving_command(&other, &place()), None, "{members} {own_members}");
-            let finding = finding(&other, &place());
-            for text in [&finding.fix, &advice(&other, &place())] {
-                assert!(!text.contains("reset") && !text.contains("rm "), "{text}");
-            }
+            let text = advice(&other, &place());
+            assert!(!text.contains("reset") && !text.contains("rm "), "{text}");
         }
     }
 

@@ -8,7 +8,7 @@ use super::dialect::Dialect;
 use super::file::parse_file;
 use super::fragment::Fragment;
 use crate::host::files;
-use crate::model::provision::template;
+use crate::model::installation::TEMPLATES_FOLDER;
 
 /// Largest configuration file in bytes; guards against a wrong path, such as a log or a device.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -63,7 +63,7 @@ fn is_hidden(path: &Path) -> bool {
 
 /// Whether it is the folder that `corediscover-template.service` reads, which stands beside the agent's files.
 fn is_of_templates(path: &Path) -> bool {
-    path.is_dir() && path.file_name() == Path::new(template::FOLDER).file_name()
+    path.is_dir() && path.file_name() == Path::new(TEMPLATES_FOLDER).file_name()
 }
 
 fn reason_to_skip(path: &Path, dialect: Option<Dialect>) -> Option<&'static str> {

@@ -17,8 +17,8 @@ use crate::agent::{members, telemetry};
 use crate::hint::{WithHint as _, fault};
 use crate::host::log::Outputs;
 use crate::model::catalog::Autopilot;
+use crate::model::names::DOMAIN_BYTES_MAX;
 use crate::model::names::{Datacenter, hidden_from_dns};
-use crate::model::provision::spec::DOMAIN_BYTES_MAX;
 use crate::model::sync::servers::Mode;
 
 /// Consul's default ports.

@@ -19,10 +19,10 @@ use crate::host::{program, sockets};
 use crate::model::acl::{Access, Resource};
 use crate::model::api::{agent as rows, filter, json};
 use crate::model::catalog::{Check, Service, key_of};
-use crate::model::doctor::other_cluster::{self, Place};
 use crate::model::history::Change;
 use crate::model::limits::Repeats;
 use crate::model::membership::Member;
+use crate::model::other_cluster::{self, Place};
 
 /// How often a service is looked at for which a client waits. Without a leader, the catalog does not tell of its changes.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

@@ -2,7 +2,7 @@
 
 use super::request::{Query, Request, decode};
 use crate::agent::handle::Identity;
-use crate::fuzz::filter_text;
+use crate::model::testing::filter_text;
 
 /// Parses a query string and all options in it.
 pub(crate) fn query(bytes: &[u8]) {

@@ -29,12 +29,12 @@ use crate::host::interfaces::not_bound;
 use crate::host::net::{Datagrams, Listener, Network};
 use crate::host::platform::Platform;
 use crate::host::timers;
-use crate::model::doctor::other_cluster::key_there;
 use crate::model::key_ring::RingState;
 use crate::model::membership::{
     Config, JoinFailure, Locked, Member, MemberList, MemberStatus, OtherCluster, StreamFailure, Swim,
     TAG_KEYS, TICK, Tags, UserEvent,
 };
+use crate::model::other_cluster::key_there;
 use crate::model::sync::servers::ServerMember;
 use crate::tasks::Spawner;
 

@@ -9,6 +9,7 @@ pub mod agent;
 pub mod catalog;
 pub mod check_definition;
 pub mod config_entry;
+pub mod debug_config;
 pub mod fields;
 pub mod filter;
 pub mod go;

@@ -4,13 +4,9 @@ use std::fmt;
 
 use super::Finding;
 use crate::acl::{Announcement, Enforcement, Level};
+pub use crate::api::debug_config::{CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS};
 use crate::catalog::Table as _;
 use crate::catalog::tables::acl::AclEnforcement;
-
-/// Key of `DebugConfig` in `/v1/agent/self`: the cluster's ACL policy as far as the agent knows it.
-pub const CLUSTER_ACL_POLICY: &str = "ClusterACLPolicy";
-/// Key of `DebugConfig`: the agent enforces no ACLs, but servers of release 0.2 hold tokens.
-pub const OLD_SERVERS_HAVE_TOKENS: &str = "OldServersHaveTokens";
 
 /// A member that is alive.
 #[derive(Debug, Clone, Copy)]

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::{Check, Finding};
 use crate::address::{AddressSource, Facts as Machine, Objection, Refusal, Verdict, choose, objection};
-use crate::fleet::shell::quote;
+use crate::shell::quote;
 
 /// The check's name.
 pub const NAME: &str = "address";

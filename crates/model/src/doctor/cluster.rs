@@ -6,6 +6,7 @@ use std::fmt;
 use super::gossip_port::{self, CutOff, Here};
 use super::other_cluster::{self, Place};
 use super::{Check, Finding, acl_policy};
+pub use crate::api::debug_config::{IGNORED_PROTECTION, WAITS_FOR_ACLS};
 use crate::count::counted;
 use crate::membership::OtherCluster;
 
@@ -13,11 +14,6 @@ use crate::membership::OtherCluster;
 pub const NAME: &str = "cluster";
 /// Longest time without a message from the leader, in milliseconds. The leader sends several a second.
 const LAG_MILLIS_MAX: u64 = 10_000;
-
-/// Key of `DebugConfig` in `/v1/agent/self`: the keys of the configuration that ask for protection in vain.
-pub const IGNORED_PROTECTION: &str = "IgnoredProtection";
-/// Key of `DebugConfig`: the configuration asks for ACLs, and they begin when the cluster has its first token.
-pub const WAITS_FOR_ACLS: &str = "WaitsForAcls";
 
 /// A member of the gossip.
 #[derive(Debug, Clone, PartialEq, Eq)]

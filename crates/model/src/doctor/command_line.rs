@@ -1,6 +1,6 @@
 //! Parses the command lines and variables of a systemd unit.
 
-use crate::provision::lint::unit_options;
+use crate::unit_file::unit_options;
 
 /// A program that a unit starts.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,7 +1,8 @@
 //! Docker as the registrator needs it: running, accessible, and with an API version that we support.
 
 use super::{Check, Finding};
-use crate::fleet::shell::quote;
+pub use crate::host_facts::Socket;
+use crate::shell::quote;
 
 /// The check's name.
 pub const NAME: &str = "docker";
@@ -9,19 +10,6 @@ pub const NAME: &str = "docker";
 const OLDEST: (u32, u32) = (1, 24);
 /// The group that the registrator's unit runs in.
 pub const GROUP: &str = "docker";
-
-/// The engine's socket, as a file.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Socket {
-    /// Its path.
-    pub path: String,
-    /// Its permission bits.
-    pub mode: u32,
-    /// The name of its group, or the group id if it has no name.
-    pub group: String,
-    /// Whether it is Podman's, which has a compatible API.
-    pub podman: bool,
-}
 
 /// Result of a request to the engine.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! etcd: whether each endpoint answers, its version, and whether the machines use the same of etcd's two key spaces.
 
 use super::{Check, Finding};
-use crate::fleet::shell::quote;
+use crate::shell::quote;
 
 /// The check's name.
 pub const NAME: &str = "etcd";

@@ -1,7 +1,8 @@
 //! Files and folders that every user may change or read, but should not.
 
 use super::{Check, Finding};
-use crate::fleet::shell::quote;
+pub use crate::host_facts::{Entry, Purpose};
+use crate::shell::quote;
 
 /// The check's name.
 pub const NAME: &str = "files";
@@ -11,32 +12,6 @@ const OTHERS_WRITE: u32 = 0o002;
 const STICKY: u32 = 0o1000;
 /// Permission bit: every user may read.
 const OTHERS_READ: u32 = 0o004;
-
-/// What a file is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Purpose {
-    /// A program that root or the agent runs.
-    Runs,
-    /// A systemd unit.
-    Unit,
-    /// State of the agent.
-    State,
-    /// A private key, or a password.
-    Secret,
-}
-
-/// One file or folder.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
-    /// Its path.
-    pub path: String,
-    /// Its purpose, or the purpose of what it holds.
-    pub purpose: Purpose,
-    /// Its permission bits.
-    pub mode: u32,
-    /// Whether it is a folder.
-    pub folder: bool,
-}
 
 /// Judges the entries. `unread` has those that could not be examined, and why.
 pub fn judge(entries: &[Entry], unread: &[String]) -> Check {

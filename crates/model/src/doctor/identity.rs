@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use super::{Check, Finding};
 use crate::election::{Claim, Incarnation};
-use crate::fleet::shell::quote;
 use crate::names::MachineId;
+use crate::shell::quote;
 
 /// The check's name.
 pub const NAME: &str = "machine-id";

@@ -3,8 +3,8 @@
 use super::identity::Member;
 use super::{Check, Finding};
 use crate::election::{Claim, InitialMember, View};
-use crate::fleet::shell::quote;
 use crate::names::ClusterId;
+use crate::shell::quote;
 
 /// The check's name.
 pub const NAME: &str = "keys";

@@ -3,13 +3,13 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::fleet::shell::quote;
 use crate::provision::Spec;
 use crate::provision::binary::BINARY_PATH;
 use crate::provision::render::RenderError;
 use crate::provision::spec::{DnsPort, Domain};
 use crate::provision::system::Systemd;
 use crate::provision::units::{AGENT, Manager, has_use, unit_files};
+use crate::shell::quote;
 
 /// Folder for the administrator's units.
 const FOLDER: &str = "/etc/systemd/system";

@@ -27,7 +27,7 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::count::counted;
-use crate::fleet::shell::quote;
+use crate::shell::quote;
 
 /// Severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]

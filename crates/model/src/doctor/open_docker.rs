@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::ports::Listener;
 use super::{Check, Finding};
-use crate::fleet::shell::quote;
+use crate::shell::quote;
 
 /// The check's name.
 pub const NAME: &str = "docker-tcp";

@@ -3,56 +3,13 @@
 use std::net::IpAddr;
 
 use super::{Check, Finding};
-use crate::fleet::shell::quote;
+pub use crate::host_facts::{Holder, Listener, Protocol};
+use crate::shell::quote;
 
 /// The check's name.
 pub const NAME: &str = "ports";
 /// Docker's program that listens on the published ports of containers.
 const DOCKER_PROXY: &str = "docker-proxy";
-
-/// Transport protocol.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Protocol {
-    /// TCP.
-    Tcp,
-    /// UDP.
-    Udp,
-}
-
-impl Protocol {
-    fn word(self) -> &'static str {
-        match self {
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
-        }
-    }
-}
-
-/// A program that has a socket open.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Holder {
-    /// Its process id.
-    pub pid: u32,
-    /// Its name, as the kernel has it.
-    pub name: String,
-    /// Path of its executable, if it can be read.
-    pub program: Option<String>,
-    /// Its systemd unit, if that has a file.
-    pub unit: Option<String>,
-}
-
-/// A listening socket.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listener {
-    /// Its protocol.
-    pub protocol: Protocol,
-    /// Its address.
-    pub address: IpAddr,
-    /// Its port.
-    pub port: u16,
-    /// The program that has it open; `None` if this user may not know.
-    pub holder: Option<Holder>,
-}
 
 /// A port that the agent needs.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,10 +6,10 @@ use super::Facts;
 use super::instances::{Found, container_of};
 use super::report::{Link, Step};
 use crate::catalog::{Check, SERF_HEALTH, Status, key_of};
-use crate::fleet::shell::quote;
 use crate::health::{NODE_MAINTENANCE, maintenance_id};
 use crate::registration::Hidden;
 use crate::registration::checks::health_check_id;
+use crate::shell::quote;
 use crate::url::escape;
 
 /// Where an agent's API is on its own machine, unless it was told otherwise.

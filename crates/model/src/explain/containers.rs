@@ -2,10 +2,10 @@
 
 use super::instances::is_id;
 use super::report::{Chain, Explanation, Kind, Link, Step};
-use crate::fleet::shell::quote;
 use crate::registration::metadata::misspelt;
 use crate::registration::naming::names;
 use crate::registration::{Facts, Remark, State, Survey};
+use crate::shell::quote;
 
 /// A machine with Docker.
 #[derive(Debug, Clone, Copy)]

@@ -18,8 +18,9 @@ pub mod requirements;
 pub mod route;
 pub mod schedule;
 pub mod settings;
-pub mod shell;
 pub mod ssh_config;
 pub mod survey;
 pub mod tables;
 mod wire;
+
+pub use crate::shell;

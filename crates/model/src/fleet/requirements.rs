@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::machines::Metadata;
-use crate::provision::lint::unit_options;
+pub use crate::glob::{glob, is_pattern};
+use crate::unit_file::unit_options;
+pub use crate::unit_file::{resolve_specifiers, template_of, words};
 
 /// The requirements of a unit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -114,164 +116,13 @@ impl Requirements {
     }
 }
 
-/// The name without its suffix: `web@1` for `web@1.service`.
-fn stem(name: &str) -> &str {
-    name.rsplit_once('.').map_or(name, |(stem, _)| stem)
-}
-
-/// The template of an instance: `web@.service` for `web@1.service`.
-pub fn template_of(name: &str) -> Option<String> {
-    let (stem, kind) = name.rsplit_once('.')?;
-    let (prefix, instance) = stem.split_once('@')?;
-    (!instance.is_empty()).then(|| format!("{prefix}@.{kind}"))
-}
-
-/// Replaces `%n`, `%N`, `%p` and `%i`, which fleet supports in its section.
-pub fn resolve_specifiers(name: &str, value: &str) -> String {
-    let stem = stem(name);
-    let (prefix, instance) = stem.split_once('@').unwrap_or((stem, ""));
-    let mut resolved = String::with_capacity(value.len());
-    let mut characters = value.chars().peekable();
-    while let Some(character) = characters.next() {
-        let known = match (character, characters.peek()) {
-            ('%', Some('n')) => name,
-            ('%', Some('N')) => stem,
-            ('%', Some('p')) => prefix,
-            ('%', Some('i')) => instance,
-            _ => {
-                resolved.push(character);
-                continue;
-            }
-        };
-        resolved.push_str(known);
-        characters.next();
-    }
-    resolved
-}
-
 fn is_true(value: &str) -> bool {
     ["true", "yes", "1", "on", "t"].iter().any(|word| value.eq_ignore_ascii_case(word))
 }
 
-/// Splits at spaces. Quotes keep spaces within a word.
-pub fn words(value: &str) -> Vec<String> {
-    let mut words = Vec::new();
-    let mut word: Option<String> = None;
-    let mut quoted = false;
-    for character in value.chars() {
-        match character {
-            '"' => {
-                quoted = !quoted;
-                word.get_or_insert_default();
-            }
-            blank if blank.is_whitespace() && !quoted => words.extend(word.take()),
-            other => word.get_or_insert_default().push(other),
-        }
-    }
-    words.extend(word);
-    words.retain(|word| !word.is_empty());
-    words
-}
-
-/// An element of a pattern.
-enum Part {
-    /// Any number of characters.
-    Star,
-    /// A single character.
-    Any,
-    /// This character.
-    One(char),
-    /// A character within these ranges, or outside of them if negated.
-    Class { negated: bool, ranges: Vec<(char, char)> },
-}
-
-impl Part {
-    fn takes(&self, character: char) -> bool {
-        match self {
-            Self::Star => false,
-            Self::Any => character != '/',
-            Self::One(one) => *one == character,
-            Self::Class { negated, ranges } => {
-                ranges.iter().any(|(low, high)| (*low..=*high).contains(&character)) != *negated
-            }
-        }
-    }
-}
-
-/// Matches a pattern as Go's `path.Match`: `*`, `?`, `[a-z]`, `[^a]`, `\x`. An invalid pattern matches nothing.
-pub fn glob(pattern: &str, name: &str) -> bool {
-    let Some(parts) = parse_pattern(pattern) else { return false };
-    let name: Vec<char> = name.chars().collect();
-    let (mut part, mut at) = (0, 0);
-    // Position of the last star, and the end of the text that it matches. After a mismatch, only the last star needs to match
-    // more.
-    let mut star: Option<(usize, usize)> = None;
-    loop {
-        match (parts.get(part), name.get(at)) {
-            (None, None) => return true,
-            (Some(Part::Star), _) => {
-                star = Some((part, at));
-                part += 1;
-            }
-            (Some(wanted), Some(character)) if wanted.takes(*character) => {
-                part += 1;
-                at += 1;
-            }
-            _ => match star {
-                Some((stands, taken)) if name.get(taken).is_some_and(|character| *character != '/') => {
-                    star = Some((stands, taken + 1));
-                    part = stands + 1;
-                    at = taken + 1;
-                }
-                _ => return false,
-            },
-        }
-    }
-}
-
-/// Whether [`glob()`] understands a pattern.
-pub fn is_pattern(pattern: &str) -> bool {
-    parse_pattern(pattern).is_some()
-}
-
-fn parse_pattern(pattern: &str) -> Option<Vec<Part>> {
-    let mut parts = Vec::new();
-    let mut rest = pattern.chars().peekable();
-    while let Some(character) = rest.next() {
-        parts.push(match character {
-            '*' => Part::Star,
-            '?' => Part::Any,
-            '\\' => Part::One(rest.next()?),
-            '[' => {
-                let negated = rest.next_if_eq(&'^').is_some();
-                let mut ranges = Vec::new();
-                while ranges.is_empty() || rest.next_if_eq(&']').is_none() {
-                    let low = class_character(rest.next()?, &mut rest)?;
-                    let high = match rest.next_if_eq(&'-') {
-                        Some(_) => class_character(rest.next()?, &mut rest)?,
-                        None => low,
-                    };
-                    ranges.push((low, high));
-                }
-                Part::Class { negated, ranges }
-            }
-            one => Part::One(one),
-        });
-    }
-    Some(parts)
-}
-
-fn class_character(character: char, rest: &mut impl Iterator<Item = char>) -> Option<char> {
-    match character {
-        '-' | ']' => None,
-        '\\' => rest.next(),
-        one => Some(one),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Requirements, glob, is_pattern, template_of};
+    use super::Requirements;
     use crate::fleet::machines::{Metadata, parse_metadata};
 
     fn read(section: &str) -> Requirements {
@@ -330,38 +181,5 @@ mod tests {
         let id = read("MachineID=0123\n");
         assert_eq!(id.objection("0123abcd", &Metadata::new()), None);
         assert!(id.objection("9123abcd", &Metadata::new()).is_some());
-    }
-
-    #[test]
-    fn patterns_match_as_in_go() {
-        for (pattern, name, want) in [
-            ("web@*.service", "web@1.service", true),
-            ("web@*.service", "web.service", false),
-            ("web.?ervice", "web.service", true),
-            ("[a-c]*", "b.service", true),
-            ("[^a-c]*", "b.service", false),
-            ("[ab]", "b", true),
-            ("\\*", "*", true),
-            ("\\*", "a", false),
-            ("[a", "a", false),
-            ("a\\", "a\\", false),
-            ("*a*b*.service", "xaxxab.service", true),
-            ("*a*b*.service", "xaxx.service", false),
-            ("[a\\-]", "-", true),
-            ("[-a]", "a", false),
-            ("a*", "a/b", false),
-            ("*", "", true),
-            ("", "", true),
-        ] {
-            assert_eq!(glob(pattern, name), want, "{pattern} {name}");
-        }
-        assert!(is_pattern("[a]") && !is_pattern("[a"));
-    }
-
-    #[test]
-    fn an_instance_has_a_template() {
-        assert_eq!(template_of("web@1.service").as_deref(), Some("web@.service"));
-        assert_eq!(template_of("web@.service"), None);
-        assert_eq!(template_of("web.service"), None);
     }
 }

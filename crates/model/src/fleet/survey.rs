@@ -10,10 +10,10 @@ use ring::digest;
 
 use super::formation::flag_in_unit;
 use crate::provision::draft::Draft;
-use crate::provision::lint::unit_options;
 use crate::provision::spec_file;
 use crate::provision::units::AGENT;
 use crate::text;
+use crate::unit_file::unit_options;
 
 /// Folder for the submitted units of a machine.
 pub const UNITS: &str = "/var/lib/corediscover-fleet/units";

@@ -9,9 +9,8 @@ use serde::Serialize;
 use super::spec::Spec;
 use super::system::Systemd;
 use super::units::Manager;
+pub use crate::installation::USER_VARIABLE;
 
-/// The variable that names the user to whom the program changes when root starts it.
-pub const USER_VARIABLE: &str = "COREDISCOVER_USER";
 /// The user of old units.
 const USER: &str = "corediscover";
 /// System calls that old units refuse. Groups of calls only exist since systemd 231, and the names must be known to the library of

@@ -9,7 +9,6 @@ mod client_unit;
 pub mod cloud_config;
 pub mod cloud_init;
 pub mod compose;
-pub mod diff;
 pub mod directives;
 pub mod docker_run;
 pub mod draft;
@@ -37,4 +36,5 @@ pub mod units;
 pub mod vagrant;
 mod yaml;
 
+pub use crate::diff;
 pub use spec::{Spec, SpecError};

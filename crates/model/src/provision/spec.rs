@@ -11,15 +11,13 @@ use super::endpoint::{MachineFile, TlsError};
 use super::etcd::{ENDPOINTS_MAX, Etcd, PEERS_MAX};
 use super::system::{System, Systemd};
 pub use crate::address::AddressSource;
+pub use crate::names::DOMAIN_BYTES_MAX;
 use crate::names::{DNS_LABEL_BYTES_MAX, Datacenter, NameError};
 use crate::resolved::STANDARD_PORT;
 use crate::sync::servers::SERVERS_MAX;
 
 /// Default number of servers. With three, one may fail.
 pub const SERVERS_DEFAULT: u8 = 3;
-/// Longest domain in bytes, also for the agent's `domain`. A DNS name has at most 253 bytes, and some are needed for the names of
-/// nodes and services.
-pub const DOMAIN_BYTES_MAX: usize = 199;
 /// Longest DNS name, in bytes, without the final dot.
 const NAME_BYTES_MAX: usize = 253;
 /// Consul's default port for DNS. It can be used without root privileges.

@@ -7,11 +7,10 @@ use super::directives::Directives;
 use super::render::{RenderError, render};
 use super::spec::Spec;
 use super::units::{Manager, UnitFile};
+pub use crate::installation::TEMPLATES_FOLDER as FOLDER;
 
 /// The unit's name.
 pub const TEMPLATE: &str = "corediscover-template.service";
-/// The folder with its configuration. The agent's own is the one above it.
-pub const FOLDER: &str = "/etc/corediscover/templates";
 
 #[derive(Serialize)]
 struct Values<'a> {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::diff::RegisteredService;
 use super::service::{META_HOSTNAME, META_OWNER, OWNER_UNKNOWN};
-use crate::fleet::requirements::template_of;
+use crate::unit_file::template_of;
 
 /// What this registrator knows about itself, its containers and other registrators.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -4,8 +4,8 @@
 //! `SERVICE_*` variables would say about it. The unit counts as a container in the machine's network.
 
 use super::facts::{Facts, NetworkMode, Port};
-use crate::fleet::requirements::{resolve_specifiers, words};
-use crate::provision::lint::unit_options;
+use crate::unit_file::unit_options;
+use crate::unit_file::{resolve_specifiers, words};
 
 /// The name of the option, in `[Unit]` or `[Service]`.
 pub const OPTION: &str = "X-Corediscover-Service";

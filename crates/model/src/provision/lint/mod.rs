@@ -22,6 +22,7 @@ mod unit_parser;
 
 use std::fmt;
 
+pub use crate::unit_file::{LINE_BYTES_LIMIT, UnitOption, unit_options};
 pub use butane::butane;
 pub use cloud_config::cloud_config;
 use cloud_config::in_original_order;
@@ -34,14 +35,11 @@ pub use rule::{Rule, Severity};
 pub use source::Source;
 pub use unit::{unit, unit_file};
 pub use unit_name::fault as unit_name_fault;
-pub use unit_parser::{UnitOption, options as unit_options};
 
 use super::spec_file;
 use super::yaml::{self, Fault, Kind, Node, Style};
 use unit_parser::Reader;
 
-/// fleet and Ignition refuse lines of this many bytes or more (go-systemd's unit parser).
-pub const LINE_BYTES_LIMIT: usize = 2048;
 /// The problem with an unencrypted port for Docker's API, and its fix.
 const OPEN_DOCKER: &str = "anyone who can reach port 2375 has root access to this machine";
 const OPEN_DOCKER_FIX: &str = "use Docker's socket, or TLS on 2376";

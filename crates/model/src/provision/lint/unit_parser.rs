@@ -1,6 +1,7 @@
-//! Splits a unit file into its options, as systemd does, and finds the lines that the machine's parser does not read.
+//! Finds the lines of a unit file that the machine's parser does not read.
 
 use super::{Finding, LINE_BYTES_LIMIT, Rule};
+use crate::unit_file::{self, Position, Remark, UnitOption, lines};
 
 /// The program that parses a unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,123 +45,62 @@ impl Entry {
     }
 }
 
-/// An option of a unit file.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UnitOption {
-    /// Its section; empty before the first one.
-    pub section: String,
-    /// Its name.
-    pub key: String,
-    /// Its value. Continued lines are joined with spaces.
-    pub value: String,
-}
-
-/// The options of a unit file, in order.
-pub fn options(text: &str) -> Vec<UnitOption> {
-    let option = |entry: Entry| UnitOption { section: entry.section, key: entry.key, value: entry.value };
-    entries(text).into_iter().map(option).collect()
-}
-
 /// The options with their positions.
 pub(super) fn entries(text: &str) -> Vec<Entry> {
     parse(text, Reader::Systemd, &mut Vec::new())
 }
 
-/// The lines of a text. Some old editors end them with a carriage return alone, which systemd accepts.
-fn lines(text: &str) -> impl Iterator<Item = &str> {
-    let end = if text.contains('\n') { '\n' } else { '\r' };
-    text.strip_prefix('\u{feff}')
-        .unwrap_or(text)
-        .split(end)
-        .map(|line| line.strip_suffix('\r').unwrap_or(line))
-}
-
-/// Whether the next line belongs to this one: it ends with a backslash that is not escaped by another one.
-fn is_continued(line: &str) -> bool {
-    (line.len() - line.trim_end_matches('\\').len()) % 2 == 1
-}
-
-/// The part of a value that is in this line.
-fn part(line: &str) -> &str {
-    if is_continued(line) { line.strip_suffix('\\').unwrap_or(line).trim() } else { line.trim() }
-}
-
 /// Parses a unit. Returns its options, and adds the lines that `reader` does not read as written to `findings`.
 pub(super) fn parse(text: &str, reader: Reader, findings: &mut Vec<Finding>) -> Vec<Entry> {
-    let mut entries: Vec<Entry> = Vec::new();
-    let mut section: Option<String> = None;
-    let mut continues = false;
-    for (number, line) in (1..).zip(lines(text)) {
-        let column = line.chars().take_while(|character| character.is_whitespace()).count() + 1;
-        let found = |rule, reason: String, fix: &str| Finding::new(number, column, rule, reason, fix);
-        if line.len() >= LINE_BYTES_LIMIT {
-            let reason = format!("a line of {LINE_BYTES_LIMIT} bytes or more; this one has {}", line.len());
-            let finding = Finding::new(
-                number,
-                1,
-                Rule::LineTooLong,
-                reason,
-                "split it into several lines that end with \\",
-            );
-            findings.push(reader.judge(finding, "old versions of systemd read only 2047 bytes of a line"));
+    let options = unit_file::parse(text, |position, remark| findings.extend(judge(reader, position, remark)));
+    let entry = |(Position { line, column }, UnitOption { section, key, value })| Entry {
+        line,
+        column,
+        section,
+        key,
+        value,
+    };
+    options.into_iter().map(entry).collect()
+}
+
+/// The finding for a line, if `reader` has trouble with it.
+fn judge(reader: Reader, position: Position, remark: Remark<'_>) -> Option<Finding> {
+    let found =
+        |rule, reason: String, fix: &str| Finding::new(position.line, position.column, rule, reason, fix);
+    Some(match remark {
+        Remark::Long { bytes } => {
+            let reason = format!("a line of {LINE_BYTES_LIMIT} bytes or more; this one has {bytes}");
+            let finding = found(Rule::LineTooLong, reason, "split it into several lines that end with \\");
+            reader.judge(finding, "old versions of systemd read only 2047 bytes of a line")
         }
-        let trimmed = line.trim();
-        let is_comment = trimmed.starts_with(['#', ';']);
-        if continues && is_comment {
+        Remark::CommentInContinuation => {
             let reason = "a comment inside a continued line".to_owned();
             let finding = found(Rule::CommentInContinuation, reason, "put it above the option");
-            findings.push(
-                reader.judge(finding, "systemd before version 240 reads this comment as part of the value"),
-            );
-            continue;
+            reader.judge(finding, "systemd before version 240 reads this comment as part of the value")
         }
-        if continues {
-            if let Some(entry) = entries.last_mut() {
-                let part = part(line);
-                if !part.is_empty() {
-                    entry.value.push(' ');
-                    entry.value.push_str(part);
-                }
-            }
-            continues = is_continued(line);
-            continue;
+        Remark::Header { rest } => {
+            let (reason, fix) = fault_of_header(rest)?;
+            found(Rule::NotAnOption, reason.to_owned(), fix)
         }
-        if trimmed.is_empty() || is_comment {
-            continue;
+        Remark::NotAnOption { text, in_section, .. }
+            if is_include(text) && (!in_section || reader == Reader::Systemd) =>
+        {
+            let reason = "newer versions of systemd ignore `.include`".to_owned();
+            found(Rule::OldSyntax, reason, "copy the lines that you need, or write a drop-in")
         }
-        if let Some(rest) = trimmed.strip_prefix('[') {
-            let name = rest.split_once(']').map(|(name, _)| name);
-            if let Some((reason, fix)) = fault_of_header(rest) {
-                findings.push(found(Rule::NotAnOption, reason.to_owned(), fix));
-            }
-            section = name.map(str::to_owned).or(section);
-            continue;
-        }
-        let Some((key, value)) = line.split_once('=') else {
-            findings.push(if is_include(trimmed) && (section.is_none() || reader == Reader::Systemd) {
-                let reason = "newer versions of systemd ignore `.include`".to_owned();
-                found(Rule::OldSyntax, reason, "copy the lines that you need, or write a drop-in")
+        Remark::NotAnOption { text, after_backslash, .. } => {
+            let fix = if after_backslash {
+                "remove the blanks after the `\\` of the line above"
             } else {
-                let before = entries.last().filter(|entry| entry.line + 1 == number);
-                found(Rule::NotAnOption, format!("`{trimmed}` is not an option"), advice(before))
-            });
-            continue;
-        };
-        let key = key.trim();
-        if section.is_none() {
-            let reason = format!("`{key}` is before the first section, so it is ignored");
-            findings.push(found(Rule::OptionBeforeSection, reason, "put it below `[Unit]` or `[Service]`"));
+                "write `Key=value`, or `#` before a comment"
+            };
+            found(Rule::NotAnOption, format!("`{text}` is not an option"), fix)
         }
-        continues = is_continued(value);
-        entries.push(Entry {
-            line: number,
-            column,
-            section: section.clone().unwrap_or_default(),
-            key: key.to_owned(),
-            value: part(value).to_owned(),
-        });
-    }
-    entries
+        Remark::BeforeSection { key } => {
+            let reason = format!("`{key}` is before the first section, so it is ignored");
+            found(Rule::OptionBeforeSection, reason, "put it below `[Unit]` or `[Service]`")
+        }
+    })
 }
 
 /// What is wrong with a section's header, and the fix. `rest` is the line after its `[`.
@@ -172,22 +112,13 @@ fn fault_of_header(rest: &str) -> Option<(&'static str, &'static str)> {
     }
 }
 
-/// The fix for a line that is not an option. `before` is the option in the line above, if there is one.
-fn advice(before: Option<&Entry>) -> &'static str {
-    if before.is_some_and(|entry| is_continued(&entry.value)) {
-        "remove the blanks after the `\\` of the line above"
-    } else {
-        "write `Key=value`, or `#` before a comment"
-    }
-}
-
 fn is_include(line: &str) -> bool {
     line.strip_prefix(".include").is_some_and(|rest| rest.starts_with(char::is_whitespace))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Reader, options, parse};
+    use super::{Reader, parse};
     use crate::provision::lint::{Rule, Severity};
 
     /// The line, rule and severity of each finding.
@@ -223,18 +154,6 @@ mod tests {
             "  [Service]  \n  ExecStart = /a\\\\\nRestart=no\n",
         ] {
             assert_eq!(found(fine, Reader::Strict("fleet")), [], "{fine}");
-        }
-    }
-
-    #[test]
-    fn options_are_the_same_however_the_file_was_saved() {
-        let text = "[Unit]\n# first\nDescription = a b \n[Service]\nExecStart=/a \\\n  # why\n  --b\\\n  c\n";
-        let wanted = options(text);
-        let values: Vec<_> =
-            wanted.iter().map(|option| (option.key.as_str(), option.value.as_str())).collect();
-        assert_eq!(values, [("Description", "a b"), ("ExecStart", "/a --b c")]);
-        for saved in [format!("\u{feff}{text}"), text.replace('\n', "\r\n"), text.replace('\n', "\r")] {
-            assert_eq!(options(&saved), wanted, "{saved:?}");
         }
     }
 }

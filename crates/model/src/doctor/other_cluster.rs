@@ -1,0 +1,52 @@
+//! The finding for an agent that is told to join another cluster.
+
+use super::Finding;
+use crate::membership::OtherCluster;
+pub use crate::other_cluster::{NO_KEY, Place, advice, advice_on_keys, key_there, moving_command, symptom};
+use crate::shell::quote;
+
+/// The agent is configured to join another cluster.
+pub(super) fn finding(other: &OtherCluster, place: &Place) -> Finding {
+    let symptom = symptom(other);
+    let cause = "the clusters were founded separately, while they could not reach each other; two clusters cannot be merged";
+    let fix = moving_command(other, place).unwrap_or_else(|| {
+        let unit = place.unit.as_deref().unwrap_or("corediscover-agent.service");
+        format!(
+            "systemctl cat {} # tells the agent to join {}: remove that, then restart the unit",
+            quote(unit),
+            other.address.ip()
+        )
+    });
+    Finding::error(symptom, cause, fix)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{OtherCluster, Place, finding};
+
+    #[test]
+    fn the_fix_resets_only_a_lone_machine_that_joins_a_larger_cluster() {
+        let place = Place {
+            program: "corediscover".to_owned(),
+            data_dir: Some("/var/lib/corediscover".to_owned()),
+            unit: Some("corediscover-agent.service".to_owned()),
+            has_etcd: false,
+        };
+        for (members, own_members, resets) in
+            [(3, 1, true), (1, 3, false), (3, 3, false), (1, 1, false), (5, 2, false)]
+        {
+            let other = OtherCluster {
+                address: "10.0.0.3:8301".parse().unwrap(),
+                cluster: "b0000000-0000-4000-8000-000000000000".to_owned(),
+                members,
+                servers: Vec::new(),
+                own: "a0000000-0000-4000-8000-000000000000".to_owned(),
+                own_members,
+                encrypt: None,
+            };
+            let fix = finding(&other, &place).fix;
+            assert_eq!(fix.contains("reset"), resets, "{fix}");
+            assert!(!fix.contains("rm "), "{fix}");
+        }
+    }
+}
