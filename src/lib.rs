@@ -1,35 +1,32 @@
 //! corediscover: a single binary that turns blank machines into a self-healing service-discovery cluster.
 //!
-//! The modules are in reading order, from the pure core outwards. Each imports only modules above it (checked by
-//! `tests/it/architecture.rs`).
-
-#[doc(inline)]
-pub use corediscover_model as model;
-
-pub mod client;
-pub mod hint;
-pub mod host;
-pub mod tasks;
-
-pub mod agent;
-pub mod bootstrap;
-pub mod fleet;
-pub mod provision_server;
-pub mod proxy;
-pub mod registrator;
-pub mod render;
-pub mod resolved;
+//! This crate has the command line. Each feature is a crate of its own under `crates/`, and is re-exported here.
 
 pub mod cli;
-
 #[cfg(any(test, feature = "fuzz"))]
 #[doc(hidden)]
 pub mod fuzz;
-#[cfg(test)]
-mod simulation;
 
-/// The program. It is here so that `make release` can build the library itself as the program: in one piece, and without the
-/// code that unwinds, which a library for tests needs.
+#[doc(inline)]
+pub use {
+    corediscover_agent as agent, corediscover_bootstrap as bootstrap, corediscover_client as client,
+    corediscover_fleet as fleet, corediscover_host as host, corediscover_host::hint,
+    corediscover_host::tasks, corediscover_provision as provision_server, corediscover_proxy as proxy,
+    corediscover_registrator as registrator, corediscover_resolver as resolved,
+    corediscover_template as render,
+};
+
+/// The pure logic of all crates: decisions and computations, without I/O.
+pub mod model {
+    #[doc(inline)]
+    pub use {
+        corediscover_fleet::doctor, corediscover_fleet::model as fleet, corediscover_model::*,
+        corediscover_provision::model as provision, corediscover_proxy::model as proxy,
+        corediscover_resolver::model as resolved, corediscover_template::model as template,
+    };
+}
+
+/// Runs the program with the arguments of this process.
 pub fn main() -> std::process::ExitCode {
     cli::main(std::env::args_os().collect())
 }

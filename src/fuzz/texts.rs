@@ -6,13 +6,11 @@ use crate::agent::config::{Dialect, parse_file};
 use crate::model::acl::templates::TEMPLATES;
 use crate::model::acl::{Access, DefaultPolicy, Permissions, Resource, rules};
 use crate::model::address::{self, AddressSource, Flags, InterfaceAddress, template, variables};
-use crate::model::api::filter::{self, Filter};
 use crate::model::api::{
     acl, agent, catalog, config_entry, decode_check, decode_service, go, json, session, syntax, txn,
 };
 use crate::model::catalog::{Catalog, Command, Reply};
 use crate::model::dns::Name;
-use crate::model::duration;
 use crate::model::fleet::certificate::Certificate;
 use crate::model::fleet::examination::{Clock, together};
 use crate::model::fleet::formation::{Asked, Facts, architecture_of, plan};

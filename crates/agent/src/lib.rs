@@ -1,41 +1,26 @@
 //! The discovery agent. Its parts only know each other through [`handle`]; this module builds and starts them.
 
 pub mod acl;
-mod acl_tasks;
-mod assembly;
-mod birth;
-mod check_certificates;
 pub mod checks;
-mod cluster_node;
-mod cluster_report;
 pub mod config;
 mod connection_limits;
 pub mod consensus;
-mod copied_disk;
-mod data_reset;
 pub mod dns;
 mod features;
-mod gossip_members;
+mod formation;
 pub mod handle;
 pub mod http;
-mod https;
-mod key_store;
+mod keys;
 pub mod leader;
 pub mod local;
-mod members;
+mod management;
 pub mod membership;
-mod plain_text;
-mod reload;
 pub mod replica;
 mod role;
 pub mod rpc;
-mod rpc_certificates;
-mod servers;
-mod sessions;
 #[cfg(test)]
 mod simulation;
-mod start;
-mod storage_check;
+mod startup;
 pub mod telemetry;
 #[cfg(test)]
 mod testing;
@@ -45,23 +30,23 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::disk::{Held, HostDisk};
+use corediscover_host::pid_file::PidFile;
+use corediscover_host::tasks::{StopRequest, Tasks};
+use corediscover_model::election::Certificate;
+use corediscover_model::key_ring::KeyRing;
+use corediscover_model::names::ClusterId;
 use tokio::sync::watch;
 
-use crate::host::disk::{Held, HostDisk};
-use crate::host::pid_file::PidFile;
-use crate::model::election::Certificate;
-use crate::model::key_ring::KeyRing;
-use crate::model::names::ClusterId;
-use crate::tasks::{StopRequest, Tasks};
-use assembly::Sockets;
-pub use birth::{GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT};
-use config::{Settings, Source};
-pub use data_reset::reset as reset_data;
-use handle::{ClusterKeys, Leaving};
-pub use key_store::{KEY_RING_FILE, KEY_RING_FORMAT, NextKey};
-use local::LocalState;
-pub use members::{PEERS_FILE, PEERS_FORMAT};
-use role::Roles;
+use self::config::{Settings, Source};
+pub use self::formation::birth::{GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT};
+pub use self::formation::data_reset::reset as reset_data;
+pub use self::formation::members::{PEERS_FILE, PEERS_FORMAT};
+use self::handle::{ClusterKeys, Leaving};
+pub use self::keys::key_store::{KEY_RING_FILE, KEY_RING_FORMAT, NextKey};
+use self::local::LocalState;
+use self::role::Roles;
+use self::startup::assembly::Sockets;
 
 /// Timeout for asking a known machine for its cluster.
 const PROBE_WAIT: Duration = Duration::from_secs(2);
@@ -118,7 +103,7 @@ impl Agent {
     /// # Errors
     /// If a socket is in use, the data directory cannot be used, or a service in the configuration is invalid.
     pub async fn start(settings: Settings, how: Birth, source: Arc<Source>) -> anyhow::Result<Self> {
-        Box::pin(start::start(settings, how, source)).await
+        Box::pin(startup::start::start(settings, how, source)).await
     }
 
     /// The agent's state, updated on each change.
@@ -142,7 +127,7 @@ impl Agent {
                 request = stop => settings.leaves_on(request, roles.part().server.is_some()),
                 () = leaving.asked() => true,
             };
-            assembly::notify(sd_notify::NotifyState::Stopping);
+            startup::assembly::notify(sd_notify::NotifyState::Stopping);
             roles.hand_over_leadership().await;
             if leave {
                 tracing::info!("leaving the cluster");
@@ -166,7 +151,7 @@ impl Agent {
             cluster = %SocketAddr::new(settings.advertise, self.sockets.gossip.port()),
             "agent running!"
         );
-        assembly::notify(sd_notify::NotifyState::Ready);
+        startup::assembly::notify(sd_notify::NotifyState::Ready);
     }
 }
 
@@ -188,7 +173,7 @@ pub async fn probe(addresses: &[String], port: u16) -> anyhow::Result<Option<Clu
     let tasks = Tasks::default();
     let asker = rpc::Identity::new(0, "probe", None);
     for text in addresses {
-        let address = assembly::rpc_address(text, port)?;
+        let address = startup::assembly::rpc_address(text, port)?;
         let connection = match rpc::Connection::open(address, &asker, &tasks.spawner()).await {
             Ok(connection) => connection,
             Err(rpc::RpcError::Unproven { needed, cluster: Some(cluster), .. }) => {

@@ -1,11 +1,11 @@
 //! The interface of a store for claims. All implementations must pass the same test suite.
 
-use anyhow::Result;
-use async_trait::async_trait;
 use std::time::Duration;
 
-use crate::model::election::{Certificate, ClaimDetails, Revision, View};
-use crate::model::names::MachineId;
+use anyhow::Result;
+use async_trait::async_trait;
+use corediscover_model::election::{Certificate, ClaimDetails, Revision, View};
+use corediscover_model::names::MachineId;
 
 /// A claim to be written.
 #[derive(Debug, Clone, Copy)]

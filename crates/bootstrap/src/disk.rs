@@ -4,13 +4,12 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-
-use crate::hint::{WithHint as _, fault};
-use crate::host::data_dir::refuse_consul_server;
-use crate::host::disk::{Held, HostDisk};
-use crate::host::files::{self, MODE_PRIVATE};
-use crate::host::versioned::Format;
-use crate::model::election::{INCARNATION_FILE, Incarnation, LocalState};
+use corediscover_host::data_dir::refuse_consul_server;
+use corediscover_host::disk::{Held, HostDisk};
+use corediscover_host::files::{self, MODE_PRIVATE};
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::versioned::Format;
+use corediscover_model::election::{INCARNATION_FILE, Incarnation, LocalState};
 
 pub(super) const BIRTH_FILE: &str = "birth.json";
 pub(super) const BIRTH_FORMAT: Format = Format::new(1);
@@ -86,8 +85,9 @@ impl Disk {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_model::election::LocalState;
+
     use super::Disk;
-    use crate::model::election::LocalState;
 
     #[test]
     fn a_blank_disk_gets_an_incarnation_and_keeps_it() {
@@ -103,12 +103,15 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let _first = Disk::open(folder.path()).unwrap();
         let error = Disk::open(folder.path()).err().unwrap();
-        assert!(crate::hint::report(&error).contains("is in use by another process"), "{error:?}");
+        assert!(
+            corediscover_host::hint::report(&error).contains("is in use by another process"),
+            "{error:?}"
+        );
     }
 
     #[test]
     fn the_birth_record_of_the_first_release_is_read_and_a_newer_one_is_refused() {
-        let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-1/bootstrap");
+        let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1/bootstrap");
         let folder = tempfile::tempdir().unwrap();
         for file in ["birth.json", "incarnation"] {
             std::fs::copy(format!("{fixture}/{file}"), folder.path().join(file)).unwrap();
@@ -121,8 +124,8 @@ mod tests {
         let certificate = record.certificate.unwrap();
         assert!(record.formed && certificate.initial[0].incarnation == incarnation);
         let path = folder.path().join("birth.json");
-        crate::host::files::write_atomic(&path, br#"{"format": 2, "record": 7}"#, 0o600).unwrap();
-        let report = crate::hint::report(&disk.load().unwrap_err());
+        corediscover_host::files::write_atomic(&path, br#"{"format": 2, "record": 7}"#, 0o600).unwrap();
+        let report = corediscover_host::hint::report(&disk.load().unwrap_err());
         for word in [&*path.display().to_string(), "format 2", "hint: ", "newer version"] {
             assert!(report.contains(word), "{report}");
         }
@@ -133,9 +136,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let disk = Disk::open(folder.path()).unwrap();
         let record = r#"{"record": {"cluster_id": "00000000-0000-4000-8000-000000000001", "role": "server", "formed": true}}"#;
-        crate::host::files::write_atomic(&folder.path().join("birth.json"), record.as_bytes(), 0o600)
+        corediscover_host::files::write_atomic(&folder.path().join("birth.json"), record.as_bytes(), 0o600)
             .unwrap();
         let error = disk.load().unwrap_err();
-        assert!(crate::hint::report(&error).contains("remove"), "{error:?}");
+        assert!(corediscover_host::hint::report(&error).contains("remove"), "{error:?}");
     }
 }

@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
+use corediscover_host::files::{self, MODE_PRIVATE};
+use corediscover_host::runtime;
+use corediscover_host::versioned::Format;
+use corediscover_model::election::{Certificate, Claim, ClaimDetails, Revision, View};
+use corediscover_model::names::MachineId;
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
 use super::claims::{Changes, ClaimStore, NewClaim};
-use crate::host::files::{self, MODE_PRIVATE};
-use crate::host::runtime;
-use crate::host::versioned::Format;
-use crate::model::election::{Certificate, Claim, ClaimDetails, Revision, View};
-use crate::model::names::MachineId;
 
 /// The format of the coordinator's file.
 const FORMAT: Format = Format::new(1);
@@ -306,7 +306,7 @@ mod tests {
     #[tokio::test]
     async fn the_coordinator_of_the_first_release_is_read_and_a_newer_one_is_refused() {
         let fixture =
-            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-1/bootstrap/coordinator.json");
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1/bootstrap/coordinator.json");
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("coordinator.json");
         std::fs::copy(fixture, &path).unwrap();
@@ -314,8 +314,8 @@ mod tests {
         let view = open().snapshot().await.unwrap();
         let certificate = view.certificate.unwrap().0;
         assert_eq!(certificate.cluster_id.as_str(), "f2be65fc-b3e1-40f4-8193-5596f3954f6a");
-        crate::host::files::write_atomic(&path, br#"{"format": 2}"#, 0o600).unwrap();
-        let report = crate::hint::report(&open().snapshot().await.unwrap_err());
+        corediscover_host::files::write_atomic(&path, br#"{"format": 2}"#, 0o600).unwrap();
+        let report = corediscover_host::hint::report(&open().snapshot().await.unwrap_err());
         for word in [&*path.display().to_string(), "format 2", "hint: ", "newer version"] {
             assert!(report.contains(word), "{report}");
         }
@@ -325,9 +325,10 @@ mod tests {
     async fn a_damaged_coordinator_is_reported_without_its_keys() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("coordinator.json");
-        crate::host::files::write_atomic(&path, br#"{"certificate": "the cluster's key"}"#, 0o600).unwrap();
+        corediscover_host::files::write_atomic(&path, br#"{"certificate": "the cluster's key"}"#, 0o600)
+            .unwrap();
         let coordinator = Embedded::in_file(&path, Arc::new(|| Duration::ZERO), Duration::from_mins(1));
-        let report = crate::hint::report(&coordinator.store().snapshot().await.unwrap_err());
+        let report = corediscover_host::hint::report(&coordinator.store().snapshot().await.unwrap_err());
         assert!(report.contains(&format!("{} is damaged", path.display())), "{report}");
         assert!(
             report.contains("hint: stop all machines") && !report.contains("the cluster's key"),

@@ -3,9 +3,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use corediscover_host::names;
 use futures_util::future::select_ok;
-
-use crate::host::names;
 
 /// What is said when most of etcd's members are down: nothing can be read or written then.
 pub(super) const NO_QUORUM: &str = "etcd has no quorum";

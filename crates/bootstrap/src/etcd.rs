@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
+use corediscover_host::hint::fault;
+use corediscover_model::election::{Certificate, Claim, Revision, View};
 use parking_lot::Mutex;
 use tracing::debug;
 
@@ -22,8 +24,6 @@ use super::etcd_v3::EtcdV3;
 use super::keys::Keys;
 use super::user::User;
 use super::version::{Space, Version};
-use crate::hint::fault;
-use crate::model::election::{Certificate, Claim, Revision, View};
 
 /// TLS settings for etcd, as PEM texts.
 #[derive(Debug, Clone, Default)]
@@ -293,7 +293,7 @@ mod tests {
     #[test]
     fn an_etcd_without_v3_is_refused_with_a_hint() {
         let error = choose(Api::Only(Space::V3), Some(&version("2.3.8"))).unwrap_err();
-        let report = crate::hint::report(&error);
+        let report = corediscover_host::hint::report(&error);
         assert!(report.contains("etcd 2.3.8") && report.contains("--etcd-api v2"), "{report}");
     }
 }

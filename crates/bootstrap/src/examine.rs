@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use anyhow::Result;
+use corediscover_host::files::read_if_there;
+use corediscover_host::hint::causes;
+use corediscover_model::election::{INCARNATION_FILE, Incarnation, LocalState, View};
 use futures_util::future::join_all;
 
 use super::disk;
@@ -12,9 +15,6 @@ use super::endpoints::Endpoints;
 use super::etcd::{Etcd, Tls, choose};
 use super::etcd_v2::Http;
 use super::version::{Space, Version};
-use crate::hint::causes;
-use crate::host::files::read_if_there;
-use crate::model::election::{INCARNATION_FILE, Incarnation, LocalState, View};
 
 /// The state of one endpoint.
 #[derive(Debug, Clone)]

@@ -7,11 +7,10 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
+use corediscover_host::hint::WithHint as _;
+use corediscover_model::election::{Claim, ClaimDetails, Revision, View};
+use corediscover_model::names::MachineId;
 use serde::{Deserialize, Serialize};
-
-use crate::hint::WithHint as _;
-use crate::model::election::{Claim, ClaimDetails, Revision, View};
-use crate::model::names::MachineId;
 
 /// The default prefix, the same as that of the original scripts.
 pub const DEFAULT_PREFIX: &str = "/consul.io/bootstrap";
@@ -121,8 +120,9 @@ pub fn view_of(
 
 #[cfg(test)]
 mod tests {
+    use corediscover_model::election::View;
+
     use super::{Pair, view_of};
-    use crate::model::election::View;
 
     fn read(pairs: &[(&str, &str)]) -> anyhow::Result<View> {
         let pairs: Vec<Pair> = pairs
@@ -172,6 +172,6 @@ mod tests {
     #[test]
     fn another_programs_value_in_the_certificates_key_is_an_error() {
         let error = read(&[("/p/cluster", "main")]).unwrap_err();
-        assert!(crate::hint::report(&error).contains("--prefix"), "{error:?}");
+        assert!(corediscover_host::hint::report(&error).contains("--prefix"), "{error:?}");
     }
 }

@@ -24,30 +24,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::machine_id;
+use corediscover_host::new_key::new_key;
+use corediscover_host::tasks::Spawner;
+use corediscover_model::election::birth::Patience;
+use corediscover_model::election::{Action, Birth, Event, LocalState, Machine};
+use corediscover_model::key_ring::ClusterKey;
+use corediscover_model::names::{ClusterId, MachineId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
-pub use claims::{Changes, ClaimStore, NewClaim};
-pub use embedded::Embedded;
-pub use etcd::{Api, Etcd, Tls};
-pub use etcd_v2::EtcdV2;
-pub use etcd_v3::EtcdV3;
-pub use examine::{Answered, Examined, ask_each, remembered};
-pub use plain_keys::PlainKeys;
-pub use runner::{AgentHandle, AgentRunner, AgentStatus};
-pub use user::User;
-
-use crate::hint::WithHint as _;
-use crate::host::machine_id;
-use crate::host::new_key::new_key;
-use crate::model::election::birth::Patience;
-use crate::model::election::{Action, Birth, Event, LocalState, Machine};
-use crate::model::key_ring::ClusterKey;
-use crate::model::names::{ClusterId, MachineId};
-use crate::tasks::Spawner;
-use status::Status;
-use worker::{StoreCommand, StoreWorker};
+pub use self::claims::{Changes, ClaimStore, NewClaim};
+pub use self::embedded::Embedded;
+pub use self::etcd::{Api, Etcd, Tls};
+pub use self::etcd_v2::EtcdV2;
+pub use self::etcd_v3::EtcdV3;
+pub use self::examine::{Answered, Examined, ask_each, remembered};
+pub use self::plain_keys::PlainKeys;
+pub use self::runner::{AgentHandle, AgentRunner, AgentStatus};
+use self::status::Status;
+pub use self::user::User;
+use self::worker::{StoreCommand, StoreWorker};
 
 /// How long a claim exists after its machine has stopped; long enough for a restart or an election of the store.
 pub const CLAIM_TTL: Duration = Duration::from_mins(1);

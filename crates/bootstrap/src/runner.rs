@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use async_trait::async_trait;
+use corediscover_model::election::{Plan, Role};
+use corediscover_model::key_ring::KeyRing;
+use corediscover_model::names::ClusterId;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-
-use crate::model::election::{Plan, Role};
-use crate::model::key_ring::KeyRing;
-use crate::model::names::ClusterId;
 
 /// Runs an agent on this machine.
 #[async_trait]

@@ -5,11 +5,10 @@
 
 use std::time::Duration;
 
+use corediscover_model::election::Waiting;
 use sd_notify::NotifyState;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
-
-use crate::model::election::Waiting;
 
 /// Interval of repeated messages while no agent runs.
 const REMIND_INTERVAL: Duration = Duration::from_secs(30);

@@ -4,9 +4,8 @@ use std::fmt;
 use std::path::Path;
 
 use anyhow::Result;
-
-use crate::hint::fault;
-use crate::host::files::read_text;
+use corediscover_host::files::read_text;
+use corediscover_host::hint::fault;
 
 /// A user of etcd.
 #[derive(Clone, PartialEq, Eq)]
@@ -109,10 +108,10 @@ mod tests {
             (b":secret", None),
             (b"", None),
         ] {
-            crate::host::files::write_atomic(&path, bytes, 0o600).unwrap();
+            corediscover_host::files::write_atomic(&path, bytes, 0o600).unwrap();
             let read = User::read(&path);
             if let Err(error) = &read {
-                assert!(!crate::hint::report(error).contains("secret"), "{error:?}");
+                assert!(!corediscover_host::hint::report(error).contains("secret"), "{error:?}");
             }
             assert_eq!(read.ok(), wanted);
         }
@@ -137,7 +136,7 @@ mod tests {
             ),
             ("etcdserver: mvcc: database space exceeded", Some(&known), None),
         ] {
-            let found = explained(said, user, "/p").map(|error| crate::hint::report(&error));
+            let found = explained(said, user, "/p").map(|error| corediscover_host::hint::report(&error));
             assert_eq!(found.is_some(), wanted.is_some(), "{said}");
             assert!(found.unwrap_or_default().contains(wanted.unwrap_or_default()), "{said}");
         }

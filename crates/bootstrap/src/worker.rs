@@ -4,15 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::hint::{self, HINT_PREFIX};
+use corediscover_model::election::{Certificate, ClaimDetails, Event, Revision, View};
+use corediscover_model::names::MachineId;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::claims::{Changes, ClaimStore};
-use crate::hint::{self, HINT_PREFIX};
-use crate::model::election::{Certificate, ClaimDetails, Event, Revision, View};
-use crate::model::names::MachineId;
 
 /// Interval of reads without a change, in case a watch has failed silently.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(15);

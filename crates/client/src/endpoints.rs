@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use corediscover_model::watch::Question;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -11,7 +12,6 @@ use super::{
     AgentCheck, AgentService, Bytes, Client, ClientError, LEAVE_TIME_MAX, Member, Method, Query,
     REQUEST_TIME_MAX, Reply, SNAPSHOT_TIME_MAX, escape,
 };
-use crate::model::watch::Question;
 
 /// The keys of the cluster.
 pub(super) const KEYRING_PATH: &str = "/v1/operator/keyring";
@@ -391,12 +391,12 @@ fn json_body(path: &str, value: &impl Serialize) -> Result<Bytes, ClientError> {
 mod tests {
     use std::time::Duration;
 
+    use corediscover_model::acl::Secret;
     use tokio::io::AsyncReadExt as _;
     use tokio::net::TcpListener;
     use tokio::time::Instant;
 
     use super::{Client, ClientError, Question, Value, kv_path};
-    use crate::model::acl::Secret;
 
     /// How long a client waits for an agent that takes a request and does not answer.
     async fn patience<T>(ask: impl AsyncFnOnce(Client) -> Result<T, ClientError>) -> Duration {

@@ -15,20 +15,19 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use corediscover_host::names;
+use corediscover_host::tls::{self, Trust};
+use corediscover_model::acl::Secret;
+pub use corediscover_model::url::escape;
 use reqwest::Method;
 use reqwest::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderValue};
 use serde::de::DeserializeOwned;
 
-use crate::host::names;
-use crate::host::tls::{self, Trust};
-use crate::model::acl::Secret;
-
-pub use crate::model::url::escape;
-pub use address::{Address, AddressError, HTTP_PORT_DEFAULT};
-pub use endpoints::KeyChange;
-pub use stream::Parts;
-pub(crate) use types::null_is_default;
-pub use types::{AgentCheck, AgentService, Member};
+pub use self::address::{Address, AddressError, HTTP_PORT_DEFAULT};
+pub use self::endpoints::KeyChange;
+pub use self::stream::Parts;
+pub use self::types::null_is_default;
+pub use self::types::{AgentCheck, AgentService, Member};
 
 /// Timeout for connecting; the agent is usually on this machine or nearby.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
@@ -363,8 +362,9 @@ impl Client {
 mod tests {
     use std::time::Duration;
 
+    use corediscover_model::acl::Secret;
+
     use super::{Bytes, Client, ClientError, Reply};
-    use crate::model::acl::Secret;
 
     #[test]
     fn error_statuses_read_as_in_consuls_go_client() {

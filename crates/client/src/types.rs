@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_model::membership::{ROLE_SERVER, TAG_ROLE};
 use serde::{Deserialize, Deserializer};
-
-use crate::model::membership::{ROLE_SERVER, TAG_ROLE};
 
 /// A service in `GET /v1/agent/services`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -73,7 +72,7 @@ impl Member {
 }
 
 /// Go encodes an empty list or map as `null`.
-pub(crate) fn null_is_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+pub fn null_is_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     deserializer: D,
 ) -> Result<T, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())

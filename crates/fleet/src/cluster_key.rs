@@ -2,11 +2,11 @@
 //! alone, never on a command line.
 
 use anyhow::ensure;
+use corediscover_model::key_ring::{ClusterKey, KeyRing};
 use serde::Deserialize;
 
 use super::Machine;
-use crate::model::fleet::formation::NEXT_KEY_FILE;
-use crate::model::key_ring::{ClusterKey, KeyRing};
+use crate::model::formation::NEXT_KEY_FILE;
 
 /// File with the key, for the agent's first start. What the agent has later is in its data directory.
 pub const KEY_FILE: &str = "/etc/corediscover/cluster-key";
@@ -66,8 +66,9 @@ fn read(text: &str) -> Option<KeyRing> {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_model::key_ring::{ClusterKey, KeyRing};
+
     use super::read;
-    use crate::model::key_ring::{ClusterKey, KeyRing};
 
     #[test]
     fn a_ring_and_a_key_are_read_and_anything_else_is_none() {

@@ -4,13 +4,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_model::text::decode;
 use glob::MatchOptions;
 
-use crate::hint::{WithHint as _, fault};
-use crate::model::fleet::machines::Target;
-use crate::model::fleet::route::{Here, Route};
-use crate::model::fleet::ssh_config::{Line, parse};
-use crate::model::text::decode;
+use crate::model::machines::Target;
+use crate::model::route::{Here, Route};
+use crate::model::ssh_config::{Line, parse};
 
 /// Folder of the system's configuration.
 pub(super) const SYSTEM_FOLDER: &str = "/etc/ssh";
@@ -122,9 +122,10 @@ fn load(path: &Path, folder: &Path, home: Option<&Path>, depth: usize) -> anyhow
 mod tests {
     use std::path::Path;
 
+    use corediscover_host::files::write_atomic;
+
     use super::Config;
-    use crate::host::files::write_atomic;
-    use crate::model::fleet::machines::Target;
+    use crate::model::machines::Target;
 
     fn put(path: &Path, text: &str, mode: u32) {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();

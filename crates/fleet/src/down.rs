@@ -1,10 +1,11 @@
 //! The part of `fleet down` on one machine: runs `corediscover uninstall` there.
 
+use corediscover_host::hint::fault;
+
 use super::Machine;
 use super::look::with_variable;
 use super::up::{BINARY_MODE, NEW_BINARY_PATH};
-use crate::hint::fault;
-use crate::model::fleet::formation::architecture_of;
+use crate::model::formation::architecture_of;
 
 impl Machine {
     /// Takes corediscover away; returns what was said about it. `program` is used if the machine has none that can.

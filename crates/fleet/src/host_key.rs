@@ -6,20 +6,20 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_host::files::{MODE_PRIVATE, create_private_folder, read_if_there};
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_model::shell::quote;
 use parking_lot::Mutex;
 use ssh2::{MethodType, Session};
 
 use super::Settings;
 use super::config::SYSTEM_FOLDER;
 use super::identity::seconds_since_1970;
-use crate::hint::{WithHint as _, fault};
-use crate::host::files::{MODE_PRIVATE, create_private_folder, read_if_there};
-use crate::model::fleet::certificate::{Certificate, blob_of};
-use crate::model::fleet::known_hosts::{
+use crate::model::certificate::{Certificate, blob_of};
+use crate::model::known_hosts::{
     KnownHosts, Verdict, entry_name, fingerprint, kind_of, new_line, preferred_algorithms,
 };
-use crate::model::fleet::route::{HostKeys, Route};
-use crate::model::shell::quote;
+use crate::model::route::{HostKeys, Route};
 
 /// Machines are checked concurrently; the lock keeps their lines in `known_hosts` apart.
 static ADDING: Mutex<()> = Mutex::new(());
@@ -213,9 +213,9 @@ fn revoked(name: &str, key: &[u8], place: &str) -> anyhow::Error {
 #[cfg(test)]
 mod tests {
     use super::KnownFiles;
-    use crate::model::fleet::certificate::blob_of;
-    use crate::model::fleet::machines::Target;
-    use crate::model::fleet::route::{Here, Route};
+    use crate::model::certificate::blob_of;
+    use crate::model::machines::Target;
+    use crate::model::route::{Here, Route};
 
     #[test]
     fn a_host_to_which_several_connections_lead_is_added_once() {
@@ -223,7 +223,7 @@ mod tests {
         let path = folder.path().join("known_hosts");
         let here = Here { home: None, user: "me", uid: 0, hostname: "desk", variable: &|_| None };
         let route = Route::find(&Target::parse("gate").unwrap(), None, &[], &here).unwrap();
-        let key = blob_of(include_str!("../../tests/fixtures/ssh/host_ed25519.pub")).unwrap();
+        let key = blob_of(include_str!("../../../tests/fixtures/ssh/host_ed25519.pub")).unwrap();
         // Each has read the file before the other one wrote it.
         let read = || KnownFiles {
             files: Vec::new(),

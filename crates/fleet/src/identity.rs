@@ -7,9 +7,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use parking_lot::Mutex;
 
 use super::passphrase;
-use crate::model::fleet::certificate::{Certificate, blob_of};
-use crate::model::fleet::key_file::public_half;
-use crate::model::fleet::route::Route;
+use crate::model::certificate::{Certificate, blob_of};
+use crate::model::key_file::public_half;
+use crate::model::route::Route;
 
 /// The user's keys, shared by all machines.
 pub struct Keys {

@@ -6,13 +6,16 @@
 
 pub mod cluster_key;
 mod config;
+pub mod doctor;
 mod down;
 mod host_key;
 mod identity;
 mod login;
 mod look;
+pub mod model;
 mod modes;
 mod offers;
+mod openssl;
 mod parallel;
 mod passphrase;
 mod remote;
@@ -27,21 +30,20 @@ pub mod up;
 use std::net::IpAddr;
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_model::shell::quote;
+use corediscover_provision::model::binary::{BINARY_PATH, LINK_PATH};
+use corediscover_provision::model::units::AGENT;
 
-pub use config::Config;
-pub use identity::Keys;
-pub use modes::restore_at_signals;
-pub use parallel::on_all;
-pub use remote::{Answer, Lost, Stream};
-pub use session::{Connection, Settings};
-
-use crate::hint::{WithHint as _, fault};
-use crate::model::fleet::machines::Target;
-use crate::model::fleet::survey::{self, Survey};
-use crate::model::fleet::tables::Place;
-use crate::model::provision::binary::{BINARY_PATH, LINK_PATH};
-use crate::model::provision::units::AGENT;
-use crate::model::shell::quote;
+pub use self::config::Config;
+pub use self::identity::Keys;
+pub use self::modes::restore_at_signals;
+pub use self::parallel::on_all;
+pub use self::remote::{Answer, Lost, Stream};
+pub use self::session::{Connection, Settings};
+use crate::model::machines::Target;
+use crate::model::survey::{self, Survey};
+use crate::model::tables::Place;
 
 /// Where the program may be: `fleet up` and user-data put it in the first place, packages in the second, and user-data for
 /// Fedora CoreOS in the third.

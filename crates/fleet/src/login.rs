@@ -1,15 +1,15 @@
 //! Logs in with a key: first those of the SSH agent, then those in files. Passwords are not supported.
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, advise, fault};
+use corediscover_model::shell::quote;
 use ssh2::{ErrorCode, Session};
 
 use super::identity::{CertificateFile, Identity, Keys, seconds_since_1970};
-use crate::hint::{WithHint as _, advise, fault};
-use crate::model::fleet::certificate::{Certificate, SUFFIX};
-use crate::model::fleet::key_file::is_encrypted;
-use crate::model::fleet::known_hosts::kind_of;
-use crate::model::fleet::route::{AgentSocket, Route};
-use crate::model::shell::quote;
+use crate::model::certificate::{Certificate, SUFFIX};
+use crate::model::key_file::is_encrypted;
+use crate::model::known_hosts::kind_of;
+use crate::model::route::{AgentSocket, Route};
 
 /// sshd closes the connection after the sixth refused key (`MaxAuthTries`).
 const TRIES_MAX: usize = 5;

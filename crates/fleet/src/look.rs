@@ -5,15 +5,15 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_provision::model::in_force::InForce;
+use corediscover_provision::model::units::AGENT;
 use serde_json::Value;
 
 use super::{Answer, Connection, Machine};
-use crate::hint::{WithHint as _, fault};
-use crate::model::fleet::examination::Clock;
-use crate::model::fleet::formation::flag_in_unit;
-use crate::model::fleet::overview::{CONTAINERS_SCRIPT, Runs};
-use crate::model::provision::in_force::InForce;
-use crate::model::provision::units::AGENT;
+use crate::model::examination::Clock;
+use crate::model::formation::flag_in_unit;
+use crate::model::overview::{CONTAINERS_SCRIPT, Runs};
 
 /// The agent's HTTP port, unless its unit names another.
 const HTTP_PORT: u16 = 8500;

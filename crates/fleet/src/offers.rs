@@ -5,11 +5,11 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::hint::fault;
 use ssh2::{MethodType, Session};
 
 use super::transport::Transport;
-use crate::hint::fault;
-use crate::model::fleet::offers::{Offers, nothing_in_common};
+use crate::model::offers::{Offers, nothing_in_common};
 
 /// Most bytes before the machine's algorithms: it may greet with some lines.
 const GREETING_BYTES_MAX: u64 = 16 << 10;

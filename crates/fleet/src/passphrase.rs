@@ -4,10 +4,10 @@ use std::fs::OpenOptions;
 use std::io::{BufRead as _, BufReader, Write as _};
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, fault};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex};
 
 use super::modes::Changed;
-use crate::hint::{WithHint as _, fault};
 
 /// The terminal of this process, even if standard input is redirected.
 const TERMINAL: &str = "/dev/tty";

@@ -6,14 +6,14 @@ use std::str::FromStr as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_model::shell::command_line;
 use nix::sys::signal::Signal;
 use ring::digest;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use ssh2::{BlockDirections, Channel, ErrorCode, Session};
 
 use super::{Connection, Machine};
-use crate::hint::{WithHint as _, fault};
-use crate::model::shell::command_line;
 
 /// Most bytes of a program's output; units and journals are much smaller.
 const ANSWER_BYTES_MAX: usize = 64 << 20;

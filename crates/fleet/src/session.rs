@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, advise, fault};
+use corediscover_model::acl::Secret;
 use parking_lot::Mutex;
 use ssh2::{ErrorCode, Session};
 
@@ -15,10 +17,8 @@ use super::identity::Keys;
 use super::login::log_in;
 use super::offers;
 use super::transport::Transport;
-use crate::hint::{WithHint as _, advise, fault};
-use crate::model::acl::Secret;
-use crate::model::fleet::machines::Target;
-use crate::model::fleet::route::{HostKeys, Route, Via};
+use crate::model::machines::Target;
+use crate::model::route::{HostKeys, Route, Via};
 
 /// Timeout of a program that only reads, as a multiple of the connection timeout; it starts several processes per
 /// unit.
@@ -112,6 +112,7 @@ impl Connection {
             JUMP_LOGINS[number % JUMP_LOGINS.len()].lock()
         });
         let transport = way.connect(route, settings.timeout)?;
+        crate::openssl::init()?;
         let mut session = Session::new().context("the SSH library does not start")?;
         // A timeout of 0 would mean none.
         session.set_timeout(u32::try_from(settings.timeout.as_millis()).unwrap_or(u32::MAX).max(1));

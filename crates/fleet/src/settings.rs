@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use corediscover_host::hint::{WithHint as _, advise, fault};
+use corediscover_provision::model::in_force::{DROP_IN, FILE, InForce, NEW_FILE, READERS, drop_in};
+use corediscover_provision::model::units::AGENT;
+
 use super::Machine;
-use crate::hint::{WithHint as _, advise, fault};
-use crate::model::fleet::settings::{SCRIPT, State};
-use crate::model::fleet::survey::SYSTEM;
-use crate::model::provision::in_force::{DROP_IN, FILE, InForce, NEW_FILE, READERS, drop_in};
-use crate::model::provision::units::AGENT;
+use crate::model::settings::{SCRIPT, State};
+use crate::model::survey::SYSTEM;
 
 /// Mode of the settings file and the drop-ins. They have no secrets, and the units' users must be able to read them.
 const MODE: &str = "0644";

@@ -1,11 +1,11 @@
 //! Fetches a snapshot of the cluster from a machine, before `fleet down --purge` deletes its data.
 
 use anyhow::ensure;
+use corediscover_model::shell::command_line;
 
 use super::Machine;
 use super::look::with_variable;
 use super::remote::Stream;
-use crate::model::shell::command_line;
 
 /// Prints the Raft directories that a purge would delete: the agent's, and those that an earlier `down` has set aside.
 const FIND_LOGS: &str = r#"for data in /var/lib/corediscover /var/lib/private/corediscover; do

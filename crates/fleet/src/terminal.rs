@@ -4,13 +4,13 @@ use std::io::{Read as _, Write as _};
 use std::os::fd::AsFd as _;
 
 use anyhow::Context as _;
+use corediscover_host::hint::fault;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{OptionalActions, Winsize, isatty, tcgetwinsize};
 
 use super::Connection;
 use super::modes::Changed;
 use super::remote::{Unblocked, directions, exit_code, granted, ready};
-use crate::hint::fault;
 
 /// Kind of terminal if `TERM` is not set.
 const TERMINAL_DEFAULT: &str = "xterm";

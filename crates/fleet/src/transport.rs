@@ -9,15 +9,15 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::names;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{SockRef, TcpKeepalive};
 use ssh2::Channel;
 
 use super::remote::{Unblocked, directions, ready};
 use super::{Connection, Settings};
-use crate::hint::{WithHint as _, fault};
-use crate::host::names;
-use crate::model::fleet::route::{Route, Via};
+use crate::model::route::{Route, Via};
 
 /// Idle time after which the kernel sends keep-alive probes.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(15);

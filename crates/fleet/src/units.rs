@@ -1,10 +1,10 @@
 //! Changes units on a machine. Every step can be repeated without further effect.
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, fault};
 
 use super::Machine;
-use crate::hint::{WithHint as _, fault};
-use crate::model::fleet::survey::{Desired, LOADED, SYSTEM, TARGET, UNITS};
+use crate::model::survey::{Desired, LOADED, SYSTEM, TARGET, UNITS};
 
 /// Mode of unit files: readable by all, like systemd's own.
 const UNIT_MODE: &str = "0644";

@@ -5,19 +5,19 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_model::key_ring::ClusterKey;
+use corediscover_provision::model::binary::{BINARY_PATH, LINK_PATH};
+use corediscover_provision::model::in_force::InForce;
+use corediscover_provision::model::proxy::PROXY;
+use corediscover_provision::model::reboot::REBOOT;
+use corediscover_provision::model::template::TEMPLATE;
+use corediscover_provision::model::units::{AGENT, REGISTRATOR, UnitFile};
 
 use super::Machine;
 use super::look::with_variable;
-use crate::hint::{WithHint as _, fault};
-use crate::model::fleet::formation::{Facts, SCRIPT};
-use crate::model::fleet::survey::SYSTEM;
-use crate::model::key_ring::ClusterKey;
-use crate::model::provision::binary::{BINARY_PATH, LINK_PATH};
-use crate::model::provision::in_force::InForce;
-use crate::model::provision::proxy::PROXY;
-use crate::model::provision::reboot::REBOOT;
-use crate::model::provision::template::TEMPLATE;
-use crate::model::provision::units::{AGENT, REGISTRATOR, UnitFile};
+use crate::model::formation::{Facts, SCRIPT};
+use crate::model::survey::SYSTEM;
 
 /// Path at which a new binary is tested before it replaces the old one.
 pub(super) const NEW_BINARY_PATH: &str = "/opt/bin/.corediscover.new";

@@ -9,7 +9,7 @@ use hyper_util::rt::TokioExecutor;
 use super::names;
 
 /// Creates a client for `unix://PATH`, `tcp://HOST:PORT` or `http://HOST:PORT`.
-pub(crate) fn new(host: &str, timeout_seconds: u64) -> Result<Docker, Error> {
+pub fn new(host: &str, timeout_seconds: u64) -> Result<Docker, Error> {
     if let Some(path) = host.strip_prefix("unix://") {
         return Docker::connect_with_unix(path, timeout_seconds, API_DEFAULT_VERSION);
     }

@@ -8,8 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-
-use crate::model::host_facts::Socket;
+use corediscover_model::host_facts::Socket;
 
 /// Timeout of a listener's answer.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);

@@ -4,10 +4,10 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context as _;
+use corediscover_model::text;
 
 use super::disk::{self, Disk, Held, HostDisk};
 use crate::hint::{WithHint as _, fault};
-use crate::model::text;
 
 /// Mode of files that may contain addresses and tokens: only the owner may read them.
 pub const MODE_PRIVATE: u32 = 0o600;

@@ -91,8 +91,9 @@ pub fn report(error: &anyhow::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{WithHint as _, advise_if_none, fault, report};
     use anyhow::Context as _;
+
+    use super::{WithHint as _, advise_if_none, fault, report};
 
     #[test]
     fn a_report_names_the_error_its_causes_and_ends_with_the_hint() {

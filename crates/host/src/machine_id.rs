@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use anyhow::Context as _;
+use corediscover_model::names::MachineId;
 
 use crate::hint::{WithHint as _, fault};
-use crate::model::names::MachineId;
 
 /// The file with the machine's id.
 pub const MACHINE_ID_FILE: &str = "/etc/machine-id";

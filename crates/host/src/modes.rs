@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::model::host_facts::{Entry, Purpose};
+use corediscover_model::host_facts::{Entry, Purpose};
 
 /// Most files that are checked in a data directory; a log has a few dozen.
 const FILES_MAX: usize = 10_000;
@@ -86,9 +86,10 @@ impl Modes {
 mod tests {
     use std::os::unix::fs::{PermissionsExt as _, symlink};
 
+    use corediscover_model::host_facts::Purpose;
+
     use super::Modes;
-    use crate::host::files::{MODE_PUBLIC, write_atomic};
-    use crate::model::host_facts::Purpose;
+    use crate::files::{MODE_PUBLIC, write_atomic};
 
     #[test]
     fn files_folders_and_link_targets_are_checked_once() {

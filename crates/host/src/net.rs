@@ -17,7 +17,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-#[cfg(test)]
+#[cfg(any(test, feature = "simulation"))]
 use crate::simulation::network as simulated;
 
 /// Connections that may wait to be accepted. With the usual 128, a server that hundreds of agents join at once would seem to be
@@ -45,7 +45,7 @@ pub enum Network {
     #[default]
     Host,
     /// A simulated machine's network.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "simulation"))]
     Simulated(simulated::Host),
 }
 
@@ -63,7 +63,7 @@ impl Network {
                 socket.bind(at)?;
                 socket.listen(BACKLOG).map(Listener::Host)
             }
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(host) => host.listen(at).map(Listener::Simulated),
         }
     }
@@ -86,7 +86,7 @@ impl Network {
                 prepare(&stream)?;
                 Ok(Stream::Host(stream))
             }
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(host) => host.connect(to).await.map(Stream::Simulated),
         }
     }
@@ -102,7 +102,7 @@ impl Network {
                 enlarge_buffer(&socket);
                 Ok(Datagrams::Host { socket, is_v6: at.is_ipv6() })
             }
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(host) => host.datagrams(at).map(Datagrams::Simulated),
         }
     }
@@ -145,7 +145,7 @@ pub enum Listener {
     /// On this machine.
     Host(TcpListener),
     /// In a simulation.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "simulation"))]
     Simulated(simulated::Listener),
 }
 
@@ -161,7 +161,7 @@ impl Listener {
                 prepare(&stream)?;
                 Ok((Stream::Host(stream), canonical(from)))
             }
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(listener) => {
                 let (stream, from) = listener.accept().await;
                 Ok((Stream::Simulated(stream), from))
@@ -176,7 +176,7 @@ impl Listener {
     pub fn address(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Host(listener) => listener.local_addr(),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(listener) => Ok(listener.address()),
         }
     }
@@ -193,7 +193,7 @@ pub enum Datagrams {
         is_v6: bool,
     },
     /// In a simulation.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "simulation"))]
     Simulated(simulated::Datagrams),
 }
 
@@ -205,7 +205,7 @@ impl Datagrams {
     pub async fn readable(&self) -> io::Result<()> {
         match self {
             Self::Host { socket, .. } => socket.readable().await,
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(socket) => {
                 socket.readable().await;
                 Ok(())
@@ -223,7 +223,7 @@ impl Datagrams {
                 let (length, from) = socket.try_recv_from(buffer)?;
                 Ok((length, canonical(from)))
             }
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(socket) => socket.try_receive(buffer),
         }
     }
@@ -241,7 +241,7 @@ impl Datagrams {
                 };
                 socket.try_send_to(bytes, to).map(drop)
             }
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(socket) => {
                 socket.send(bytes, to);
                 Ok(())
@@ -258,7 +258,7 @@ pub enum Stream {
     /// The same, encrypted.
     Encrypted(Box<TlsStream<TcpStream>>),
     /// In a simulation.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "simulation"))]
     Simulated(simulated::Stream),
 }
 
@@ -278,7 +278,7 @@ impl Stream {
                 let (reading, writing) = tokio::io::split(*stream);
                 (ReadHalf::Encrypted(reading), WriteHalf::Encrypted(writing))
             }
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(stream) => {
                 (ReadHalf::Simulated(stream.reading), WriteHalf::Simulated(stream.writing))
             }
@@ -299,7 +299,7 @@ impl Stream {
                 }
             }
             Self::Encrypted(_) => Err(io::ErrorKind::Unsupported.into()),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(stream) => stream.reading.first_byte().await,
         }
     }
@@ -321,7 +321,7 @@ impl Stream {
                 Ok((Self::Encrypted(Box::new(stream.into())), binding.map_err(io::Error::other)?))
             }
             Self::Encrypted(_) => Err(io::ErrorKind::Unsupported.into()),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(stream) => {
                 stream.pretend_to_encrypt().await.map(|stream| (Self::Simulated(stream), [0; BINDING_BYTES]))
             }
@@ -341,7 +341,7 @@ impl Stream {
                 Ok((Self::Encrypted(Box::new(stream.into())), binding.map_err(io::Error::other)?))
             }
             Self::Encrypted(_) => Err(io::ErrorKind::Unsupported.into()),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(stream) => {
                 stream.pretend_to_decrypt().await.map(|stream| (Self::Simulated(stream), [0; BINDING_BYTES]))
             }
@@ -357,7 +357,7 @@ pub enum ReadHalf {
     /// The same, encrypted.
     Encrypted(tokio::io::ReadHalf<TlsStream<TcpStream>>),
     /// In a simulation.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "simulation"))]
     Simulated(simulated::Reading),
 }
 
@@ -370,7 +370,7 @@ impl AsyncRead for ReadHalf {
         match self.get_mut() {
             Self::Host(half) => Pin::new(half).poll_read(cx, buffer),
             Self::Encrypted(half) => Pin::new(half).poll_read(cx, buffer),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(half) => Pin::new(half).poll_read(cx, buffer),
         }
     }
@@ -384,7 +384,7 @@ pub enum WriteHalf {
     /// The same, encrypted. What was written may wait here until it is flushed.
     Encrypted(tokio::io::WriteHalf<TlsStream<TcpStream>>),
     /// In a simulation.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "simulation"))]
     Simulated(simulated::Writing),
 }
 
@@ -393,7 +393,7 @@ impl AsyncWrite for WriteHalf {
         match self.get_mut() {
             Self::Host(half) => Pin::new(half).poll_write(cx, bytes),
             Self::Encrypted(half) => Pin::new(half).poll_write(cx, bytes),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(half) => Pin::new(half).poll_write(cx, bytes),
         }
     }
@@ -402,7 +402,7 @@ impl AsyncWrite for WriteHalf {
         match self.get_mut() {
             Self::Host(half) => Pin::new(half).poll_flush(cx),
             Self::Encrypted(half) => Pin::new(half).poll_flush(cx),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(_) => Poll::Ready(Ok(())),
         }
     }
@@ -411,7 +411,7 @@ impl AsyncWrite for WriteHalf {
         match self.get_mut() {
             Self::Host(half) => Pin::new(half).poll_shutdown(cx),
             Self::Encrypted(half) => Pin::new(half).poll_shutdown(cx),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(half) => Pin::new(half).poll_shutdown(cx),
         }
     }

@@ -1,9 +1,8 @@
 //! New cluster keys, from the machine's source of randomness.
 
 use anyhow::anyhow;
+use corediscover_model::key_ring::ClusterKey;
 use ring::rand::{SecureRandom as _, SystemRandom};
-
-use crate::model::key_ring::ClusterKey;
 
 /// Length of a new key; Consul's too.
 const KEY_BYTES: usize = 32;

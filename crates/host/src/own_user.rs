@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use anyhow::Context as _;
+use corediscover_model::installation::USER_VARIABLE;
 use rustix::process::{DumpableBehavior, Gid, Uid, geteuid, getgroups, set_dumpable_behavior};
 use rustix::thread::{
     CapabilitySet, CapabilitySets, capabilities, set_capabilities, set_keep_capabilities, set_thread_groups,
@@ -12,7 +13,6 @@ use rustix::thread::{
 
 use super::accounts;
 use crate::hint::{WithHint as _, fault};
-use crate::model::installation::USER_VARIABLE;
 
 /// The only capability that is kept: to listen on port 53.
 const KEPT: CapabilitySet = CapabilitySet::NET_BIND_SERVICE;
@@ -77,7 +77,7 @@ mod tests {
     use rustix::thread::capabilities;
 
     use super::{KEPT, change_to, ids};
-    use crate::host::files::{MODE_PUBLIC, write_atomic};
+    use crate::files::{MODE_PUBLIC, write_atomic};
 
     const USERS: &str = "root:x:0:0:root:/root:/bin/sh\ncorediscover:x:998:997::/:/bin/false\nbroken:x\n";
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use corediscover_model::shell::quote;
 use tokio::sync::oneshot;
 
 use super::handler;
-use crate::model::shell::quote;
 
 /// The kernel appends this to the path of a program that was replaced while it runs, as an upgrade does.
 const REPLACED: &str = " (deleted)";

@@ -132,7 +132,7 @@ fn traps(signals: Signals<'_>) -> String {
 #[cfg(test)]
 mod tests {
     use super::{Start, start};
-    use crate::host::files::write_atomic;
+    use crate::files::write_atomic;
 
     #[test]
     fn only_plain_words_that_name_a_program_bypass_the_shell() {

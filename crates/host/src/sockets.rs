@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_model::host_facts::{Holder, Listener, Protocol};
 
 use super::unit_files;
-use crate::model::host_facts::{Holder, Listener, Protocol};
 
 /// States of a listening TCP socket and of an unconnected UDP socket.
 const TCP_LISTENS: &str = "0A";
@@ -178,8 +178,9 @@ mod tests {
     use std::os::fd::OwnedFd;
     use std::process::{Child, Command};
 
+    use corediscover_model::host_facts::Protocol;
+
     use super::{listeners, parse_address, row, runs, unit_of};
-    use crate::model::host_facts::Protocol;
 
     #[test]
     fn our_own_listener_is_found_with_its_process() {

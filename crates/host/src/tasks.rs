@@ -28,13 +28,14 @@ pub enum StopRequest {
     Terminate,
 }
 
-pub(crate) type Ended = (&'static str, anyhow::Result<()>);
+/// The name and the result of a task that has ended.
+pub type Ended = (&'static str, anyhow::Result<()>);
 
 /// Runs the tasks of a simulated process.
-#[cfg(test)]
-pub(crate) type Run = dyn Fn(Task) -> Task + Send + Sync;
+#[cfg(any(test, feature = "simulation"))]
+pub type Run = dyn Fn(Task) -> Task + Send + Sync;
 /// A task. In a box, so that the runtime's code for tasks is compiled once and not for each kind of them.
-pub(crate) type Task = std::pin::Pin<Box<dyn Future<Output = Ended> + Send>>;
+pub type Task = std::pin::Pin<Box<dyn Future<Output = Ended> + Send>>;
 
 /// Starts tasks. Cheap to clone, so that components can start their own helpers.
 #[derive(Clone, Default)]
@@ -46,7 +47,7 @@ pub struct Spawner {
     running: TaskTracker,
     /// The names of the long tasks that have not ended.
     unfinished: Arc<Mutex<Vec<&'static str>>>,
-    #[cfg(test)]
+    #[cfg(any(test, feature = "simulation"))]
     run: Option<Arc<Run>>,
 }
 
@@ -66,7 +67,7 @@ impl Spawner {
             stop: self.stop.child_token(),
             running: TaskTracker::new(),
             unfinished: Arc::clone(&self.unfinished),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             run: self.run.clone(),
         }
     }
@@ -84,7 +85,7 @@ impl Spawner {
     }
 
     /// As [`Spawner::start`], for a task that has nothing to clean up: a stop drops it, whatever it is waiting for.
-    pub(crate) fn start_cancellable(
+    pub fn start_cancellable(
         &self,
         name: &'static str,
         task: impl Future<Output = anyhow::Result<()>> + Send + 'static,
@@ -127,14 +128,14 @@ impl Spawner {
     }
 
     /// Drops all tasks, as when a simulated process is killed.
-    #[cfg(test)]
-    pub(crate) fn kill(&self) {
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn kill(&self) {
         self.set.lock().abort_all();
     }
 
     fn put(&self, task: Task) {
         let task = self.running.track_future(task);
-        #[cfg(test)]
+        #[cfg(any(test, feature = "simulation"))]
         let task: Task = match &self.run {
             Some(run) => run(Box::pin(task)),
             None => Box::pin(task),
@@ -152,8 +153,8 @@ pub struct Tasks {
 
 impl Tasks {
     /// The tasks of a simulated process.
-    #[cfg(test)]
-    pub(crate) fn run_by(run: Arc<Run>) -> Self {
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn run_by(run: Arc<Run>) -> Self {
         Self { spawner: Spawner { run: Some(run), ..Spawner::default() } }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::DirEntry;
 use std::path::{Path, PathBuf};
 
-use crate::model::unit_file::template_of;
+use corediscover_model::unit_file::template_of;
 
 /// Units that last until the next boot. The folder exists where systemd is process 1 (`sd_booted(3)`).
 const RUNTIME_FOLDER: &str = "/run/systemd/system";
@@ -111,7 +111,7 @@ fn texts(folder: &Path, ending: &str) -> Vec<(PathBuf, String)> {
 #[cfg(test)]
 mod tests {
     use super::{FOLDERS, RUNTIME_FOLDER, find_in, services_with};
-    use crate::host::files::{MODE_PUBLIC, write_atomic};
+    use crate::files::{MODE_PUBLIC, write_atomic};
 
     #[test]
     fn the_first_folder_has_priority_and_drop_ins_are_sorted() {

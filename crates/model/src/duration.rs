@@ -137,8 +137,9 @@ fn decimal(value: u128, scale: u128) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{format, parse};
     use std::time::Duration;
+
+    use super::{format, parse};
 
     #[test]
     fn durations_are_read_as_go_reads_them() {

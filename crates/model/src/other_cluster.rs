@@ -276,6 +276,5 @@ mod tests {
         );
         let told = advice(&other(3, 1), &Place { data_dir: None, ..place.clone() });
         assert!(told.ends_with("start the agent again with -join 10.0.0.3:8301"), "{told}");
-        assert!(!finding(&other(3, 1), &place).fix.contains("reset"));
     }
 }

@@ -182,6 +182,35 @@ pub fn words(value: &str) -> Vec<String> {
     words
 }
 
+/// Splits a command line into words: quotes group them, a backslash keeps the next character, `%%` and `$$` mean `%` and `$`.
+pub fn command_words(line: &str) -> Vec<String> {
+    let mut words = Vec::new();
+    let mut word: Option<String> = None;
+    let mut quote: Option<char> = None;
+    let mut characters = line.chars().peekable();
+    while let Some(character) = characters.next() {
+        match (quote, character) {
+            (Some(open), close) if open == close => quote = None,
+            (None, '\'' | '"') => {
+                quote = Some(character);
+                word.get_or_insert_default();
+            }
+            (None, blank) if blank.is_whitespace() => words.extend(word.take()),
+            (_, '\\') => {
+                let kept = characters.next().unwrap_or('\\');
+                word.get_or_insert_default().push(kept);
+            }
+            (_, '%' | '$') if characters.peek() == Some(&character) => {
+                characters.next();
+                word.get_or_insert_default().push(character);
+            }
+            (_, other) => word.get_or_insert_default().push(other),
+        }
+    }
+    words.extend(word);
+    words
+}
+
 #[cfg(test)]
 mod tests {
     use super::{template_of, unit_options};

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use corediscover_host::hint;
 use http_body_util::Full;
 use hyper::header::{
     ACCEPT_RANGES, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, HeaderMap,
@@ -11,8 +12,7 @@ use hyper::header::{
 use hyper::{Method, Request, Response, StatusCode};
 
 use super::{Program, Settings, Snapshot};
-use crate::hint;
-use crate::model::provision::served::{BINARY_PATH, DIGEST_PATH};
+use crate::model::served::{BINARY_PATH, DIGEST_PATH};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 /// Seconds after which a client should try again while the binary is being replaced.
@@ -184,8 +184,8 @@ fn range(text: &str, length: usize) -> Range {
 }
 
 /// Fuzz target: any text as a range, which never leaves the content.
-#[cfg(any(test, feature = "fuzz"))]
-pub(crate) fn fuzz_range(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz_range(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     for length in [1, 10, usize::MAX] {
         if let Range::Part { start, end } = range(text, length) {
@@ -230,7 +230,7 @@ mod tests {
     use hyper::{Request, StatusCode};
 
     use super::{Program, Range, Settings, answer, range};
-    use crate::model::provision::draft::Draft;
+    use crate::model::draft::Draft;
 
     #[tokio::test]
     async fn impossible_requests_get_a_status_that_is_not_retried() {

@@ -2,6 +2,7 @@
 //! their user-data, but the user-data itself is not protected. So this server belongs in a trusted network.
 
 mod answer;
+pub mod model;
 mod program;
 mod server;
 
@@ -9,17 +10,16 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use corediscover_host::hint::WithHint as _;
 
-use crate::hint::WithHint as _;
-use crate::model::provision::binary::Binary;
-use crate::model::provision::draft::Draft;
-use crate::model::provision::etcd::Url;
-use crate::model::provision::served::{BINARY_PATH, Document, documents, index};
-
-#[cfg(any(test, feature = "fuzz"))]
-pub(crate) use answer::fuzz_range;
-pub use program::{Program, Snapshot};
-pub use server::{Bound, bind, run};
+#[cfg(any(test, feature = "testing"))]
+pub use self::answer::fuzz_range;
+pub use self::program::{Program, Snapshot};
+pub use self::server::{Bound, bind, run};
+use crate::model::binary::Binary;
+use crate::model::draft::Draft;
+use crate::model::etcd::Url;
+use crate::model::served::{BINARY_PATH, Document, documents, index};
 
 /// Settings of the server.
 #[derive(Debug, Clone)]

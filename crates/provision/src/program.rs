@@ -12,10 +12,9 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
+use corediscover_host::hint;
 use parking_lot::Mutex;
 use ring::digest::{SHA512, digest};
-
-use crate::hint;
 
 /// Largest file in bytes; about ten times the size of our binary.
 const PROGRAM_BYTES_MAX: u64 = 256 << 20;
@@ -169,8 +168,9 @@ fn is_incomplete(content: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_host::files::{MODE_PUBLIC, write_atomic};
+
     use super::Program;
-    use crate::host::files::{MODE_PUBLIC, write_atomic};
 
     #[test]
     fn a_replaced_file_is_noticed_and_the_previous_one_kept() {

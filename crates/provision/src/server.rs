@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::runtime;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -14,8 +16,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::answer::answer;
 use super::{Program, Settings};
-use crate::hint::WithHint as _;
-use crate::host::runtime;
 
 /// Most open connections. If more machines boot at the same time, they wait in the kernel's queue.
 const CONNECTIONS_MAX: usize = 256;
@@ -189,7 +189,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::{CONNECTION_DEADLINE, Program, Settings, serve};
-    use crate::model::provision::draft::Draft;
+    use crate::model::draft::Draft;
 
     /// More than the socket buffers hold, so that most of it waits for the client.
     const PROGRAM_BYTES: usize = 64 << 20;

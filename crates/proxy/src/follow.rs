@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_client::{Client, ClientError, Reply};
+use corediscover_host::hint::causes;
+use corediscover_model::watch::Question;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
 
-use crate::client::{Client, ClientError, Reply};
-use crate::hint::causes;
-use crate::model::proxy::{Instance, LIMIT_KEYS, Limits, Services, instances};
-use crate::model::watch::Question;
+use crate::model::{Instance, LIMIT_KEYS, Limits, Services, instances};
 
 /// First and longest pause after a failure; the pause doubles each time.
 const RETRY_FIRST: Duration = Duration::from_millis(100);

@@ -4,6 +4,7 @@
 //! which takes over the sockets of the old one, so that no connection is refused. When something fails, the process that works stays.
 
 mod follow;
+pub mod model;
 mod process;
 mod program;
 mod supervisor;
@@ -11,16 +12,16 @@ mod supervisor;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use corediscover_client::Client;
+use corediscover_host::descriptors;
+use corediscover_host::files::create_private_folder;
+use corediscover_host::hint::fault;
+use corediscover_host::tasks::Spawner;
 use tokio::sync::{Notify, watch};
 
-use crate::client::Client;
-use crate::hint::fault;
-use crate::host::descriptors;
-use crate::host::files::create_private_folder;
-use crate::model::proxy;
-use crate::tasks::Spawner;
-use program::Program;
-use supervisor::Supervisor;
+use self::program::Program;
+use self::supervisor::Supervisor;
+use crate::model as proxy;
 
 /// Settings of the proxy.
 #[derive(Debug, Clone)]

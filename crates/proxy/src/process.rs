@@ -7,6 +7,8 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use corediscover_host::files::{MODE_PUBLIC, remove_if_there, write_atomic};
+use corediscover_host::program;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
@@ -14,9 +16,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::program::Program;
-use crate::host::files::{MODE_PUBLIC, remove_if_there, write_atomic};
-use crate::host::program;
-use crate::model::proxy::{COMMANDS_MAX, Command as Order, refusal, request};
+use crate::model::{COMMANDS_MAX, Command as Order, refusal, request};
 
 /// Longest time in which HAProxy reads its configuration and listens.
 const START_WAIT: Duration = Duration::from_secs(30);

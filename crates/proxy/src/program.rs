@@ -6,10 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::program;
 use rustix::process::geteuid;
-
-use crate::hint::{WithHint as _, fault};
-use crate::host::program;
 
 /// The program's name, on machines and in images.
 const NAME: &str = "haproxy";

@@ -6,6 +6,8 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::descriptors;
+use corediscover_host::interfaces::{self, not_bound};
 use futures_util::future::join_all;
 use rustix::process::{Signal, getegid, geteuid};
 use tokio::sync::{Notify, watch};
@@ -16,9 +18,7 @@ use super::Settings;
 use super::follow::Catalog;
 use super::process::{Files, Process};
 use super::program::Program;
-use crate::host::descriptors;
-use crate::host::interfaces::{self, not_bound};
-use crate::model::proxy::{self, Groups, Kind, Limits, Listeners, Site, Wanted};
+use crate::model::{self as proxy, Groups, Kind, Limits, Listeners, Site, Wanted};
 
 /// Shortest time between two configurations. After a failure it doubles, up to the longest.
 const RENEW_PAUSE: Duration = Duration::from_secs(1);

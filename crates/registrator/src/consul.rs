@@ -4,10 +4,10 @@ use std::net::IpAddr;
 
 use anyhow::Context as _;
 use async_trait::async_trait;
+use corediscover_client::{Client, ClientError};
+use corediscover_model::registration::{Command, Registered, RegisteredCheck, RegisteredService};
 
 use super::registry::{CommandError, Registry};
-use crate::client::{Client, ClientError};
-use crate::model::registration::{Command, Registered, RegisteredCheck, RegisteredService};
 
 /// Beginning of Consul's answer to a script check, which has the status of a temporary failure.
 const SCRIPTS_REFUSED: &str = "Scripts are disabled on this agent";

@@ -6,12 +6,12 @@ use anyhow::Context as _;
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use corediscover_client::Client;
+use corediscover_host::interfaces;
 use serde::Deserialize;
 
 use super::consul::agent_address;
 use super::keys::KeyStore;
-use crate::client::Client;
-use crate::host::interfaces;
 
 /// The keys of the cluster to which an agent belongs. The agent may be on another machine.
 pub struct ConsulKeys {

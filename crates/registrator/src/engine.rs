@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use corediscover_model::registration::Facts;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-
-use crate::model::registration::Facts;
 
 /// The identity of an engine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

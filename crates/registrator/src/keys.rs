@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use corediscover_model::registration::{Command, Layout, Registered, RegisteredService, Service};
 use parking_lot::Mutex;
 
 use super::registry::{CommandError, Registry};
 use super::told;
-use crate::model::registration::{Command, Layout, Registered, RegisteredService, Service};
 
 /// A store of keys that all machines share.
 #[async_trait]

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use corediscover_model::registration::{Binding, Drain, Facts, Layout, State};
 use parking_lot::Mutex;
 
 use super::reconcile::Reconciler;
 use super::{Identity, KeyRegistry, KeyStore, Registry, Settings, Twin};
-use crate::model::registration::{Binding, Drain, Facts, Layout, State};
 
 /// The keys, and whether answers to writes get lost on their way.
 #[derive(Default)]

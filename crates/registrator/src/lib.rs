@@ -26,26 +26,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::hint;
+use corediscover_host::tasks::Spawner;
+use corediscover_model::registration::{Compat, Drain};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-pub use consul::Consul;
-pub use consul_keys::ConsulKeys;
-#[cfg(any(test, feature = "fuzz"))]
-pub(crate) use docker::fuzz;
-pub use docker::{DockerEngine, EngineVersion, SOCKET_DEFAULT, a_container, bridge_address, version};
-pub use engine::{Engine, Identity, Listing, Twin};
-pub use keys::{KeyRegistry, KeyStore};
-pub use late::engine_with_units;
-pub use registry::{CommandError, Registry};
-pub use rules::survey;
-pub use units::with_units;
-pub use uri::{RegistryUri, RegistryUriError};
-
-use crate::hint;
-use crate::model::registration::{Compat, Drain};
-use crate::tasks::Spawner;
-use reconcile::Reconciler;
+pub use self::consul::Consul;
+pub use self::consul_keys::ConsulKeys;
+#[cfg(any(test, feature = "testing"))]
+pub use self::docker::fuzz;
+pub use self::docker::{DockerEngine, EngineVersion, SOCKET_DEFAULT, a_container, bridge_address, version};
+pub use self::engine::{Engine, Identity, Listing, Twin};
+pub use self::keys::{KeyRegistry, KeyStore};
+pub use self::late::engine_with_units;
+use self::reconcile::Reconciler;
+pub use self::registry::{CommandError, Registry};
+pub use self::rules::survey;
+pub use self::units::with_units;
+pub use self::uri::{RegistryUri, RegistryUriError};
 
 /// Interval for reading the agent's services without an event. If an agent loses its state, its services are missing
 /// for at most this time.

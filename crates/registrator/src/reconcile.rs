@@ -7,6 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_model::registration::address::is_loopback;
+use corediscover_model::registration::diff::taken;
+use corediscover_model::registration::service::META_OWNER;
+use corediscover_model::registration::{
+    Command, Ownership, Registered, Remark, Rules, Service, Wanted, diff, naming,
+};
 use tokio::time::Instant;
 
 use super::engine::{Engine, Identity, Listing};
@@ -14,12 +20,6 @@ use super::refusals::Refusals;
 use super::registry::{CommandError, Registry};
 use super::rules::{machine_address, rules};
 use super::{Deregister, READ_AFRESH_INTERVAL, Settings, told};
-use crate::model::registration::address::is_loopback;
-use crate::model::registration::diff::taken;
-use crate::model::registration::service::META_OWNER;
-use crate::model::registration::{
-    Command, Ownership, Registered, Remark, Rules, Service, Wanted, diff, naming,
-};
 
 /// Interval for repeating the state of a HEALTHCHECK to the agent, where it expires after five minutes.
 const HEALTH_REPEAT_INTERVAL: Duration = Duration::from_mins(1);

@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use corediscover_model::registration::{Command, Service};
 use tokio::time::Instant;
-
-use crate::model::registration::{Command, Service};
 
 /// After this time a refused command is sent again all the same: the registry may have changed unnoticed, in a short restart.
 const TRY_AGAIN_INTERVAL: Duration = Duration::from_mins(10);

@@ -1,8 +1,7 @@
 //! The interface of a service registry.
 
 use async_trait::async_trait;
-
-use crate::model::registration::{Command, Registered};
+use corediscover_model::registration::{Command, Registered};
 
 /// A registry of services.
 #[async_trait]

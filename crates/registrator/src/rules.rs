@@ -2,11 +2,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use corediscover_host::names;
+use corediscover_model::registration::{Rules, Survey};
+
 use super::Settings;
 use super::engine::{Engine, Identity};
 use super::registry::Registry;
-use crate::host::names;
-use crate::model::registration::{Rules, Survey};
 
 /// The rules without this machine's address, which may change.
 pub(super) fn rules(settings: &Settings, identity: &Identity) -> Rules {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use corediscover_model::registration::service::{META_HOSTNAME, META_OWNER};
+use corediscover_model::registration::{Binding, Command, Facts, Registered, RegisteredService};
 use parking_lot::Mutex;
 
 use super::reconcile::Reconciler;
 use super::{CommandError, Identity, Registry, Settings, Twin, connect, survey};
-use crate::model::registration::service::{META_HOSTNAME, META_OWNER};
-use crate::model::registration::{Binding, Command, Facts, Registered, RegisteredService};
 
 /// A registry that carries out registrations and removals.
 #[derive(Default)]

@@ -9,16 +9,16 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
+use corediscover_host::unit_files::{FOLDERS, UnitFile, services_with, systemd_runs};
+use corediscover_host::{self as host, program};
+use corediscover_model::registration::{Facts, unit};
+use corediscover_model::unit_file::template_of;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::engine::{Engine, Identity, Listing};
 use super::told;
-use crate::host::unit_files::{FOLDERS, UnitFile, services_with, systemd_runs};
-use crate::host::{self, program};
-use crate::model::registration::{Facts, unit};
-use crate::model::unit_file::template_of;
 
 /// The command that lists running services, one a line, with the name as the first word. While a service reads its settings again,
 /// systemd calls it `reloading` or, in later versions, `refreshing`.
@@ -185,9 +185,10 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
+    use corediscover_host::files::{MODE_PUBLIC, write_atomic};
+
     use super::{Engine, Facts, WithUnits, with_processes};
-    use crate::host::files::{MODE_PUBLIC, write_atomic};
-    use crate::registrator::Twin;
+    use crate::Twin;
 
     fn write(folder: &Path, name: &str, text: &str) {
         write_atomic(&folder.join(name), text.as_bytes(), MODE_PUBLIC).unwrap();
@@ -261,7 +262,7 @@ mod tests {
         );
         write(folder, "web.service", "[Service]\nX-Corediscover-Service=web:80\n");
         assert_eq!(listed(&engine).await, "web.service 80/tcp");
-        assert_eq!(engine.identity().await.unwrap().hostname, crate::host::name().unwrap());
+        assert_eq!(engine.identity().await.unwrap().hostname, corediscover_host::name().unwrap());
         assert!(engine.list(false, true).await.unwrap().unanswered.is_some());
         twin.set_down(false);
         assert_eq!(listed(&engine).await, "box , web.service 80/tcp");

@@ -5,11 +5,11 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_host::files::{MODE_PUBLIC, read_if_there, remove_if_there, sync_folder, write_atomic};
+use corediscover_host::hint::WithHint as _;
 
 use super::system::{self, Again};
-use crate::hint::WithHint as _;
-use crate::host::files::{MODE_PUBLIC, read_if_there, remove_if_there, sync_folder, write_atomic};
-use crate::model::resolved::{DELEGATE, UNSETTLED};
+use crate::model::{DELEGATE, UNSETTLED};
 
 /// Mode of folders that every user may read.
 const MODE_PUBLIC_FOLDER: u32 = 0o755;
@@ -162,8 +162,9 @@ fn beside(path: &Path) -> PathBuf {
 mod tests {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 
+    use corediscover_host::files::{MODE_PUBLIC, write_atomic};
+
     use super::set;
-    use crate::host::files::{MODE_PUBLIC, write_atomic};
 
     #[test]
     fn a_changed_file_keeps_its_location_owner_and_mode() {

@@ -5,17 +5,17 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::files::read_if_there;
+use corediscover_host::hint::{WithHint as _, causes, fault};
+use corediscover_host::{self as host, interfaces};
 
 use super::changes::{self, Changes};
 use super::system;
-use crate::hint::{WithHint as _, causes, fault};
-use crate::host::files::read_if_there;
-use crate::host::{self, interfaces};
-use crate::model::resolved::docker::{
+use crate::model::docker::{
     BRIDGE_ADDRESS, DAEMON_FILE, START_FLAG, TOLD, UNREAD, bridge, is_all_ours, start_of, with_server,
     without_server,
 };
-use crate::model::resolved::{LINK_ADDRESS, bridge as chosen};
+use crate::model::{LINK_ADDRESS, bridge as chosen};
 
 /// The systemd unit of Docker.
 const DOCKER: &str = "docker.service";

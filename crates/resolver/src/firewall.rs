@@ -6,16 +6,16 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use anyhow::Context as _;
+use corediscover_host::files::read_if_there;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::interfaces;
 
 use super::docker::BRIDGE;
 use super::network::Network;
 use super::{probe, system};
-use crate::hint::{WithHint as _, fault};
-use crate::host::files::read_if_there;
-use crate::host::interfaces;
-use crate::model::resolved::bridge::highest_hosts;
-use crate::model::resolved::firewall::{BRIDGE_PREFIX, Firewall, LIST_CHAINS};
-use crate::model::resolved::{LINK_ADDRESS, STANDARD_PORT};
+use crate::model::bridge::highest_hosts;
+use crate::model::firewall::{BRIDGE_PREFIX, Firewall, LIST_CHAINS};
+use crate::model::{LINK_ADDRESS, STANDARD_PORT};
 
 /// File in which ufw records whether it is enabled.
 const UFW: &str = "/etc/ufw/ufw.conf";

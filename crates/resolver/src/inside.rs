@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail};
 
 use super::network::Network;
 use super::state::{Lookup, ask};
-use crate::model::resolved::{LINK_ADDRESS, STANDARD_PORT};
+use crate::model::{LINK_ADDRESS, STANDARD_PORT};
 
 /// Result of a query inside a container.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,6 +8,7 @@ mod docker;
 mod firewall;
 mod inside;
 mod link;
+pub mod model;
 mod network;
 mod probe;
 mod state;
@@ -17,18 +18,17 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::Context as _;
+use corediscover_host::files::read_if_there;
+use corediscover_host::hint::{WithHint as _, causes, fault};
 
-use crate::hint::{WithHint as _, causes, fault};
-use crate::host::files::read_if_there;
-use crate::model::resolved::{
+use self::changes::Changes;
+pub use self::docker::{Restart, check_bridge};
+pub use self::firewall::firewall;
+pub use self::inside::{Asked, ask_inside};
+pub use self::state::{Lookup, Status, status};
+use crate::model::{
     CONTAINERS, CONTAINERS_SINCE, DELEGATE, DROP_IN, LINK, LINK_ADDRESS, Mode, Target, containers,
 };
-use changes::Changes;
-
-pub use docker::{Restart, check_bridge};
-pub use firewall::firewall;
-pub use inside::{Asked, ask_inside};
-pub use state::{Lookup, Status, status};
 
 /// The desired configuration.
 #[derive(Debug, Clone)]

@@ -2,13 +2,13 @@
 //! settings for it.
 
 use anyhow::{Context as _, bail};
+use corediscover_host::hint::fault;
+use corediscover_host::interfaces;
 use nix::net::if_::if_nametoindex;
 
 use super::changes::{self, Changes};
 use super::system;
-use crate::hint::fault;
-use crate::host::interfaces;
-use crate::model::resolved::{LINK, LINK_ADDRESS, Target, UNMANAGED, machine_wide, unmanaged};
+use crate::model::{LINK, LINK_ADDRESS, Target, UNMANAGED, machine_wide, unmanaged};
 
 /// Further settings of the link: it must not get queries for other names, and the agent supports none of these
 /// protocols. If the machine requires DNSSEC or TLS globally, queries to the agent would otherwise fail.

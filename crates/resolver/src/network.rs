@@ -5,10 +5,9 @@ use std::os::fd::AsFd as _;
 use std::path::Path;
 
 use anyhow::Context as _;
+use corediscover_host::hint::WithHint as _;
 use nix::sched::{CloneFlags, unshare};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-
-use crate::hint::WithHint as _;
 
 /// The network namespace of the current thread.
 const OWN: &str = "/proc/thread-self/ns/net";

@@ -4,9 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-
-use crate::model::dns::wire::{HEADER_BYTES, MESSAGE_BYTES_MAX, encode_query};
-use crate::model::dns::{Name, RecordType};
+use corediscover_model::dns::wire::{HEADER_BYTES, MESSAGE_BYTES_MAX, encode_query};
+use corediscover_model::dns::{Name, RecordType};
 
 /// Timeout of one attempt; the server is on this machine.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
@@ -75,9 +74,10 @@ fn ask_once(server: SocketAddr, any: IpAddr, question: &[u8]) -> std::io::Result
 mod tests {
     use std::net::UdpSocket;
 
+    use corediscover_model::dns::RecordType;
+    use corediscover_model::dns::wire::question_end;
+
     use super::{Answered, ask};
-    use crate::model::dns::RecordType;
-    use crate::model::dns::wire::question_end;
 
     #[test]
     fn a_name_with_an_ipv6_address_only_is_found() {

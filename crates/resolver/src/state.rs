@@ -3,11 +3,12 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
+use corediscover_host::files::read_if_there;
+use corediscover_host::hint::causes;
+use corediscover_model::dns::Rcode;
+
 use super::{docker, link, probe, system};
-use crate::hint::causes;
-use crate::host::files::read_if_there;
-use crate::model::dns::Rcode;
-use crate::model::resolved::{
+use crate::model::{
     CONTAINERS, DELEGATE, DROP_IN, LINK, LINK_ADDRESS, Mode, STANDARD_PORT, Target, container_addresses,
 };
 

@@ -5,10 +5,10 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use corediscover_host as host;
+use corediscover_host::hint::{WithHint as _, fault};
 
-use crate::hint::{WithHint as _, fault};
-use crate::host;
-use crate::model::resolved::{self, RESOLVER};
+use crate::model::{self as resolved, RESOLVER};
 
 /// Runs a program and returns its output.
 ///

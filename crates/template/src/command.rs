@@ -6,12 +6,11 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use corediscover_host::handler::{self, GRACE, Handler, Line, Signals};
+use corediscover_model::glob::glob;
+use corediscover_model::shell::quote;
 use rustix::process::Signal;
 use tokio::time::timeout;
-
-use crate::host::handler::{self, GRACE, Handler, Line, Signals};
-use crate::model::glob::glob;
-use crate::model::shell::quote;
 
 /// What stands for a file's path in the command that checks it.
 pub const PATH_PLACE: &str = "%s";

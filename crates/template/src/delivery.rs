@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use anyhow::Context as _;
+use corediscover_host::hint::causes;
+use corediscover_model::diff::unified;
 
 use super::file::{Draft, FileSettings, Present, write_to_stream};
 use super::settings::{Preview, TemplateSettings};
-use crate::hint::causes;
-use crate::model::diff::unified;
-use crate::model::template::{FileToWrite, Rendered};
+use crate::model::{FileToWrite, Rendered};
 
 /// Why a file has not changed.
 #[derive(Debug)]

@@ -6,11 +6,10 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-
-use crate::hint::{advise, fault};
-use crate::host::accounts;
-use crate::host::disk::{Disk as _, HostDisk};
-use crate::host::files::{MODE_PRIVATE, MODE_PUBLIC, remove_if_there, sync_folder};
+use corediscover_host::accounts;
+use corediscover_host::disk::{Disk as _, HostDisk};
+use corediscover_host::files::{MODE_PRIVATE, MODE_PUBLIC, remove_if_there, sync_folder};
+use corediscover_host::hint::{advise, fault};
 
 /// Permissions of folders that are created for a file.
 const FOLDER_MODE: u32 = 0o755;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use corediscover_client::{Client, ClientError};
+use corediscover_host::hint::{advise, causes, fault};
 use tokio::sync::mpsc;
 
 use super::settings::Asking;
-use crate::client::{Client, ClientError};
-use crate::hint::{advise, causes, fault};
-use crate::model::template::{Answer, Question};
+use crate::model::{Answer, Question};
 
 /// How often a file is looked at.
 const FILE_INTERVAL: Duration = Duration::from_secs(1);
@@ -200,14 +200,14 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use corediscover_client::{Address, Client};
+    use corediscover_host::files::{MODE_PUBLIC, write_atomic};
+    use corediscover_model::acl::Secret;
     use tokio::sync::mpsc;
 
     use super::{Follower, Heard, NO_LEADER, POLL_INTERVAL};
-    use crate::client::{Address, Client};
-    use crate::host::files::{MODE_PUBLIC, write_atomic};
-    use crate::model::acl::Secret;
-    use crate::model::template::{Question, Scope};
-    use crate::render::settings::{Asking, Retry};
+    use crate::model::{Question, Scope};
+    use crate::settings::{Asking, Retry};
 
     fn follower(question: Question, retry: Retry) -> Follower {
         let client = Client::new(Address::default(), Secret::default()).unwrap();

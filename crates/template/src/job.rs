@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, advise};
 
 use super::quiet::{Quiet, Wait};
 use super::settings::{Retry, Source, TemplateSettings};
 use super::world::World;
-use crate::hint::{WithHint as _, advise};
-use crate::model::template::{Facts as _, Language, Phase, Question, Rendered, Template, TemplateError};
+use crate::model::{Facts as _, Language, Phase, Question, Rendered, Template, TemplateError};
 
 /// How long a template waits before the log says for what.
 const REMINDER: Duration = Duration::from_secs(5);
@@ -167,9 +167,9 @@ mod tests {
     use std::time::Instant;
 
     use super::{Job, Run, World};
-    use crate::model::template::{Options, Question, Scope};
-    use crate::render::file::FileSettings;
-    use crate::render::settings::{Source, TemplateSettings};
+    use crate::file::FileSettings;
+    use crate::model::{Options, Question, Scope};
+    use crate::settings::{Source, TemplateSettings};
 
     #[test]
     fn a_template_that_fails_runs_again_when_the_value_is_corrected() {

@@ -3,15 +3,15 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use corediscover_client::Client;
+use corediscover_host::descriptors;
+use corediscover_host::tasks::Spawner;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::follower::{Follower, News};
 use super::settings::Asking;
-use crate::client::Client;
-use crate::host::descriptors;
-use crate::model::template::Question;
-use crate::tasks::Spawner;
+use crate::model::Question;
 
 /// News that wait for the renderer; beyond this, followers wait.
 const NEWS_WAITING_MAX: usize = 256;

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use corediscover_client::Client;
+use corediscover_host::hint::causes;
+use corediscover_host::tasks::Spawner;
 use tokio::sync::{Mutex, watch};
 
 use super::command::Command;
@@ -12,10 +15,7 @@ use super::job::{Job, Run, explained};
 use super::questions::Questions;
 use super::settings::Settings;
 use super::world::World;
-use crate::client::Client;
-use crate::hint::causes;
-use crate::model::template::Rendered;
-use crate::tasks::Spawner;
+use crate::model::Rendered;
 
 /// Longest sleep when nothing is due.
 const IDLE: Duration = Duration::from_hours(1);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::command::Command;
 use super::file::FileSettings;
 use super::quiet::Wait;
-use crate::model::template::Options;
+use crate::model::Options;
 
 /// Everything that a renderer does.
 #[derive(Debug, Clone, Default)]

@@ -5,15 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::hint::causes;
+use corediscover_host::{self as host, handler};
+use corediscover_model::address;
 use jiff::Timestamp;
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 
-use crate::hint::causes;
-use crate::host::{self, handler};
-use crate::model::address;
-use crate::model::template::{Answer, Facts, Question};
+use crate::model::{Answer, Facts, Question};
 
 /// Longest time that a program of `plugin` may take (consul-template's).
 const PLUGIN_TIME_MAX: Duration = Duration::from_secs(30);
@@ -86,7 +86,7 @@ async fn run(program: &str, arguments: &[String]) -> Result<Vec<u8>, String> {
 #[cfg(test)]
 mod tests {
     use super::World;
-    use crate::model::template::Facts as _;
+    use crate::model::Facts as _;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn plugins_run_with_their_arguments_and_tell_how_they_failed() {

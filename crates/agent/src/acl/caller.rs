@@ -3,10 +3,11 @@
 use std::fmt;
 use std::sync::Arc;
 
+use corediscover_model::acl::{ANONYMOUS, Access, Permissions, Resource, Secret};
+use corediscover_model::catalog::{Extent, Visible};
+
 use super::known::Known;
-use crate::agent::handle::Replica;
-use crate::model::acl::{ANONYMOUS, Access, Permissions, Resource, Secret};
-use crate::model::catalog::{Extent, Visible};
+use crate::handle::Replica;
 
 /// Who sends a request. By default that is somebody who may do nothing.
 #[derive(Clone)]

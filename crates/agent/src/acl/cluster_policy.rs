@@ -6,18 +6,18 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use corediscover_host::runtime;
+use corediscover_model::acl::{Announcement, Enforcement, TAG_ACL_POLICY};
+use corediscover_model::catalog::Listed as _;
+use corediscover_model::catalog::tables::acl::AclEnforcement;
+use corediscover_model::membership::{MemberList, MemberStatus};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::policy_file::PolicyFile;
 use super::{Acl, Denied, Inner};
-use crate::agent::handle::{ReadMode, Topic};
-use crate::host::runtime;
-use crate::model::acl::{Announcement, Enforcement, TAG_ACL_POLICY};
-use crate::model::catalog::Listed as _;
-use crate::model::catalog::tables::acl::AclEnforcement;
-use crate::model::membership::{MemberList, MemberStatus};
+use crate::handle::{ReadMode, Topic};
 
 /// How long a request waits for the policy: as long as it would wait for a leader (Consul's `rpc_hold_timeout`).
 const HOLD: Duration = Duration::from_secs(7);

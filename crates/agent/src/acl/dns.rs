@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use corediscover_model::catalog::{Catalog, Extent, Visible};
 
 use super::known::Sights;
-use crate::agent::handle::Replica;
-use crate::model::catalog::{Catalog, Extent, Visible};
+use crate::handle::Replica;
 
 /// What DNS may see.
 pub struct DnsSight {

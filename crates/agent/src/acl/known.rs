@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use corediscover_model::acl::{Identity, Permissions, SecretHash};
+use corediscover_model::catalog::{Extent, Visible};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::caller::Denied;
-use crate::agent::handle::Replica;
-use crate::model::acl::{Identity, Permissions, SecretHash};
-use crate::model::catalog::{Extent, Visible};
+use crate::handle::Replica;
 
 /// Most tokens in one generation; two are kept.
 const TOKENS_MAX: usize = 4096;

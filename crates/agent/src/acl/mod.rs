@@ -21,23 +21,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use corediscover_host::runtime;
+use corediscover_model::acl::{Enforcement, Level, Secret, Settings};
+use corediscover_model::catalog::tables::acl::AclEnforcement;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+pub use self::caller::{Caller, Denied};
 use self::cluster_policy::State;
+pub use self::dns::{DnsSight, Seen};
 use self::known::{Cache, Known};
+pub use self::policy_file::PolicyFile;
 use self::store::Store;
 use self::tokens::OwnTokens;
-use crate::agent::handle::{Consensus, Replica};
-use crate::host::runtime;
-use crate::model::acl::{Enforcement, Level, Secret, Settings};
-use crate::model::catalog::tables::acl::AclEnforcement;
-
-pub use caller::{Caller, Denied};
-pub use dns::{DnsSight, Seen};
-pub use policy_file::PolicyFile;
-pub use tokens::TokenKind;
-pub use upkeep::begun;
+pub use self::tokens::TokenKind;
+pub use self::upkeep::begun;
+use crate::handle::{Consensus, Replica};
 
 /// The ACLs of an agent. Cheap to clone; by default there are none, and everybody may do everything.
 #[derive(Clone, Default)]

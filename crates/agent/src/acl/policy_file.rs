@@ -2,13 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use corediscover_host::data_dir::has_cluster_state;
+use corediscover_host::disk::HostDisk;
+use corediscover_host::files::{MODE_PRIVATE, read_if_there, write_atomic};
+use corediscover_host::versioned::{Format, VersionedError};
+use corediscover_model::acl::Enforcement;
 use serde::{Deserialize, Serialize};
-
-use crate::host::data_dir::has_cluster_state;
-use crate::host::disk::HostDisk;
-use crate::host::files::{MODE_PRIVATE, read_if_there, write_atomic};
-use crate::host::versioned::{Format, VersionedError};
-use crate::model::acl::Enforcement;
 
 const FILE: &str = "acl-policy.json";
 const FORMAT: Format = Format::new(1);

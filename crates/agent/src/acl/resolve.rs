@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::platform::{HostPlatform, Platform as _};
+use corediscover_model::acl::{
+    Access, DefaultPolicy, DownPolicy, Identity, Kind, Permissions, Rules, Secret, SecretHash, WhoIs,
+};
+use corediscover_model::catalog::ServerQuery;
+use corediscover_model::catalog::tables::acl::{AclPolicies, AclRoles, AclTokens};
 use tokio::time::timeout;
 
 use super::Inner;
 use super::caller::{Caller, Denied};
 use super::known::Known;
 use super::tokens::TokenKind;
-use crate::agent::handle::{NoLeader, ReadMode, ServerRead};
-use crate::host::platform::{HostPlatform, Platform as _};
-use crate::model::acl::{
-    Access, DefaultPolicy, DownPolicy, Identity, Kind, Permissions, Rules, Secret, SecretHash, WhoIs,
-};
-use crate::model::catalog::ServerQuery;
-use crate::model::catalog::tables::acl::{AclPolicies, AclRoles, AclTokens};
+use crate::handle::{NoLeader, ReadMode, ServerRead};
 
 /// How long a request waits for a server where an earlier answer can do.
 pub(super) const ANSWER_WAIT: Duration = Duration::from_millis(500);

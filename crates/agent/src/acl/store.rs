@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_host::files::{MODE_PRIVATE, read_if_there, write_atomic};
+use corediscover_host::versioned::Format;
+use corediscover_model::acl::{Identity, Secret, SecretHash};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::tokens::TokenKind;
-use crate::host::files::{MODE_PRIVATE, read_if_there, write_atomic};
-use crate::host::versioned::Format;
-use crate::model::acl::{Identity, Secret, SecretHash};
 
 /// The file in the data directory.
 const FILE: &str = "acl.json";

@@ -6,19 +6,21 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use corediscover_model::acl::{Access, DefaultPolicy, DownPolicy, Resource, Secret, Settings, Tokens};
+use corediscover_model::catalog::tables::acl::{
+    AclPolicyCommand, AclTokenCommand, Grants, Link, Policy, Token,
+};
+use corediscover_model::catalog::{
+    Catalog, Command, NodeRegistration, Registration, Reply, ServerAnswer, TableCommand,
+};
 use tokio::time::advance;
 use tokio_util::sync::CancellationToken;
 
 use super::{Acl, Denied, Setup, TokenKind};
-use crate::agent::handle::{
+use crate::handle::{
     Consensus, ConsensusStatus, Freshness, NoLeader, ProposeError, ReadError, ReadMode, Replica, ServerRead,
 };
-use crate::agent::testing::poll;
-use crate::model::acl::{Access, DefaultPolicy, DownPolicy, Resource, Secret, Settings, Tokens};
-use crate::model::catalog::tables::acl::{AclPolicyCommand, AclTokenCommand, Grants, Link, Policy, Token};
-use crate::model::catalog::{
-    Catalog, Command, NodeRegistration, Registration, Reply, ServerAnswer, TableCommand,
-};
+use crate::testing::poll;
 
 const SECRET: &str = "11111111-1111-4111-8111-111111111111";
 const TTL: Duration = Duration::from_secs(30);

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_model::acl::{Secret, Tokens};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
-
-use crate::model::acl::{Secret, Tokens};
 
 /// What a token of the agent is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

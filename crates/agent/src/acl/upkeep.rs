@@ -4,6 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::runtime;
+use corediscover_model::acl::{ANONYMOUS, Identity, Permissions, Secret, SecretHash};
+use corediscover_model::catalog::tables::acl::{AclPolicies, AclQuery, AclRoles, AclTokens};
+use corediscover_model::catalog::tables::prepared_queries::PreparedQueries;
+use corediscover_model::catalog::{Listed as _, ServerQuery};
+use corediscover_model::sync::plan_acl;
 use futures_util::future::select_all;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -15,13 +21,7 @@ use super::known::{Known, Sights};
 use super::resolve::{ANSWER_WAIT, now};
 use super::tokens::TokenKind;
 use super::{Acl, Inner};
-use crate::agent::handle::{ProposeError, ReadMode, Replica, ServerRead, Topic};
-use crate::host::runtime;
-use crate::model::acl::{ANONYMOUS, Identity, Permissions, Secret, SecretHash};
-use crate::model::catalog::tables::acl::{AclPolicies, AclQuery, AclRoles, AclTokens};
-use crate::model::catalog::tables::prepared_queries::PreparedQueries;
-use crate::model::catalog::{Listed as _, ServerQuery};
-use crate::model::sync::plan_acl;
+use crate::handle::{ProposeError, ReadMode, Replica, ServerRead, Topic};
 
 /// The tokens that count for questions over DNS: the first that there is.
 const FOR_DNS: [TokenKind; 2] = [TokenKind::Dns, TokenKind::Default];

@@ -3,10 +3,11 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use corediscover_model::catalog::{Catalog, key_of};
+use corediscover_model::health::alias_result;
+
 use super::Finding;
-use crate::agent::handle::{Replica, Topic};
-use crate::model::catalog::{Catalog, key_of};
-use crate::model::health::alias_result;
+use crate::handle::{Replica, Topic};
 
 /// Tells the health of a service, or of a node if `service` is empty, and then every change of it.
 pub(super) async fn follow(

@@ -6,6 +6,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::names;
+use corediscover_host::tls::{self, Trust};
+use corediscover_model::health::{Failure, ProbeTls, dial_failure};
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -13,9 +16,6 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{AgentTls, system_text};
-use crate::host::names;
-use crate::host::tls::{self, Trust};
-use crate::model::health::{Failure, ProbeTls, dial_failure};
 
 /// The protocol that TLS negotiates for gRPC and for pings.
 const HTTP2: &[u8] = b"h2";

@@ -5,13 +5,13 @@ use std::time::Duration;
 use bollard::Docker;
 use bollard::errors::Error;
 use bollard::exec::{CreateExecOptions, StartExecOptions, StartExecResults};
+use corediscover_host::docker_client;
+use corediscover_model::catalog::Status;
+use corediscover_model::health::{Tail, exit_status, timed_out};
 use futures_util::StreamExt as _;
 use tokio::sync::OnceCell;
 
 use super::Finding;
-use crate::host::docker_client;
-use crate::model::catalog::Status;
-use crate::model::health::{Tail, exit_status, timed_out};
 
 const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
 const REQUEST_TIMEOUT_SECONDS: u64 = 120;

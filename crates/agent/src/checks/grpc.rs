@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use corediscover_host::hint::causes;
+use corediscover_model::catalog::Status;
+use corediscover_model::health::ProbeTls;
 use hyper_util::rt::TokioIo;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -11,9 +14,6 @@ use tonic_prost::ProstCodec;
 
 use super::Finding;
 use super::dial::{Dialer, Protocol, Stream, with_host};
-use crate::hint::causes;
-use crate::model::catalog::Status;
-use crate::model::health::ProbeTls;
 
 /// The method that tells the health of a service.
 const CHECK: &str = "/grpc.health.v1.Health/Check";

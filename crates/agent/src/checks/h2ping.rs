@@ -3,12 +3,12 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use corediscover_model::catalog::Status;
+use corediscover_model::health::ProbeTls;
 use h2::{Ping, client};
 
 use super::Finding;
 use super::dial::{Dialer, Protocol, Stream};
-use crate::model::catalog::Status;
-use crate::model::health::ProbeTls;
 
 /// Pings `host:port`.
 pub(super) async fn ask(

@@ -11,6 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::names;
+use corediscover_model::catalog::Status;
+use corediscover_model::health::{self, CheckKind, Failure, Tail, http_answer, http_failure, http_status};
 use reqwest::header::{
     ACCEPT, CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, USER_AGENT,
 };
@@ -20,9 +23,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Finding;
 use super::dial::{Dialer, resolve, tls_failure};
-use crate::host::names;
-use crate::model::catalog::Status;
-use crate::model::health::{self, CheckKind, Failure, Tail, http_answer, http_failure, http_status};
 
 /// Longest chain of redirects (Go's limit).
 const REDIRECTS_MAX: usize = 10;

@@ -22,17 +22,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use corediscover_host::tasks::Spawner;
+use corediscover_host::tls::{Authorities, Identity};
+use corediscover_model::catalog::Status;
+use corediscover_model::health::{CheckKind, Thresholds};
 use imbl::ordmap::DiffItem;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use self::dial::Dialer;
 use self::http::HttpProbes;
-use crate::agent::handle::{ProbeBoard, ProbeOrder, ProbeOrders, Replica};
-use crate::host::tls::{Authorities, Identity};
-use crate::model::catalog::Status;
-use crate::model::health::{CheckKind, Thresholds};
-use crate::tasks::Spawner;
+use crate::handle::{ProbeBoard, ProbeOrder, ProbeOrders, Replica};
 
 /// Part of the open files that checks may use, each one for its socket. Dead machines keep one until its time is over.
 const FILES_PART: u64 = 4;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use corediscover_model::catalog::Status;
+use corediscover_model::health::timed_out;
+
 use super::{Finding, script};
-use crate::model::catalog::Status;
-use crate::model::health::timed_out;
 
 /// More than the longest state.
 const OUTPUT_MAX: usize = 200;
@@ -32,8 +33,9 @@ fn judge(name: &str, state: &str) -> Finding {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_model::catalog::Status;
+
     use super::judge;
-    use crate::model::catalog::Status;
 
     #[test]
     fn a_unit_that_starts_or_stops_warns() {

@@ -6,14 +6,14 @@ use std::io::{ErrorKind, Read as _};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use corediscover_host::handler::{self, GRACE, Handler, Line};
+use corediscover_model::catalog::Status;
+use corediscover_model::health::{Tail, exit_status, timed_out};
 use rustix::process::Signal;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe::Receiver;
 
 use super::{Finding, system_text};
-use crate::host::handler::{self, GRACE, Handler, Line};
-use crate::model::catalog::Status;
-use crate::model::health::{Tail, exit_status, timed_out};
 
 /// Bytes of output that are read at once.
 const PART_BYTES: usize = 4096;

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use corediscover_model::catalog::Status;
+use corediscover_model::health::{ProbeTls, connected};
+
 use super::Finding;
 use super::dial::{Dialer, Protocol};
-use crate::model::catalog::Status;
-use crate::model::health::{ProbeTls, connected};
 
 /// Connects to `host:port`.
 pub(super) async fn ask(

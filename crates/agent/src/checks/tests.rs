@@ -5,6 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
+use corediscover_host::runtime;
+use corediscover_host::tasks::{Spawner, Tasks};
+use corediscover_host::tls::{self, Authorities, Authority, Identity, Issued, Requirements, Wanted};
+use corediscover_model::catalog::Status;
+use corediscover_model::health::{CheckDefinition, CheckKind};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -14,14 +20,8 @@ use tokio_rustls::TlsAcceptor;
 use super::dial::Dialer;
 use super::http::HttpProbes;
 use super::{AgentTls, Connectors, Finding, script, tcp, udp};
-use crate::agent::handle::{ProbeBoard, ProbeOrder, ProbeOrders, Replica};
-use crate::agent::testing::poll;
-use crate::host::files::{MODE_PRIVATE, write_atomic};
-use crate::host::runtime;
-use crate::host::tls::{self, Authorities, Authority, Identity, Issued, Requirements, Wanted};
-use crate::model::catalog::Status;
-use crate::model::health::{CheckDefinition, CheckKind};
-use crate::tasks::{Spawner, Tasks};
+use crate::handle::{ProbeBoard, ProbeOrder, ProbeOrders, Replica};
+use crate::testing::poll;
 
 /// Checks to run, set by the test, and the results received.
 struct Board {

@@ -4,13 +4,13 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use corediscover_model::catalog::Status;
+use corediscover_model::health::{Failure, connected, dial_failure};
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout_at};
 
 use super::Finding;
 use super::dial::{failure, resolve};
-use crate::model::catalog::Status;
-use crate::model::health::{Failure, connected, dial_failure};
 
 /// Sends to `host:port`, and waits for an answer.
 pub(super) async fn ask(address: &str, timeout: Duration) -> Finding {
@@ -58,8 +58,9 @@ fn refused(address: &str, failure: &Failure) -> String {
 mod tests {
     use std::time::Duration;
 
+    use corediscover_model::catalog::Status;
+
     use super::ask_found;
-    use crate::model::catalog::Status;
 
     #[tokio::test(start_paused = true)]
     async fn a_name_that_is_not_found_in_time_is_critical() {

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use corediscover_model::acl::{self, DefaultPolicy, DownPolicy, Secret, Tokens};
+
 use super::item::{Converted, Item};
-use crate::model::acl::{self, DefaultPolicy, DownPolicy, Secret, Tokens};
 
 const DEFAULT_POLICIES: [(&str, DefaultPolicy); 2] =
     [("allow", DefaultPolicy::Allow), ("deny", DefaultPolicy::Deny)];
@@ -148,13 +149,14 @@ fn choice<T: Copy>(text: Option<String>, choices: &[(&str, T)]) -> Converted<Opt
 mod tests {
     use std::time::Duration;
 
-    use crate::agent::config::{Dialect, Fragment, Settings, parse_file};
-    use crate::model::acl::{self, DefaultPolicy, DownPolicy, Secret, Tokens};
+    use corediscover_model::acl::{self, DefaultPolicy, DownPolicy, Secret, Tokens};
+
+    use crate::config::{Dialect, Fragment, Settings, parse_file};
 
     fn acl(dialect: Dialect, text: &str) -> Result<super::Acl, String> {
         let flags = Fragment { dev: Some(true), ..Fragment::default() };
         let read = || Settings::check(parse_file("a", dialect, text)?.merge(flags), "m1");
-        read().map(|settings| settings.acl).map_err(|error| crate::hint::answer(&error))
+        read().map(|settings| settings.acl).map_err(|error| corediscover_host::hint::answer(&error))
     }
 
     #[test]

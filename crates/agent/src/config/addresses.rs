@@ -6,15 +6,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
-
-use super::HttpAddress;
-use super::fragment::Fragment;
-use crate::hint::{WithHint as _, fault};
-use crate::host::address;
-use crate::model::address::{
+use corediscover_host::address;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_model::address::{
     AddressSource, Choice, Facts, Refusal, choose, choose_default, choose_public_v6, is_container_interface,
     template,
 };
+
+use super::HttpAddress;
+use super::fragment::Fragment;
 
 /// All addresses of an agent.
 pub(super) struct Addresses {

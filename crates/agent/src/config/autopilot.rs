@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::hint::WithHint as _;
+use corediscover_model::catalog::Autopilot;
 
 use super::item::{Converted, Item};
-use crate::hint::WithHint as _;
-use crate::model::catalog::Autopilot;
 
 /// The keys from one source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -91,8 +91,9 @@ fn count(key: &str, number: Option<i64>, default: u64) -> anyhow::Result<u64> {
 
 #[cfg(test)]
 mod tests {
-    use crate::agent::config::{Dialect, parse_file};
-    use crate::model::catalog::Autopilot;
+    use corediscover_model::catalog::Autopilot;
+
+    use crate::config::{Dialect, parse_file};
 
     #[test]
     fn the_keys_of_autopilot_are_the_settings_that_a_cluster_begins_with() {

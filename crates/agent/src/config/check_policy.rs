@@ -1,10 +1,10 @@
 //! What the configuration says about all checks.
 
 use anyhow::Context as _;
+use corediscover_host::hint::fault;
+use corediscover_model::health::OUTPUT_BYTES_MAX;
 
 use super::fragment::Fragment;
-use crate::hint::fault;
-use crate::model::health::OUTPUT_BYTES_MAX;
 
 /// What the configuration says about all checks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,7 +57,7 @@ mod tests {
     fn policy(text: &str) -> Result<CheckPolicy, String> {
         let flags = Fragment { dev: Some(true), ..Fragment::default() };
         let read = || Settings::check(parse_file("up.json", Dialect::Json, text)?.merge(flags), "m1");
-        read().map(|settings| settings.check_policy).map_err(|error| crate::hint::answer(&error))
+        read().map(|settings| settings.check_policy).map_err(|error| corediscover_host::hint::answer(&error))
     }
 
     #[test]

@@ -5,17 +5,17 @@
 
 use std::fmt::Display;
 
+use corediscover_host::hint::WithHint as _;
+use corediscover_model::api::check_definition::CHECK;
+use corediscover_model::api::fields::Table;
+use corediscover_model::api::mesh::{LOCALITY, PROXY, UPSTREAM, asks_for_mesh};
+use corediscover_model::api::service_definition::{ADDRESS, SERVICE, WEIGHTS};
+use corediscover_model::api::{ApiError, decode_check, decode_service};
+use corediscover_model::duration;
+use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
 use serde_json::{Map, Value};
 
 use super::item::{Converted, Item};
-use crate::hint::WithHint as _;
-use crate::model::api::check_definition::CHECK;
-use crate::model::api::fields::Table;
-use crate::model::api::mesh::{LOCALITY, PROXY, UPSTREAM, asks_for_mesh};
-use crate::model::api::service_definition::{ADDRESS, SERVICE, WEIGHTS};
-use crate::model::api::{ApiError, decode_check, decode_service};
-use crate::model::duration;
-use crate::model::sync::{CheckRegistration, ServiceRegistration};
 
 /// What a definition defines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

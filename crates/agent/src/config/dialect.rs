@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
+use corediscover_host::hint::WithHint as _;
+use corediscover_model::hcl;
+use corediscover_model::lines::Lines;
 use serde_json::{Map, Value};
 
 use super::json::{self, Repeated};
-use crate::hint::WithHint as _;
-use crate::model::hcl;
-use crate::model::lines::Lines;
 
 /// The language of a configuration file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

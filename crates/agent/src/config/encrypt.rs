@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_model::key_ring::{ClusterKey, WrongKey};
 
 use super::item::{Converted, Item};
-use crate::hint::{WithHint as _, fault};
-use crate::model::key_ring::{ClusterKey, WrongKey};
 
 const ADVICE: &str = "`corediscover keygen` makes a key";
 /// Bits of a file's mode that let others read it.
@@ -139,16 +139,17 @@ mod tests {
     use std::fs::Permissions;
     use std::os::unix::fs::PermissionsExt as _;
 
+    use corediscover_host::files::write_atomic;
+
     use super::Encrypt;
-    use crate::agent::config::{Dialect, Fragment, Settings, parse_file};
-    use crate::host::files::write_atomic;
+    use crate::config::{Dialect, Fragment, Settings, parse_file};
 
     const KEY: &str = "AAECAwQFBgcICQoLDA0ODw==";
 
     fn settings(text: &str) -> Result<Settings, String> {
         let flags = Fragment { dev: Some(true), ..Fragment::default() };
         let read = || Settings::check(parse_file("a", Dialect::Json, text)?.merge(flags), "m1");
-        read().map_err(|error| crate::hint::answer(&error))
+        read().map_err(|error| corediscover_host::hint::answer(&error))
     }
 
     #[test]

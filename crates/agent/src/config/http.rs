@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::unix_socket::Rights;
+use corediscover_model::address::networks::Network;
+
 use super::item::{Converted, Item};
-use crate::hint::WithHint as _;
-use crate::host::unix_socket::Rights;
-use crate::model::address::networks::Network;
 
 /// The keys from one source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

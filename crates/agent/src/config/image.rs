@@ -5,13 +5,13 @@ use std::env::{self, VarError};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
+use corediscover_host::hint::fault;
+use corediscover_host::interfaces;
 
 use super::dialect::Dialect;
 use super::file::parse_file;
 use super::fragment::Fragment;
 use super::paths::{files_of, read_entry, read_paths};
-use crate::hint::fault;
-use crate::host::interfaces;
 
 /// Our image sets this variable. Elsewhere the variables below have no effect, as with Consul's binary.
 const IN_IMAGE: &str = "COREDISCOVER_IN_IMAGE";
@@ -24,7 +24,7 @@ const OWN_DATA: &str = "/data";
 const STATE: [&str; 4] = ["agent.lock", "peers.json", "raft", "replica"];
 
 /// The settings that a container was given in the way of Consul's image.
-pub(crate) struct ConsulImage {
+pub struct ConsulImage {
     config_dir: Option<PathBuf>,
     data_dir: Option<PathBuf>,
     local_config: Option<String>,
@@ -32,7 +32,7 @@ pub(crate) struct ConsulImage {
 
 impl ConsulImage {
     /// Returns `None` outside of our image.
-    pub(crate) fn detect() -> anyhow::Result<Option<Self>> {
+    pub fn detect() -> anyhow::Result<Option<Self>> {
         if variable(IN_IMAGE)?.is_none() {
             return Ok(None);
         }
@@ -45,7 +45,7 @@ impl ConsulImage {
 
     /// Reads the configuration. Later sources override earlier ones: `/config`, Consul's directory, the other `paths`, `hcl`,
     /// and then what Consul's entrypoint passes as flags. `has_data_flag` is true if `-data-dir` was given.
-    pub(crate) fn read(
+    pub fn read(
         &self,
         paths: &[PathBuf],
         dialect: Option<Dialect>,

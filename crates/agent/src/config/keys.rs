@@ -4,11 +4,9 @@
 //! of its own, such as `ports`, has a row for each of its keys.
 
 use Support::{NoEffect, NotSupported, Protects, Works};
-
-use crate::model::configuration::table::{self, Keys};
-
-pub(super) use crate::model::configuration::table::Row;
-pub use crate::model::configuration::table::Support;
+pub(super) use corediscover_model::configuration::table::Row;
+pub use corediscover_model::configuration::table::Support;
+use corediscover_model::configuration::table::{self, Keys};
 
 const ONE_DATACENTER: &str = "there is one datacenter";
 const NO_AUTOMATIC_CERTIFICATES: &str =

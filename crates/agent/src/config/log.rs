@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::log::{Facility, FileSettings, Outputs};
+
 use super::item::{Converted, Item};
-use crate::hint::WithHint as _;
-use crate::host::log::{Facility, FileSettings, Outputs};
 
 /// Consul's `log_rotate_duration`.
 const AGE_MAX: Duration = Duration::from_hours(24);

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
+use corediscover_host::files;
+use corediscover_model::installation::TEMPLATES_FOLDER;
 
 use super::dialect::Dialect;
 use super::file::parse_file;
 use super::fragment::Fragment;
-use crate::host::files;
-use crate::model::installation::TEMPLATES_FOLDER;
 
 /// Largest configuration file in bytes; guards against a wrong path, such as a log or a device.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;

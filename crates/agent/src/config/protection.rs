@@ -8,15 +8,16 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 
+use corediscover_host::data_dir::has_cluster_state;
+use corediscover_host::disk::HostDisk;
+use corediscover_host::files::{self, MODE_PRIVATE};
+use corediscover_host::hint::fault;
+use corediscover_model::acl::{Announcement, Enforcement};
+use corediscover_model::election::INCARNATION_FILE;
+
 use super::Settings;
 use super::fragment::Protection;
 use super::keys::{KEYS, Support};
-use crate::hint::fault;
-use crate::host::data_dir::has_cluster_state;
-use crate::host::disk::HostDisk;
-use crate::host::files::{self, MODE_PRIVATE};
-use crate::model::acl::{Announcement, Enforcement};
-use crate::model::election::INCARNATION_FILE;
 
 /// File in the data directory with [`REQUIRED`] or [`IGNORED`].
 pub const PROTECTION_FILE: &str = "protection";

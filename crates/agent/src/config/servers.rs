@@ -4,12 +4,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::bail;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::tasks::StopRequest;
+use corediscover_host::{interfaces, names};
+use corediscover_model::sync::servers::{Mode, SERVERS_MAX};
 
 use super::Settings;
-use crate::hint::{WithHint as _, fault};
-use crate::host::{interfaces, names};
-use crate::model::sync::servers::{Mode, SERVERS_MAX};
-use crate::tasks::StopRequest;
 
 /// How long a server must be dead before it is replaced; long enough for a reboot.
 const REPLACE_AFTER: Duration = Duration::from_secs(30);

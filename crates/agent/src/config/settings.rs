@@ -6,6 +6,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::log::Outputs;
+use corediscover_model::catalog::Autopilot;
+use corediscover_model::names::DOMAIN_BYTES_MAX;
+use corediscover_model::names::{Datacenter, hidden_from_dns};
+use corediscover_model::sync::servers::Mode;
 
 use super::addresses::{Addresses, ip};
 use super::fragment::Fragment;
@@ -13,13 +19,8 @@ use super::protection;
 use super::servers::{birth, is_named, replace_after, replace_mode};
 use super::tls::{Place, Tls};
 use super::{Acl, CheckPolicy, Definition, Encrypt, HttpRules, WatchDefinition};
-use crate::agent::{members, telemetry};
-use crate::hint::{WithHint as _, fault};
-use crate::host::log::Outputs;
-use crate::model::catalog::Autopilot;
-use crate::model::names::DOMAIN_BYTES_MAX;
-use crate::model::names::{Datacenter, hidden_from_dns};
-use crate::model::sync::servers::Mode;
+use crate::formation::members;
+use crate::telemetry;
 
 /// Consul's default ports.
 const PORT_DNS: u16 = 8600;
@@ -409,7 +410,7 @@ fn zone(text: &str) -> anyhow::Result<String> {
     let zone = text.trim_matches('.').to_ascii_lowercase();
     let fits = !zone.is_empty()
         && zone.len() <= DOMAIN_BYTES_MAX
-        && zone.split('.').all(|label| crate::model::names::is_dns_label(&label.replace('_', "-")));
+        && zone.split('.').all(|label| corediscover_model::names::is_dns_label(&label.replace('_', "-")));
     if fits {
         Ok(zone)
     } else {

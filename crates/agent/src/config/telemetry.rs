@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use corediscover_host::hint::fault;
+
 use super::item::{Converted, Item};
-use crate::agent::telemetry::Settings;
-use crate::hint::fault;
+use crate::telemetry::Settings;
 
 /// The keys from one source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

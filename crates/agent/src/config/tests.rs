@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
+
 use super::{Dialect, Fragment, HttpAddress, Settings, parse_file, read_paths};
-use crate::agent::members::PEERS_FILE;
-use crate::host::files::{MODE_PUBLIC, write_atomic};
+use crate::formation::members::PEERS_FILE;
 
 fn valid() -> Fragment {
     Fragment {
@@ -26,7 +27,7 @@ fn defaults_are_consuls() {
     assert_eq!((settings.node_name.as_str(), settings.datacenter.as_str()), ("host", "dc1"));
     assert_eq!((settings.ports.dns, settings.ports.http), (Some(8600), Some(8500)));
     assert_eq!(settings.http, [HttpAddress::Ip([127, 0, 0, 1].into())]);
-    assert!(!settings.server && settings.leaves_on(crate::tasks::StopRequest::Terminate, false));
+    assert!(!settings.server && settings.leaves_on(corediscover_host::tasks::StopRequest::Terminate, false));
 }
 
 #[test]

@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
+use corediscover_host::hint::fault;
+use corediscover_host::tls::cipher_suite;
+use corediscover_model::names::Datacenter;
 use rustls::CipherSuite;
 
 use super::Ports;
 use super::item::{Converted, Item};
-use crate::hint::fault;
-use crate::host::tls::cipher_suite;
-use crate::model::names::Datacenter;
 
 /// The settings for one kind of connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -321,12 +321,12 @@ fn newest_only(min_version: Option<&str>) -> anyhow::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::{CheckTls, RpcTls, Tls};
-    use crate::agent::config::{Dialect, Fragment, Settings, parse_file};
+    use crate::config::{Dialect, Fragment, Settings, parse_file};
 
     fn tls(dialect: Dialect, text: &str) -> Result<Settings, String> {
         let flags = Fragment { dev: Some(true), port_https: Some(8501), ..Fragment::default() };
         let read = || Settings::check(parse_file("a", dialect, text)?.merge(flags), "m1");
-        read().map_err(|error| crate::hint::answer(&error))
+        read().map_err(|error| corediscover_host::hint::answer(&error))
     }
 
     #[test]

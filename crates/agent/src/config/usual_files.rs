@@ -1,8 +1,9 @@
 //! Configurations as packages, documentation and roles of Consul write them: they start an agent, or are refused for what
 //! they ask for and do not get.
 
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
+
 use super::{Dialect, Fragment, KEYS, Settings, Support, parse_file, remember_acls, remember_protection};
-use crate::host::files::{MODE_PRIVATE, write_atomic};
 
 /// The file of the distributions' packages, after an operator has made a server of it.
 const PACKAGE: &str = r#"

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use corediscover_host::handler::Line;
+use corediscover_model::acl::Secret;
+use corediscover_model::watch::{Parameters, Watch};
+
 use super::item::{Converted, Item};
-use crate::host::handler::Line;
-use crate::model::acl::Secret;
-use crate::model::watch::{Parameters, Watch};
 
 /// How long the server at a URL may take to answer (Consul's).
 const POST_TIME_MAX: Duration = Duration::from_secs(10);
@@ -155,9 +156,10 @@ fn taken<'a, T>(key: &str, item: Item<'a>, convert: fn(Item<'a>) -> Converted<T>
 mod tests {
     use std::time::Duration;
 
+    use corediscover_host::handler::Line;
+
     use super::{PostSettings, WatchHandler};
-    use crate::agent::config::{Dialect, parse_file};
-    use crate::host::handler::Line;
+    use crate::config::{Dialect, parse_file};
 
     #[test]
     fn watches_are_read_from_json_and_hcl() {

@@ -8,13 +8,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::timers::{end_about, next_tick};
 use openraft::ServerState as RaftRole;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::{Instant, sleep_until};
 
 use super::state::ServerState;
 use super::timing::{ELECTION_MAX, HEARTBEAT, HEARTBEAT_QUIET};
-use crate::host::timers::{end_about, next_tick};
 
 /// When to look again if nothing depends on time. Its length does not matter, since a change of the servers wakes the task.
 const IDLE: Duration = Duration::from_hours(1);
@@ -92,7 +92,7 @@ mod tests {
     use std::time::Duration;
 
     use super::{ELECTION_MAX, HEARTBEAT, follow};
-    use crate::agent::consensus::timing::ELECTION_MIN;
+    use crate::consensus::timing::ELECTION_MIN;
 
     #[test]
     fn the_clock_is_on_before_a_silent_leader_may_be_replaced() {

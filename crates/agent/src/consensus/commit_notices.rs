@@ -72,7 +72,7 @@ mod tests {
     use tokio::time::{Instant, sleep_until};
 
     use super::{Request, merged};
-    use crate::agent::consensus::types::{Entry, LogId, Vote};
+    use crate::consensus::types::{Entry, LogId, Vote};
 
     /// At which millisecond a request is made or sent, whether it has an entry, and its commit.
     type Sent = (u64, bool, u64);

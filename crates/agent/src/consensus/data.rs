@@ -4,14 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
+use corediscover_host::disk::Disk;
+use corediscover_host::hint::WithHint as _;
 
 use super::directory::{Directory, Owner};
 use super::log::{Log, LogSettings};
 use super::snapshot::SnapshotStore;
 use super::start::Settings;
-use crate::agent::rpc::Identity;
-use crate::hint::WithHint as _;
-use crate::host::disk::Disk;
+use crate::rpc::Identity;
 
 /// The data of a server: its directory (`None` in memory), the log and the snapshots.
 pub(super) type Data = (Option<Directory>, Log, SnapshotStore);

@@ -5,16 +5,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use corediscover_host::disk::{Disk, Held};
+use corediscover_host::files::{
+    MODE_PRIVATE, create_private_folder_on, lock, read_if_there_on, write_atomic_on,
+};
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::tasks::Spawner;
+use corediscover_host::versioned::Format;
+use corediscover_model::names::ClusterId;
 use serde::{Deserialize, Serialize};
 
 use super::types::NodeId;
-use crate::agent::rpc::{Connection, Identity, RpcError};
-use crate::hint::WithHint as _;
-use crate::host::disk::{Disk, Held};
-use crate::host::files::{MODE_PRIVATE, create_private_folder_on, lock, read_if_there_on, write_atomic_on};
-use crate::host::versioned::Format;
-use crate::model::names::ClusterId;
-use crate::tasks::Spawner;
+use crate::rpc::{Connection, Identity, RpcError};
 
 /// Name of the folder in the data directory.
 pub const FOLDER: &str = "raft";
@@ -197,12 +199,13 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
+    use corediscover_host::disk::{Disk, HostDisk};
+    use corediscover_host::tasks::Tasks;
+    use corediscover_model::key_ring::{ClusterKey, KeyRing};
+
     use super::{Directory, refuse_copy};
-    use crate::agent::handle::{ClusterKeys, Keys};
-    use crate::agent::rpc::{Encryption, Identity, Link, Listener};
-    use crate::host::disk::{Disk, HostDisk};
-    use crate::model::key_ring::{ClusterKey, KeyRing};
-    use crate::tasks::Tasks;
+    use crate::handle::{ClusterKeys, Keys};
+    use crate::rpc::{Encryption, Identity, Link, Listener};
 
     fn disk() -> Arc<dyn Disk> {
         Arc::new(HostDisk)
@@ -213,7 +216,10 @@ mod tests {
         let data = tempfile::tempdir().unwrap();
         let directory = Directory::open(&disk(), data.path()).unwrap();
         let error = Directory::open(&disk(), data.path()).unwrap_err();
-        assert!(crate::hint::report(&error).contains("is in use by another process"), "{error:#}");
+        assert!(
+            corediscover_host::hint::report(&error).contains("is in use by another process"),
+            "{error:#}"
+        );
         assert_eq!(directory.owner().unwrap(), None);
         directory.set_owner(7, None).unwrap();
         drop(directory);
@@ -249,7 +255,7 @@ mod tests {
         start(data.path(), before).await.expect("where it was");
         let elsewhere = ELSEWHERE.parse().unwrap();
         let error = start(data.path(), elsewhere).await.unwrap_err();
-        let report = crate::hint::report(&error);
+        let report = corediscover_host::hint::report(&error);
         assert!(report.contains(&format!("is a copy of that of the server at {before}")), "{report}");
         assert!(report.contains("empty data directory"), "{report}");
         original.run_until(async {}).await.unwrap();
@@ -271,7 +277,7 @@ mod tests {
         let link = Link { encryption: Encryption::new(keys, false), ..Link::default() };
         let (_original, _) = original(data.path(), link).await;
         let error = start(data.path(), ELSEWHERE.parse().unwrap()).await.unwrap_err();
-        let report = crate::hint::report(&error);
+        let report = corediscover_host::hint::report(&error);
         assert!(report.contains("is a copy of that of the server"), "{report}");
     }
 }

@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_host::timers::next_tick;
+use corediscover_model::catalog::Depth;
+use corediscover_model::pace;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use super::feed::Missed;
 use super::state::ServerState;
-use crate::agent::rpc::encode;
-use crate::agent::rpc::messages::FollowEvent;
-use crate::host::timers::next_tick;
-use crate::model::catalog::Depth;
-use crate::model::pace;
+use crate::rpc::encode;
+use crate::rpc::messages::FollowEvent;
 
 /// Time between keep-alive events.
 const ALIVE_PAUSE: Duration = Duration::from_millis(512);

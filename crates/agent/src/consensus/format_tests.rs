@@ -9,6 +9,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use corediscover_host::disk::{Disk, HostDisk};
+use corediscover_model::catalog::{
+    Catalog, Check, Command, Condition, Depth, Deregistration, KvDelete, KvWrite, NodeRegistration,
+    Registration, Service, Status,
+};
+use corediscover_model::names::ClusterId;
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _, RaftLogStorageExt as _};
 use openraft::{EntryPayload, Membership};
 
@@ -16,15 +22,9 @@ use super::directory::Directory;
 use super::log::{Log, LogSettings};
 use super::snapshot::SnapshotStore;
 use super::types::{Entry, LogId, Peer, Proposal, SnapshotMeta, StoredMembership, Vote};
-use crate::agent::rpc::{decode, encode};
-use crate::host::disk::{Disk, HostDisk};
-use crate::model::catalog::{
-    Catalog, Check, Command, Condition, Depth, Deregistration, KvDelete, KvWrite, NodeRegistration,
-    Registration, Service, Status,
-};
-use crate::model::names::ClusterId;
+use crate::rpc::{decode, encode};
 
-const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-1/raft");
+const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1/raft");
 /// So small that the entries fill two segments.
 const SEGMENT_BYTES: u64 = 2048;
 
@@ -220,7 +220,7 @@ async fn the_current_format_is_written_and_read_back() {
 
 fn refused<T>(opened: anyhow::Result<T>, path: &Path) {
     let Err(error) = opened else { panic!("{} of a newer format is read", path.display()) };
-    let report = crate::hint::report(&error);
+    let report = corediscover_host::hint::report(&error);
     for word in [&*path.display().to_string(), "format 2", "this program reads 1", "hint: ", "newer version"]
     {
         assert!(report.contains(word), "`{word}` is not in: {report}");
@@ -234,7 +234,7 @@ fn a_newer_format_of_log_snapshot_and_owner_is_refused_with_the_file_and_advice(
     let patch = |path: &Path, change: &dyn Fn(&mut Vec<u8>)| {
         let mut bytes = std::fs::read(path).unwrap();
         change(&mut bytes);
-        crate::host::files::write_atomic(path, &bytes, 0o600).unwrap();
+        corediscover_host::files::write_atomic(path, &bytes, 0o600).unwrap();
     };
     let segment = directory.log().join("00000000000000000002.log");
     patch(&segment, &|bytes| {

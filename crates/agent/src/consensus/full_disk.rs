@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use corediscover_model::catalog::Holder;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::AppendEntriesRequest;
 use tokio::time::Instant;
@@ -19,9 +20,8 @@ use super::log::{Room, Space, weight};
 use super::state::{Leader, Server, ServerState};
 use super::types::{NodeId, TypeConfig};
 use super::write::Write;
-use crate::agent::handle::{ConsensusStatus, NoLeader, ProposeError, ReadMode};
-use crate::agent::rpc::{Method, RemoteError, decode};
-use crate::model::catalog::Holder;
+use crate::handle::{ConsensusStatus, NoLeader, ProposeError, ReadMode};
+use crate::rpc::{Method, RemoteError, decode};
 
 /// Longest command, in bytes, that counts as small: a registration with its checks. Small writes are accepted as long
 /// as a little space is left, so that running services can still be found.
@@ -251,7 +251,7 @@ mod tests {
     use std::time::Duration;
 
     use super::{Admission, Other, STAND_BACK, admission, stands, successor, text};
-    use crate::agent::consensus::log::{Room, Space};
+    use crate::consensus::log::{Room, Space};
 
     #[test]
     fn a_leader_without_space_refuses_writes_only_when_no_other_server_can_lead() {

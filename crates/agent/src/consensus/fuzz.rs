@@ -1,32 +1,32 @@
-//! Fuzz targets for `crate::fuzz`: bodies of messages between agents, log files and snapshots.
+//! Fuzz targets for `corediscover::fuzz`: bodies of messages between agents, log files and snapshots.
+
+#![allow(clippy::unwrap_used, reason = "only tests run this code")]
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_model::catalog::tables::coordinates::vivaldi::{Coordinate, Estimator};
+use corediscover_model::catalog::{Catalog, Command, Depth};
+use corediscover_model::election::{BirthReply, BirthRequest};
+use corediscover_model::protocol;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
     VoteResponse,
 };
 
+pub use super::log::fuzz::seeds as log_seeds;
+pub use super::log::fuzz::segment as log_segment;
 use super::network::SnapshotPiece;
 use super::types::TypeConfig;
-use crate::agent::handle::{ConsensusStatus, Order, ServerRead};
-use crate::agent::rpc::messages::{
+use crate::handle::{ConsensusStatus, Order, ServerRead};
+use crate::rpc::messages::{
     FollowEvent, FollowQuestion, KvReadAnswer, KvReadQuestion, OrderAnswer, PromiseAnswer, PromiseQuestion,
     ProposeAnswer, ReadIndexAnswer, ReadIndexQuestion, ServerReadAnswer,
 };
-use crate::agent::rpc::{Hello, decode};
-use crate::model::catalog::tables::coordinates::vivaldi::{Coordinate, Estimator};
-use crate::model::catalog::{Catalog, Command, Depth};
-use crate::model::election::{BirthReply, BirthRequest};
-use crate::model::protocol;
-
-#[cfg(test)]
-pub(crate) use super::log::fuzz::seeds as log_seeds;
-pub(crate) use super::log::fuzz::segment as log_segment;
+use crate::rpc::{Hello, decode};
 
 /// Decodes the bytes as every kind of message, and applies the commands in them.
-pub(crate) fn messages(bytes: &[u8]) {
+pub fn messages(bytes: &[u8]) {
     drop(decode::<Hello>(bytes));
     drop(decode::<AppendEntriesRequest<TypeConfig>>(bytes));
     drop(decode::<AppendEntriesResponse<TypeConfig>>(bytes));
@@ -81,7 +81,7 @@ fn apply(bytes: &[u8]) {
 }
 
 /// Decodes the bytes as a snapshot file and as the catalog in it.
-pub(crate) fn snapshot(bytes: &[u8]) {
+pub fn snapshot(bytes: &[u8]) {
     drop(super::snapshot::decode(Bytes::copy_from_slice(bytes)));
     if let Some((_, content)) = bytes.split_at_checked(16) {
         // Correct the checksum, because otherwise no damaged content would ever be decoded.
@@ -99,16 +99,16 @@ pub(crate) fn snapshot(bytes: &[u8]) {
 }
 
 /// Message bodies as servers send them.
-#[cfg(test)]
-pub(crate) fn message_seeds() -> Vec<Vec<u8>> {
-    use crate::agent::handle::{Freshness, ReadMode};
-    use crate::agent::rpc::encode;
-    use crate::agent::rpc::messages::ReadIndex;
-    use crate::model::catalog::{
+pub fn message_seeds() -> Vec<Vec<u8>> {
+    use corediscover_model::catalog::{
         Condition, Deregistration, KvDelete, KvQuery, KvWrite, Registration, ServerQuery,
     };
-    use crate::model::names::ClusterId;
+    use corediscover_model::names::ClusterId;
     use openraft::impls::leader_id_std::LeaderId;
+
+    use crate::handle::{Freshness, ReadMode};
+    use crate::rpc::encode;
+    use crate::rpc::messages::ReadIndex;
 
     let write = KvWrite {
         key: "a/b".to_owned(),
@@ -157,19 +157,17 @@ pub(crate) fn message_seeds() -> Vec<Vec<u8>> {
     seeds.into_iter().map(Vec::from).collect()
 }
 
-#[cfg(test)]
-fn registration() -> crate::model::catalog::Registration {
+fn registration() -> corediscover_model::catalog::Registration {
     let body = serde_json::json!({
         "Node": "n", "Address": "10.0.0.1", "NodeMeta": {"k": "v"},
         "Service": {"Service": "web", "Tags": ["a"], "Port": 80},
         "Check": {"Name": "c", "CheckID": "c", "Status": "passing"}
     });
-    crate::model::api::catalog::decode_register(&body).unwrap().0
+    corediscover_model::api::catalog::decode_register(&body).unwrap().0
 }
 
 /// A catalog, and a snapshot file that contains it.
-#[cfg(test)]
-pub(crate) fn snapshot_seeds() -> Vec<Vec<u8>> {
+pub fn snapshot_seeds() -> Vec<Vec<u8>> {
     let mut catalog = Catalog::default();
     catalog.apply(1, &Command::Register(Box::new(registration())));
     let bytes = catalog.to_bytes(Depth::Full).unwrap();

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_model::membership::MemberList;
+use corediscover_model::sync::servers::ConfiguredServer;
 use openraft::ChangeMembers;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -13,8 +15,6 @@ use tokio::sync::watch;
 use super::state::{Server, ServerState};
 use super::timing::LEADER_SILENCE_MAX;
 use super::types::{NodeId, Peer};
-use crate::model::membership::MemberList;
-use crate::model::sync::servers::ConfiguredServer;
 
 /// How long a change may take: a majority must store two entries.
 const CHANGE_WAIT: Duration = Duration::from_secs(10);

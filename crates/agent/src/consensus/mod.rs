@@ -1,7 +1,7 @@
 //! The replicated log of the servers: openraft on our own log, with writes, fresh reads and membership changes.
 //!
 //! Only this module uses openraft. Other agents reach it over RPC, and this agent through
-//! [`crate::agent::handle::Consensus`]. Which machines should be servers is decided elsewhere.
+//! [`crate::handle::Consensus`]. Which machines should be servers is decided elsewhere.
 
 mod clock;
 mod commit_notices;
@@ -14,8 +14,8 @@ mod follow;
 #[cfg(test)]
 mod format_tests;
 mod full_disk;
-#[cfg(any(test, feature = "fuzz"))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod handle;
 mod lease;
 mod log;
@@ -43,11 +43,11 @@ mod to_leader;
 mod types;
 mod write;
 
-pub use directory::{FOLDER, owner_of, refuse_copy};
+pub use self::directory::{FOLDER, owner_of, refuse_copy};
 #[cfg(test)]
-pub(crate) use simulated::RaftView;
-pub use start::Settings;
-pub use state::{Leader, Server};
-pub use status::{LogEnd, LogState};
-pub use succession::{NEXT_FOLDER, prepare_successor, prepare_successor_of_replica};
-pub use types::{NodeId, Peer};
+pub(crate) use self::simulated::RaftView;
+pub use self::start::Settings;
+pub use self::state::{Leader, Server};
+pub use self::status::{LogEnd, LogState};
+pub use self::succession::{NEXT_FOLDER, prepare_successor, prepare_successor_of_replica};
+pub use self::types::{NodeId, Peer};

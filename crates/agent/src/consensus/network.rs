@@ -7,6 +7,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_host::tasks::Spawner;
+use corediscover_model::membership::{MemberList, MemberStatus};
+use corediscover_model::sync::servers::ServerMember;
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -24,10 +27,7 @@ use tokio::sync::{Notify, watch};
 
 use super::commit_notices;
 use super::types::{NodeId, Peer, SnapshotMeta, TypeConfig, Vote};
-use crate::agent::rpc::{Channel, Identity, Method, RpcError, decode, encode};
-use crate::model::membership::{MemberList, MemberStatus};
-use crate::model::sync::servers::ServerMember;
-use crate::tasks::Spawner;
+use crate::rpc::{Channel, Identity, Method, RpcError, decode, encode};
 
 /// Longest wait for the answer to appended entries, which the other server sends after its fdatasync. Then the
 /// connection is reset. Longer than a write on a slow disk, shorter than an election.
@@ -357,13 +357,13 @@ mod tests {
     use std::net::SocketAddr;
     use std::time::Duration;
 
+    use corediscover_host::tasks::Tasks;
+    use corediscover_model::membership::{Member, MemberList, MemberStatus};
     use tokio::sync::watch;
 
     use super::super::types::Peer;
     use super::Channels;
-    use crate::agent::rpc::Identity;
-    use crate::model::membership::{Member, MemberList, MemberStatus};
-    use crate::tasks::Tasks;
+    use crate::rpc::Identity;
 
     /// The server with the raft id 2 according to gossip.
     fn server(name: &str, address: SocketAddr, status: MemberStatus) -> Member {

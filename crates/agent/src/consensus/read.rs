@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use corediscover_model::catalog::Catalog;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Instant as _, LinearizerOption, ReadPolicy};
 use tokio::time::Instant;
@@ -10,10 +11,9 @@ use tokio::time::Instant;
 use super::state::{Leader, Server, ServerState};
 use super::timing::LEADER_SILENCE_MAX;
 use super::write::{HOLD, wait_for_change};
-use crate::agent::handle::{Freshness, NoLeader, ReadMode, ServerRead, Topic, blocking};
-use crate::agent::rpc::messages::{ReadIndex, ReadIndexAnswer, ReadIndexQuestion, ServerReadAnswer};
-use crate::agent::rpc::{Method, RpcError, decode, encode, server_read};
-use crate::model::catalog::Catalog;
+use crate::handle::{Freshness, NoLeader, ReadMode, ServerRead, Topic, blocking};
+use crate::rpc::messages::{ReadIndex, ReadIndexAnswer, ReadIndexQuestion, ServerReadAnswer};
+use crate::rpc::{Method, RpcError, decode, encode, server_read};
 
 /// How long the leader may take for a read index, which asks a majority once.
 const READ_WAIT: Duration = Duration::from_secs(2);

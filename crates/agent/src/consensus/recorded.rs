@@ -4,6 +4,23 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_model::acl::{Enforcement, Level};
+use corediscover_model::catalog::tables::acl::{
+    AclEnforcement, AclPolicyCommand, AclRoleCommand, AclTokenCommand, Grants, Link, NodeIdentity, Policy,
+    Role, ServiceIdentity, TemplatedPolicy, Token,
+};
+use corediscover_model::catalog::tables::config_entries::ConfigEntryCommand;
+use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
+use corediscover_model::catalog::tables::coordinates::{CoordinateUpdate, Coordinates};
+use corediscover_model::catalog::tables::prepared_queries::PreparedQueryCommand;
+use corediscover_model::catalog::tables::reboot_lock::{Grant, RebootLockCommand};
+use corediscover_model::catalog::tables::sessions::{Behavior, Session, SessionCommand};
+use corediscover_model::catalog::{
+    Autopilot, Catalog, Command, Condition, Departure, Depth, Deregistration, KvDelete, KvQuery, KvRead,
+    KvRows, KvWrite, NodeRegistration, Purpose, RowVerb, ServersCommand, Settlement, Status, TableCommand,
+    TxnOp,
+};
+use corediscover_model::protocol;
 use openraft::EntryPayload;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
@@ -12,25 +29,8 @@ use openraft::raft::{
 use super::network::SnapshotPiece;
 use super::timing::{ELECTION_MAX, ELECTION_MIN, HEARTBEAT, HEARTBEAT_QUIET, raft_config};
 use super::types::{LogId, TypeConfig, Vote};
-use crate::agent::rpc::recorded::{CLUSTER, M2, M5, assert_extended, assert_value, recorded_by, value};
-use crate::agent::rpc::{decode, encode};
-use crate::model::acl::{Enforcement, Level};
-use crate::model::catalog::tables::acl::{
-    AclEnforcement, AclPolicyCommand, AclRoleCommand, AclTokenCommand, Grants, Link, NodeIdentity, Policy,
-    Role, ServiceIdentity, TemplatedPolicy, Token,
-};
-use crate::model::catalog::tables::config_entries::ConfigEntryCommand;
-use crate::model::catalog::tables::coordinates::vivaldi::Coordinate;
-use crate::model::catalog::tables::coordinates::{CoordinateUpdate, Coordinates};
-use crate::model::catalog::tables::prepared_queries::PreparedQueryCommand;
-use crate::model::catalog::tables::reboot_lock::{Grant, RebootLockCommand};
-use crate::model::catalog::tables::sessions::{Behavior, Session, SessionCommand};
-use crate::model::catalog::{
-    Autopilot, Catalog, Command, Condition, Departure, Depth, Deregistration, KvDelete, KvQuery, KvRead,
-    KvRows, KvWrite, NodeRegistration, Purpose, RowVerb, ServersCommand, Settlement, Status, TableCommand,
-    TxnOp,
-};
-use crate::model::protocol;
+use crate::rpc::recorded::{CLUSTER, M2, M5, assert_extended, assert_value, recorded_by, value};
+use crate::rpc::{decode, encode};
 
 const M1: u64 = 12_167_396_162_463_336_093;
 
@@ -204,7 +204,7 @@ fn commands_and_snapshots_of_protocol_2_are_read_and_written_as_they_were() {
             "NodeMeta": {"k": "v"}},
         "DNS": {"TTL": "10s"}
     });
-    let mut query = crate::model::api::prepared_query::decode(&query).unwrap();
+    let mut query = corediscover_model::api::prepared_query::decode(&query).unwrap();
     query.id = "7d6f3ff1-4e1c-4c6c-8a52-6bd0a2ea1a3d".to_owned();
     let query = PreparedQueryCommand::Create(Box::new(query));
     let entry = ConfigEntryCommand::Set {

@@ -5,6 +5,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::timers::next_tick;
+use corediscover_model::catalog::Command;
+use corediscover_model::names::ClusterId;
 use openraft::Instant as _;
 use openraft::ServerState as RaftRole;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -16,12 +20,8 @@ use super::state::{Leader, ServerState};
 use super::timing::{ELECTION_MAX, LEADER_SILENCE_MAX};
 use super::types::LogId;
 use super::write::Write;
-use crate::agent::handle::ReadMode;
-use crate::agent::telemetry::{RAFT_CANDIDATE, RAFT_LAST_CONTACT, RAFT_LEADER};
-use crate::hint::WithHint as _;
-use crate::host::timers::next_tick;
-use crate::model::catalog::Command;
-use crate::model::names::ClusterId;
+use crate::handle::ReadMode;
+use crate::telemetry::{RAFT_CANDIDATE, RAFT_LAST_CONTACT, RAFT_LEADER};
 
 /// Bytes of commands in the log, and so in memory, above which it is compacted regardless of the number of entries.
 const LOG_BYTES_MAX: usize = 64 << 20;

@@ -5,11 +5,10 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::time::Duration;
 
+use corediscover_host::simulation::running;
 use openraft::AsyncRuntime;
 use openraft::impls::TokioRuntime;
 use rand::TryRng;
-
-use crate::simulation::running;
 
 /// Raft's runtime in tests.
 #[derive(Debug)]

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
+use corediscover_model::catalog::KvAnswer;
+use corediscover_model::names::ClusterId;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -15,13 +17,11 @@ use super::network::{SnapshotAnswer, SnapshotPiece};
 use super::state::ServerState;
 use super::types::{TypeConfig, Vote};
 use super::write::Write;
-use crate::agent::handle::ServerRead;
-use crate::agent::rpc::messages::{
+use crate::handle::ServerRead;
+use crate::rpc::messages::{
     FollowQuestion, KvReadAnswer, KvReadQuestion, ReadIndex, ReadIndexAnswer, ReadIndexQuestion,
 };
-use crate::agent::rpc::{Answer, Handler, Hello, Method, RemoteError, Request, decode, encode};
-use crate::model::catalog::KvAnswer;
-use crate::model::names::ClusterId;
+use crate::rpc::{Answer, Handler, Hello, Method, RemoteError, Request, decode, encode};
 
 /// Maximum number of events that wait for a slow follower.
 const EVENTS_WAITING_MAX: usize = 16;

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
+use corediscover_host::simulation::running;
+use corediscover_model::catalog::Catalog;
+use corediscover_model::names::ClusterId;
 use histories::mutants::{self, Mutant};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::log::{Log, LogSettings};
 use super::state::{Server, ServerState};
 use super::types::{LogId, NodeId};
-use crate::agent::handle::ReadMode;
-use crate::model::catalog::Catalog;
-use crate::model::names::ClusterId;
-use crate::simulation::running;
+use crate::handle::ReadMode;
 
 /// Bytes of the first segment: small, so that even short histories fill several segments.
 const SEGMENT_BYTES_FIRST: u64 = 32 << 10;

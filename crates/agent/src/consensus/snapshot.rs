@@ -11,15 +11,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use corediscover_host::disk::{self, Disk};
+use corediscover_host::files::{ADVICE_NEWER, MODE_PRIVATE};
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::runtime::spawn_blocking;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::types::{LogId, SnapshotMeta};
-use crate::agent::rpc::decode as decode_value;
-use crate::hint::WithHint as _;
-use crate::host::disk::{self, Disk};
-use crate::host::files::{ADVICE_NEWER, MODE_PRIVATE};
-use crate::host::runtime::spawn_blocking;
+use crate::rpc::decode as decode_value;
 
 const MAGIC: [u8; 8] = *b"CDSNAPSH";
 const FORMAT_VERSION: u32 = 1;
@@ -61,9 +61,9 @@ impl SnapshotStore {
     ///
     /// # Errors
     /// When the folder cannot be created.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(super) fn in_folder(folder: &Path) -> anyhow::Result<Self> {
-        Self::on(Arc::new(crate::host::disk::HostDisk), folder)
+        Self::on(Arc::new(corediscover_host::disk::HostDisk), folder)
     }
 
     /// As [`SnapshotStore::in_folder`], on any disk.
@@ -221,10 +221,10 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
+    use corediscover_host::disk::simulated::SimulatedDisk;
 
     use super::{FILE, SnapshotStore};
-    use crate::agent::consensus::types::{LogId, SnapshotMeta};
-    use crate::host::disk::simulated::SimulatedDisk;
+    use crate::consensus::types::{LogId, SnapshotMeta};
 
     #[tokio::test(start_paused = true)]
     async fn a_snapshot_waits_for_space_while_the_old_one_stays() {
@@ -283,7 +283,7 @@ mod tests {
         for at in 0..good.len() {
             let mut bad = good.clone();
             bad[at] ^= 0x10;
-            crate::host::files::write_atomic(&path, &bad, 0o600).unwrap();
+            corediscover_host::files::write_atomic(&path, &bad, 0o600).unwrap();
             let error = store.load().unwrap_err();
             assert!(format!("{error:#}").contains(FILE), "{error:#}");
         }

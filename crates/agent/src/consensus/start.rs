@@ -7,6 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::disk::Disk;
+use corediscover_host::platform::Platform;
+use corediscover_host::tasks::Spawner;
+use corediscover_model::names::ClusterId;
 use openraft::error::{InitializeError, RaftError};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -21,12 +25,8 @@ use super::state::{Server, ServerState};
 use super::state_machine::StateMachine;
 use super::timing::{ELECTION_MAX, ELECTION_MIN, raft_config};
 use super::types::{NodeId, Peer, Raft};
-use crate::agent::handle::{ReadMode, Replica};
-use crate::agent::rpc::{Barrier, Identity, Router};
-use crate::host::disk::Disk;
-use crate::host::platform::Platform;
-use crate::model::names::ClusterId;
-use crate::tasks::Spawner;
+use crate::handle::{ReadMode, Replica};
+use crate::rpc::{Barrier, Identity, Router};
 
 /// The settings of a server.
 #[derive(Debug, Clone)]
@@ -75,7 +75,7 @@ impl Server {
                     async move {
                         match state {
                             Some(state) => state.read_index(mode, deadline).await,
-                            None => Err(crate::agent::handle::NoLeader),
+                            None => Err(crate::handle::NoLeader),
                         }
                     }
                 }

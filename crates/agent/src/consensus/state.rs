@@ -4,6 +4,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Weak};
 
 use anyhow::bail;
+use corediscover_host::platform::Platform;
+use corediscover_host::tasks::Spawner;
+use corediscover_model::names::ClusterId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -17,11 +20,8 @@ use super::snapshot::SnapshotStore;
 #[cfg(test)]
 use super::types::LogId;
 use super::types::{NodeId, Peer, Raft};
-use crate::agent::handle::{Replica, Steward};
-use crate::agent::rpc::{Barrier, Hello, Identity, Method, RemoteError};
-use crate::host::platform::Platform;
-use crate::model::names::ClusterId;
-use crate::tasks::Spawner;
+use crate::handle::{Replica, Steward};
+use crate::rpc::{Barrier, Hello, Identity, Method, RemoteError};
 
 /// The leader, as far as this server knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,7 +76,7 @@ pub(super) struct ServerState {
     pub(super) alone: AtomicBool,
     /// For a planted fault: the last entry whose writer got a result, and the catalog at that time.
     #[cfg(test)]
-    pub(super) told: Mutex<Option<(LogId, Arc<crate::model::catalog::Catalog>)>>,
+    pub(super) told: Mutex<Option<(LogId, Arc<corediscover_model::catalog::Catalog>)>>,
     pub(super) log: Log,
     pub(super) directory: Mutex<Option<Directory>>,
     pub(super) platform: Arc<dyn Platform>,
@@ -90,7 +90,7 @@ impl Server {
 
     /// Tells later whether anything still holds this server.
     #[cfg(test)]
-    pub(in crate::agent) fn downgrade(&self) -> Weak<impl Sized + use<>> {
+    pub(crate) fn downgrade(&self) -> Weak<impl Sized + use<>> {
         Arc::downgrade(&self.state)
     }
 }

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_model::catalog::{Catalog, Changes, Command, Depth, Holder};
+use corediscover_model::protocol;
 use futures_util::{Stream, StreamExt as _};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
@@ -16,10 +18,8 @@ use tokio::time::Instant;
 use super::feed::{Feed, Told};
 use super::snapshot::SnapshotStore;
 use super::types::{LogId, Reply, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::agent::handle::Replica;
-use crate::agent::rpc::{decode, encode};
-use crate::model::catalog::{Catalog, Changes, Command, Depth, Holder};
-use crate::model::protocol;
+use crate::handle::Replica;
+use crate::rpc::{decode, encode};
 
 /// Maximum number of entries that are applied before they are published and answered.
 const ENTRIES_TOGETHER_MAX: usize = 512;
@@ -66,7 +66,7 @@ impl StateMachine {
             store,
             last_build: Arc::default(),
             #[cfg(test)]
-            number: crate::simulation::running::new_machine(),
+            number: corediscover_host::simulation::running::new_machine(),
         };
         if let Some((meta, bytes)) = loaded {
             machine.restore(&meta, Catalog::from_bytes(&bytes)?);
@@ -94,7 +94,7 @@ impl StateMachine {
         };
         let at = (entry.log_id.index, entry.log_id.leader_id.term);
         let cluster = self.catalog.cluster().cloned();
-        crate::simulation::running::applied(self.number, cluster, at, command, voters);
+        corediscover_host::simulation::running::applied(self.number, cluster, at, command, voters);
     }
 
     fn publish(&self, changes: &Changes, commands: &mut Vec<Told>) {
@@ -244,12 +244,12 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
+    use corediscover_model::catalog::Changes;
 
     use super::StateMachine;
-    use crate::agent::consensus::feed::{Feed, Told};
-    use crate::agent::consensus::snapshot::SnapshotStore;
-    use crate::agent::handle::Replica;
-    use crate::model::catalog::Changes;
+    use crate::consensus::feed::{Feed, Told};
+    use crate::consensus::snapshot::SnapshotStore;
+    use crate::handle::Replica;
 
     /// Entries that one thread publishes while another reads: enough for many reads between the feed and the replica.
     const ENTRIES: u64 = 100_000;

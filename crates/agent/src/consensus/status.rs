@@ -5,7 +5,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::state::{Server, ServerState};
 use super::types::LogId;
-use crate::agent::handle::{ConsensusState, ConsensusStatus, Peer};
+use crate::handle::{ConsensusState, ConsensusStatus, Peer};
 
 /// Term and index of an entry. Servers of the first release do not report the term.
 pub type LogEnd = (Option<u64>, u64);

@@ -9,6 +9,10 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use corediscover_host::disk::Disk;
+use corediscover_host::files::create_private_folder_on;
+use corediscover_model::catalog::{CONSUL_SERVICE, Catalog, Command, Depth};
+use corediscover_model::names::ClusterId;
 use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 
@@ -16,10 +20,6 @@ use super::data::open_log;
 use super::directory::{Directory, FOLDER, write_owner};
 use super::snapshot::SnapshotStore;
 use super::types::{LogId, NodeId, Peer, SnapshotMeta, StoredMembership, Vote};
-use crate::host::disk::Disk;
-use crate::host::files::create_private_folder_on;
-use crate::model::catalog::{CONSUL_SERVICE, Catalog, Command, Depth};
-use crate::model::names::ClusterId;
 
 /// The folder in which a successor is prepared, beside the folder that it replaces.
 pub const NEXT_FOLDER: &str = "raft.next";
@@ -134,14 +134,14 @@ impl Last {
             };
             (entry.log_id.index, entry.log_id.leader_id.term, command)
         };
-        let founded = crate::simulation::running::Founded {
+        let founded = corediscover_host::simulation::running::Founded {
             founder: id,
             catalog: successor.clone(),
             last: self.id.index,
             from: *from,
             tail: tail.iter().map(entry).collect(),
         };
-        crate::simulation::running::founded(founded);
+        corediscover_host::simulation::running::founded(founded);
     }
 }
 

@@ -8,6 +8,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use corediscover_host::tasks::Tasks;
+use corediscover_model::catalog::{
+    Command, Condition, KvQuery, KvRows, KvWrite, NodeRegistration, Registration, Reply, ServerQuery,
+};
+use corediscover_model::election::Incarnation;
+use corediscover_model::names::ClusterId;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -15,20 +21,14 @@ use uuid::Uuid;
 
 use super::write::Write;
 use super::{NodeId, Peer, Server, Settings};
-use crate::agent::handle::{
+use crate::handle::{
     Blocking, Consensus as _, ConsensusState, Order, OrderError, OrderReply, ProposeError, ReadMode, Replica,
     ServerRead, Steward,
 };
-use crate::agent::rpc::messages::{FollowEvent, FollowQuestion};
-use crate::agent::rpc::{
+use crate::rpc::messages::{FollowEvent, FollowQuestion};
+use crate::rpc::{
     Channel, Connection, Identity, Listener, Method, RemoteError, Router, RpcError, decode, encode,
 };
-use crate::model::catalog::{
-    Command, Condition, KvQuery, KvRows, KvWrite, NodeRegistration, Registration, Reply, ServerQuery,
-};
-use crate::model::election::Incarnation;
-use crate::model::names::ClusterId;
-use crate::tasks::Tasks;
 
 const WAIT: Duration = Duration::from_secs(20);
 
@@ -82,8 +82,8 @@ impl Machine {
         tasks.start("rpc", listener.run(tasks.spawner()));
         let replica = Arc::new(Replica::default());
         let settings = Settings {
-            disk: Arc::new(crate::host::disk::HostDisk),
-            platform: Arc::new(crate::host::platform::HostPlatform),
+            disk: Arc::new(corediscover_host::disk::HostDisk),
+            platform: Arc::new(corediscover_host::platform::HostPlatform),
             data: Some(self.data.clone()),
             peer: self.peer.clone(),
         };
@@ -611,15 +611,15 @@ async fn messages_and_data_of_another_cluster_or_node_are_refused() {
     {
         let router = Router::default();
         let settings = Settings {
-            disk: Arc::new(crate::host::disk::HostDisk),
-            platform: Arc::new(crate::host::platform::HostPlatform),
+            disk: Arc::new(corediscover_host::disk::HostDisk),
+            platform: Arc::new(corediscover_host::platform::HostPlatform),
             data: Some(machine.data.clone()),
             peer: machine.peer.clone(),
         };
         let identity = Identity::new(node, "m1", cluster);
         let opened = Server::open(settings, identity, Arc::default(), &router, tasks.spawner()).await;
         let Err(error) = opened else { panic!("opened") };
-        assert!(crate::hint::report(&error).contains(text), "{error:#}");
+        assert!(corediscover_host::hint::report(&error).contains(text), "{error:#}");
     }
 }
 
@@ -646,8 +646,8 @@ async fn a_birth_that_was_given_up_is_forgotten_and_the_next_cluster_is_born() {
     cluster.all[0].stop().await;
     let machine = &cluster.all[0];
     let settings = Settings {
-        disk: Arc::new(crate::host::disk::HostDisk),
-        platform: Arc::new(crate::host::platform::HostPlatform),
+        disk: Arc::new(corediscover_host::disk::HostDisk),
+        platform: Arc::new(corediscover_host::platform::HostPlatform),
         data: Some(machine.data.clone()),
         peer: machine.peer.clone(),
     };

@@ -57,7 +57,7 @@ pub(super) fn raft_config() -> Config {
     };
     // Simulated histories last only seconds, but must include snapshots and followers that need one.
     #[cfg(test)]
-    let config = if crate::simulation::running::is_on() {
+    let config = if corediscover_host::simulation::running::is_on() {
         Config {
             snapshot_policy: SnapshotPolicy::LogsSinceLast(48),
             max_in_snapshot_log_to_keep: 24,

@@ -9,9 +9,9 @@ use tokio::time::Instant;
 
 use super::state::{Leader, Server, ServerState};
 use super::write::{HOLD, wait_for_change};
-use crate::agent::handle::{NoLeader, Order, OrderError, OrderReply, ReadMode, Steward};
-use crate::agent::rpc::messages::OrderAnswer;
-use crate::agent::rpc::{Method, RpcError, decode, encode};
+use crate::handle::{NoLeader, Order, OrderError, OrderReply, ReadMode, Steward};
+use crate::rpc::messages::OrderAnswer;
+use crate::rpc::{Method, RpcError, decode, encode};
 
 /// How long the leader may take for an order: a leadership transfer, or a few log entries.
 pub(super) const ORDER_WAIT: Duration = Duration::from_secs(10);

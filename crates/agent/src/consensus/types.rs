@@ -7,16 +7,16 @@ use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
+use corediscover_model::catalog::{self, CatalogError};
 use serde::{Deserialize, Serialize};
 
 use super::state_machine::StateMachine;
-use crate::model::catalog::{self, CatalogError};
 
 /// Identifies a server in the log. It is derived from the incarnation of the machine, so that a machine that lost its
 /// disk is a new node: a node id must never come back without its data.
 pub type NodeId = u64;
 
-/// An encoded [`crate::model::catalog::Command`].
+/// An encoded [`corediscover_model::catalog::Command`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Proposal(pub(super) Bytes);
 

@@ -7,16 +7,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_model::catalog::{self, Command, Holder};
 use openraft::error::{ClientWriteError, RaftError};
 use tokio::time::Instant;
 
 use super::state::{Leader, Server, ServerState};
 use super::types::{Proposal, Reply};
-use crate::agent::handle::{NoLeader, ProposeError};
-use crate::agent::rpc::messages::ProposeAnswer;
-use crate::agent::rpc::{Method, RemoteError, RpcError, decode, encode};
-use crate::agent::telemetry::WriteKind;
-use crate::model::catalog::{self, Command, Holder};
+use crate::handle::{NoLeader, ProposeError};
+use crate::rpc::messages::ProposeAnswer;
+use crate::rpc::{Method, RemoteError, RpcError, decode, encode};
+use crate::telemetry::WriteKind;
 
 /// How long writes and reads wait for a leader: Consul's `rpc_hold_timeout`.
 pub(super) const HOLD: Duration = Duration::from_secs(7);

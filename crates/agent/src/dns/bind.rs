@@ -3,9 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 
 use anyhow::Context as _;
+use corediscover_host::interfaces::not_bound;
 use socket2::{Domain, Protocol, Socket, Type};
-
-use crate::host::interfaces::not_bound;
 
 /// Most workers per address; with more, the network card is the limit.
 const WORKERS_MAX: usize = 8;

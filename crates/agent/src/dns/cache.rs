@@ -5,9 +5,10 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use corediscover_model::dns::wire::{HEADER_BYTES, Query};
+use corediscover_model::dns::{Outside, Target, Transport};
+
 use super::responder::{Basis, Responder};
-use crate::model::dns::wire::{HEADER_BYTES, Query};
-use crate::model::dns::{Outside, Target, Transport};
 
 /// Variants of one answer that are cached, each with its records in another order.
 const ORDERS_MAX: usize = 4;

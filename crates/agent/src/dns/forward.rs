@@ -4,12 +4,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use corediscover_model::dns::Transport;
+use corediscover_model::dns::wire::{HEADER_BYTES, MESSAGE_BYTES_MAX, question_end};
 use rand::seq::SliceRandom as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
-
-use crate::model::dns::Transport;
-use crate::model::dns::wire::{HEADER_BYTES, MESSAGE_BYTES_MAX, question_end};
 
 /// The order in which recursors are asked (`recursor_strategy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
+use corediscover_model::catalog::{Catalog, Command, NodeRegistration, Registration, Service};
+use corediscover_model::dns::wire::{Head, encode_query, parse_query};
+use corediscover_model::dns::{
+    Name, Policy, Question, Rcode, RecordType, Transport, View, Zones, answer, bytes_max, fit,
+};
 use hickory_proto::op::Message;
 
 use super::unusual::{Reading, error_reply, read, with_records_of};
-use crate::model::catalog::{Catalog, Command, NodeRegistration, Registration, Service};
-use crate::model::dns::wire::{Head, encode_query, parse_query};
-use crate::model::dns::{
-    Name, Policy, Question, Rcode, RecordType, Transport, View, Zones, answer, bytes_max, fit,
-};
 
 /// A few nodes with one service each, with all kinds of addresses.
 static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
@@ -37,7 +37,7 @@ static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
 
 /// Reads any bytes as a question over both transports. An answer must be within its size limit and readable by
 /// hickory.
-pub(crate) fn message(bytes: &[u8]) {
+pub fn message(bytes: &[u8]) {
     let peer = ([127, 0, 0, 1], 53).into();
     for transport in [Transport::Udp, Transport::Tcp] {
         if let Some(query) = parse_query(bytes) {
@@ -55,7 +55,7 @@ pub(crate) fn message(bytes: &[u8]) {
 }
 
 /// Adds the records of a recursor's answer to one of ours, which stays within its size limit.
-pub(crate) fn recursors_answer(bytes: &[u8]) {
+pub fn recursors_answer(bytes: &[u8]) {
     let name: Name = "web.service.consul".parse().expect("this is a name");
     let ours = encode_query(&name, RecordType::A);
     for edns in [None, Some(1232)] {

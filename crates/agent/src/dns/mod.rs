@@ -7,8 +7,8 @@ mod backlog;
 mod bind;
 mod cache;
 mod forward;
-#[cfg(any(test, feature = "fuzz"))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod responder;
 mod shares;
 mod slow;
@@ -24,17 +24,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::interfaces;
+use corediscover_host::tasks::Spawner;
+use corediscover_model::dns::{Name, Policy, Zones};
 use tokio::sync::mpsc;
 
-use crate::agent::handle::AgentHandle;
-use crate::host::interfaces;
-use crate::model::dns::{Name, Policy, Zones};
-use crate::tasks::Spawner;
-
-pub use bind::{Bound, bind};
-pub use forward::Strategy;
-use responder::Responder;
-use slow::{Slow, UNUSUAL_WAITING_MAX};
+pub use self::bind::{Bound, bind};
+pub use self::forward::Strategy;
+use self::responder::Responder;
+use self::slow::{Slow, UNUSUAL_WAITING_MAX};
+use crate::handle::AgentHandle;
 
 /// Settings of the DNS server.
 #[derive(Debug, Clone)]

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
-
-use crate::agent::acl::{DnsSight, Seen};
-use crate::agent::handle::Replica;
-use crate::model::catalog::Catalog;
-use crate::model::dns::wire::{Edns, Head};
-use crate::model::dns::{
+use corediscover_model::catalog::Catalog;
+use corediscover_model::dns::wire::{Edns, Head};
+use corediscover_model::dns::{
     Name, Outside, Policy, Queries, Question, Rcode, RecordType, Target, Transport, View, Zones, answer,
     depends_on_client, fit,
 };
+
+use crate::acl::{DnsSight, Seen};
+use crate::handle::Replica;
 
 /// The data for answers.
 pub(super) struct Responder {

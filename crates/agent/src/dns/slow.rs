@@ -4,6 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
 
+use corediscover_host::tasks::Spawner;
+use corediscover_model::dns::wire::{encode_query, parse_query};
+use corediscover_model::dns::{Name, Outside, Rcode, RecordType, Transport, bytes_max};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::Counters;
@@ -12,10 +15,7 @@ use super::responder::Responder;
 use super::shares::{Share, Shares};
 use super::udp::ReplyTo;
 use super::unusual::{Reading, error_reply, read, with_records_of};
-use crate::agent::telemetry::{DNS_DOMAIN_QUERY, DNS_PTR_QUERY};
-use crate::model::dns::wire::{encode_query, parse_query};
-use crate::model::dns::{Name, Outside, Rcode, RecordType, Transport, bytes_max};
-use crate::tasks::Spawner;
+use crate::telemetry::{DNS_DOMAIN_QUERY, DNS_PTR_QUERY};
 
 /// Most unusual UDP questions that wait; any more get SERVFAIL at once.
 pub(super) const UNUSUAL_WAITING_MAX: usize = 1024;

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::tasks::Spawner;
+use corediscover_model::dns::Transport;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
@@ -13,8 +15,6 @@ use tokio::time::timeout;
 
 use super::Counters;
 use super::slow::Slow;
-use crate::model::dns::Transport;
-use crate::tasks::Spawner;
 
 /// Most connections at a time to one of our addresses.
 const CONNECTIONS_MAX: usize = 1024;

@@ -11,28 +11,28 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
+use corediscover_host::runtime;
+use corediscover_host::tasks::Tasks;
+use corediscover_model::acl::{self, DefaultPolicy};
+use corediscover_model::catalog::tables::prepared_queries::PreparedQueryCommand;
+use corediscover_model::catalog::{
+    Catalog, Check, Command, NodeRegistration, Registration, Reply, ServerAnswer, Service, Status,
+    TableCommand,
+};
+use corediscover_model::dns::wire::encode_query;
+use corediscover_model::dns::{Name, RecordType};
+use corediscover_model::membership::{MemberList, OtherCluster};
+use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
 use hickory_proto::op::{Message, MessageType, OpCode, Query as HickoryQuery, ResponseCode};
 use hickory_proto::rr::rdata::A;
 use hickory_proto::rr::{Name as HickoryName, RData, Record as HickoryRecord, RecordType as HickoryType};
 
 use super::{Bound, Counters, DnsSettings, Strategy, bind, start};
-use crate::agent::acl::{Acl, Setup};
-use crate::agent::handle::{
+use crate::acl::{Acl, Setup};
+use crate::handle::{
     AgentHandle, Consensus, ConsensusStatus, Freshness, Identity, JoinReport, Local, LocalError, Maintenance,
     Members, NoLeader, NoSuchMember, ProposeError, ReadError, ReadMode, Replica, ServerRead,
 };
-use crate::host::runtime;
-use crate::model::acl::{self, DefaultPolicy};
-use crate::model::catalog::tables::prepared_queries::PreparedQueryCommand;
-use crate::model::catalog::{
-    Catalog, Check, Command, NodeRegistration, Registration, Reply, ServerAnswer, Service, Status,
-    TableCommand,
-};
-use crate::model::dns::wire::encode_query;
-use crate::model::dns::{Name, RecordType};
-use crate::model::membership::{MemberList, OtherCluster};
-use crate::model::sync::{CheckRegistration, ServiceRegistration};
-use crate::tasks::Tasks;
 
 struct Nobody;
 
@@ -165,9 +165,9 @@ impl Server {
             members: Arc::new(Nobody),
             local: Arc::new(Nobody),
             dead_nodes: Arc::new(ArcSwap::from_pointee(BTreeSet::new())),
-            leaving: crate::agent::handle::Leaving::default(),
-            history: crate::agent::handle::History::default(),
-            keys: crate::agent::handle::ClusterKeys::default(),
+            leaving: crate::handle::Leaving::default(),
+            history: crate::handle::History::default(),
+            keys: crate::handle::ClusterKeys::default(),
             acl: acl.unwrap(),
         };
         let tasks = Tasks::default();
@@ -332,8 +332,8 @@ async fn a_prepared_query_may_put_the_clients_neighbours_first() {
     server.apply(&Command::Protocol { number: 2 });
     for (name, near) in [("near", "_ip"), ("any", "")] {
         let body = serde_json::json!({"Name": name, "Service": {"Service": "web", "Near": near}});
-        let mut query = crate::model::api::prepared_query::decode(&body).unwrap();
-        query.id = crate::model::names::uuid_text(rand::random());
+        let mut query = corediscover_model::api::prepared_query::decode(&body).unwrap();
+        query.id = corediscover_model::names::uuid_text(rand::random());
         let create = PreparedQueryCommand::Create(Box::new(query));
         server.apply(&Command::Table(TableCommand::PreparedQueries(create)));
     }
@@ -731,7 +731,7 @@ async fn workers_end_when_the_process_stops() {
     let tasks = server.tasks.take().unwrap();
     let begin = Instant::now();
     tasks.run_until(std::future::ready(())).await.unwrap();
-    assert!(begin.elapsed() < crate::tasks::STOP_DEADLINE);
+    assert!(begin.elapsed() < corediscover_host::tasks::STOP_DEADLINE);
     assert!(bind(&addresses, server.address.port()).is_ok(), "the sockets are free again");
 }
 
@@ -760,13 +760,13 @@ async fn hickory_can_decode_our_answers() {
     };
     server.apply(&Command::Register(Box::new(Registration { node, ..Registration::default() })));
     let catalog = server.agent.replica.snapshot();
-    let zones = crate::model::dns::Zones {
+    let zones = corediscover_model::dns::Zones {
         primary: "consul".parse().unwrap(),
         alternative: None,
         datacenter: "dc1".to_owned(),
     };
-    let policy = crate::model::dns::Policy::default();
-    let view = crate::model::dns::View {
+    let policy = corediscover_model::dns::Policy::default();
+    let view = corediscover_model::dns::View {
         catalog: &catalog,
         zones: &zones,
         policy: &policy,
@@ -783,10 +783,10 @@ async fn hickory_can_decode_our_answers() {
         [RecordType::A, RecordType::SRV, RecordType::ANY, RecordType::SOA, RecordType::NS, RecordType::PTR];
     for (name, kind) in names.into_iter().flat_map(|name| kinds.map(|kind| (name, kind))) {
         let name: Name = name.parse().unwrap();
-        let question = crate::model::dns::Question::parse(&name, kind, &zones);
-        let answer = crate::model::dns::answer(&view, &question);
-        let edns = Some(crate::model::dns::wire::Edns { size: 4096, options: Vec::new() });
-        let head = crate::model::dns::wire::Head {
+        let question = corediscover_model::dns::Question::parse(&name, kind, &zones);
+        let answer = corediscover_model::dns::answer(&view, &question);
+        let edns = Some(corediscover_model::dns::wire::Edns { size: 4096, options: Vec::new() });
+        let head = corediscover_model::dns::wire::Head {
             id: 77,
             recursion_desired: true,
             recursion_available: false,
@@ -795,7 +795,7 @@ async fn hickory_can_decode_our_answers() {
             edns,
         };
         for compress in [false, true] {
-            let bytes = crate::model::dns::wire::encode(&answer, &head, compress);
+            let bytes = corediscover_model::dns::wire::encode(&answer, &head, compress);
             let message = Message::from_vec(&bytes).unwrap();
             assert_eq!(message.metadata.id, 77);
             assert_eq!(message.queries[0].name().to_string(), name.to_string());

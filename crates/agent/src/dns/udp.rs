@@ -9,6 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use anyhow::{Context as _, bail};
+use corediscover_host::tasks::Spawner;
+use corediscover_model::dns::Rcode;
+use corediscover_model::dns::wire::parse_query;
 use futures_util::future::{join_all, select_all};
 use nix::errno::Errno;
 use nix::libc::{in_addr, in_pktinfo, in6_addr, in6_pktinfo};
@@ -25,10 +28,7 @@ use super::responder::Responder;
 use super::shares::Shares;
 use super::slow::{UNUSUAL_WAITING_PER_CLIENT_MAX, UnusualQuestion};
 use super::unusual::error_reply;
-use crate::agent::telemetry::DNS_DOMAIN_QUERY;
-use crate::model::dns::Rcode;
-use crate::model::dns::wire::parse_query;
-use crate::tasks::Spawner;
+use crate::telemetry::DNS_DOMAIN_QUERY;
 
 /// Questions received with one system call.
 const BATCH_MAX: usize = 32;

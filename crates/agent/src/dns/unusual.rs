@@ -5,6 +5,8 @@
 
 use std::net::SocketAddr;
 
+use corediscover_model::dns::wire::{Edns, HEADER_BYTES, Head, question_end};
+use corediscover_model::dns::{Name, Rcode, RecordType, Transport};
 use hickory_proto::op::{Edns as HickoryEdns, Message, OpCode, ResponseCode};
 use hickory_proto::rr::DNSClass;
 use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
@@ -12,9 +14,6 @@ use hickory_proto::serialize::binary::{BinEncodable as _, BinEncoder};
 use hickory_server::net::xfer::Protocol;
 use hickory_server::server::Request;
 use hickory_server::zone_handler::MessageResponseBuilder;
-
-use crate::model::dns::wire::{Edns, HEADER_BYTES, Head, question_end};
-use crate::model::dns::{Name, Rcode, RecordType, Transport};
 
 /// Most records from a recursor that are added for a client without EDNS (Consul's limit).
 const ADDED_RECORDS_MAX: usize = 5;
@@ -166,13 +165,13 @@ mod tests {
     use std::net::Ipv4Addr;
     use std::time::Instant;
 
+    use corediscover_model::dns::RecordType;
+    use corediscover_model::dns::wire::encode_query;
     use hickory_proto::op::Message;
     use hickory_proto::rr::rdata::A;
     use hickory_proto::rr::{Name, RData, Record};
 
     use super::with_records_of;
-    use crate::model::dns::RecordType;
-    use crate::model::dns::wire::encode_query;
 
     #[test]
     fn as_many_records_are_added_as_fit_and_thousands_take_no_longer() {

@@ -3,15 +3,15 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use corediscover_model::catalog::tables::coordinates::vivaldi::{Coordinate, Estimator};
+use corediscover_model::catalog::tables::coordinates::{CoordinateUpdate, Coordinates};
+use corediscover_model::catalog::{Command, Table as _, TableCommand};
+use corediscover_model::membership::{Note, RoundTrip};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::MissedTickBehavior;
 
-use crate::agent::handle::AgentHandle;
-use crate::agent::rpc::{decode, encode};
-use crate::model::catalog::tables::coordinates::vivaldi::{Coordinate, Estimator};
-use crate::model::catalog::tables::coordinates::{CoordinateUpdate, Coordinates};
-use crate::model::catalog::{Command, Table as _, TableCommand};
-use crate::model::membership::{Note, RoundTrip};
+use crate::handle::AgentHandle;
+use crate::rpc::{decode, encode};
 
 /// Shortest time between two writes.
 const WRITE_INTERVAL: Duration = Duration::from_secs(15);

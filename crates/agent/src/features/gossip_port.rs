@@ -7,12 +7,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use corediscover_host::timers;
+use corediscover_model::membership::{Member, MemberStatus};
+use corediscover_model::sync::{Blocked, GossipPort, plan_gossip_port};
 use futures_util::future::join_all;
 
-use crate::agent::handle::{AgentHandle, Order};
-use crate::host::timers;
-use crate::model::membership::{Member, MemberStatus};
-use crate::model::sync::{Blocked, GossipPort, plan_gossip_port};
+use crate::handle::{AgentHandle, Order};
 
 /// Between two looks.
 const LOOK_INTERVAL: Duration = Duration::from_millis(2048);
@@ -126,8 +126,9 @@ async fn give_up_lead(agent: &AgentHandle) {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_model::sync::Blocked;
+
     use super::{Facts, judge};
-    use crate::model::sync::Blocked;
 
     #[test]
     fn the_direction_follows_from_what_arrives_and_who_answers() {

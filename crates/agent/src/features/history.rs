@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use crate::agent::handle::{AgentHandle, ReadMode, Topic};
-use crate::model::history::compare;
+use corediscover_model::history::compare;
+
+use crate::handle::{AgentHandle, ReadMode, Topic};
 
 /// Changes within this time are found together, so that a busy cluster costs an agent no more than this.
 const PAUSE: Duration = Duration::from_secs(1);

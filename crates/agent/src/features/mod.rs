@@ -6,8 +6,9 @@ mod history;
 mod remote_exec;
 mod user_events;
 
+use corediscover_host::tasks::Spawner;
+
 use super::handle::AgentHandle;
-use crate::tasks::Spawner;
 
 /// Starts all of them; that which runs the commands of `exec` only if `runs_commands`.
 pub(super) fn start(agent: &AgentHandle, runs_commands: bool, spawner: &Spawner) {

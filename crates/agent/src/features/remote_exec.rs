@@ -9,19 +9,19 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
+use corediscover_host::files::{remove_if_there, write_atomic};
+use corediscover_host::handler::{self, Handler, Line};
+use corediscover_host::tasks::Spawner;
+use corediscover_model::acl::{Access, Resource};
+use corediscover_model::catalog::{Command, Condition, KvQuery, KvRows, KvWrite, Reply, ServerQuery};
+use corediscover_model::remote_exec::{Announcement, Job};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use crate::agent::acl::{Denied, TokenKind};
-use crate::agent::handle::{AgentHandle, ProposeError, ReadMode, ServerRead};
-use crate::host::files::{remove_if_there, write_atomic};
-use crate::host::handler::{self, Handler, Line};
-use crate::model::acl::{Access, Resource};
-use crate::model::catalog::{Command, Condition, KvQuery, KvRows, KvWrite, Reply, ServerQuery};
-use crate::model::remote_exec::{Announcement, Job};
-use crate::tasks::Spawner;
+use crate::acl::{Denied, TokenKind};
+use crate::handle::{AgentHandle, ProposeError, ReadMode, ServerRead};
 
 /// Jobs that wait to be started. People ask for one at a time.
 const WAITING_MAX: usize = 64;
@@ -265,8 +265,9 @@ impl Output {
 mod tests {
     use std::time::{Duration, Instant};
 
+    use corediscover_model::remote_exec::Job;
+
     use super::{PART_BYTES, Running};
-    use crate::model::remote_exec::Job;
 
     /// Everything that a job writes, and its exit code.
     async fn run(job: Job) -> (String, Option<i32>) {

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use corediscover_model::catalog::Service;
+use corediscover_model::membership::UserEvent;
+use corediscover_model::{regexp, remote_exec};
+
 use super::remote_exec::Jobs;
-use crate::agent::handle::AgentHandle;
-use crate::model::catalog::Service;
-use crate::model::membership::UserEvent;
-use crate::model::{regexp, remote_exec};
+use crate::handle::AgentHandle;
 
 /// From now on the agent keeps the events that concern it. `jobs` takes those by which `exec` announces a command; without it,
 /// this agent runs none.
@@ -70,9 +71,10 @@ fn concerns(event: &UserEvent, node: &str, services: impl FnOnce() -> Vec<Arc<Se
 mod tests {
     use std::sync::Arc;
 
+    use corediscover_model::catalog::Service;
+    use corediscover_model::membership::UserEvent;
+
     use super::concerns;
-    use crate::model::catalog::Service;
-    use crate::model::membership::UserEvent;
 
     #[test]
     fn filters_match_the_node_a_service_and_a_tag_of_that_service() {

@@ -8,24 +8,24 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use async_trait::async_trait;
+use corediscover_host::disk::{self, Disk};
+use corediscover_host::files::MODE_PRIVATE;
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::platform::Platform;
+use corediscover_host::tasks::Spawner;
+use corediscover_host::versioned::Format;
+use corediscover_model::election::gossip_birth::{GossipAction, GossipBirth, GossipEvent};
+use corediscover_model::election::{
+    BirthRecord, BirthReply, BirthRequest, Certificate, Incarnation, InitialMember, SeenServer,
+};
+use corediscover_model::membership::{MemberList, MemberStatus};
+use corediscover_model::names::ClusterId;
+use corediscover_model::sync::servers::ServerMember;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::handle::Replica;
-use super::rpc::{Answer, Channel, Handler, Hello, Identity, Method, RemoteError, Request, decode, encode};
-use crate::hint::WithHint as _;
-use crate::host::disk::{self, Disk};
-use crate::host::files::MODE_PRIVATE;
-use crate::host::platform::Platform;
-use crate::host::versioned::Format;
-use crate::model::election::gossip_birth::{GossipAction, GossipBirth, GossipEvent};
-use crate::model::election::{
-    BirthRecord, BirthReply, BirthRequest, Certificate, Incarnation, InitialMember, SeenServer,
-};
-use crate::model::membership::{MemberList, MemberStatus};
-use crate::model::names::ClusterId;
-use crate::model::sync::servers::ServerMember;
-use crate::tasks::Spawner;
+use crate::handle::Replica;
+use crate::rpc::{Answer, Channel, Handler, Hello, Identity, Method, RemoteError, Request, decode, encode};
 
 /// File with this server's state in the founding of a cluster without etcd. A crash must not lose it.
 pub const GOSSIP_BIRTH_FILE: &str = "gossip-birth.json";
@@ -44,7 +44,7 @@ const ANSWERS_MAX: usize = 64;
 
 /// Outcome of the protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Decided {
+pub(crate) enum Decided {
     /// Initialise raft with the servers of this certificate.
     Born(Certificate),
     /// A cluster exists: wait until its leader adds this server.
@@ -52,27 +52,27 @@ pub(super) enum Decided {
 }
 
 /// Input of the protocol.
-pub(super) struct Context {
-    pub(super) me: SeenServer,
+pub(crate) struct Context {
+    pub(crate) me: SeenServer,
     /// `-bootstrap`.
-    pub(super) alone: bool,
-    pub(super) data_dir: Option<PathBuf>,
-    pub(super) disk: Arc<dyn Disk>,
-    pub(super) platform: Arc<dyn Platform>,
+    pub(crate) alone: bool,
+    pub(crate) data_dir: Option<PathBuf>,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) platform: Arc<dyn Platform>,
     /// This server has a raft log already.
-    pub(super) raft_state: bool,
-    pub(super) members: watch::Receiver<MemberList>,
+    pub(crate) raft_state: bool,
+    pub(crate) members: watch::Receiver<MemberList>,
     /// True once all addresses in `retry_join` were asked for an existing cluster.
-    pub(super) looked: watch::Receiver<bool>,
-    pub(super) identity: Arc<Identity>,
-    pub(super) replica: Arc<Replica>,
-    pub(super) spawner: Spawner,
+    pub(crate) looked: watch::Receiver<bool>,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) spawner: Spawner,
 }
 
 type Question = (BirthRequest, oneshot::Sender<BirthReply>);
 
 /// Accepts the requests of other servers.
-pub(super) struct Desk(mpsc::Sender<Question>);
+pub(crate) struct Desk(mpsc::Sender<Question>);
 
 #[async_trait]
 impl Handler for Desk {
@@ -93,13 +93,13 @@ impl Desk {
 }
 
 /// The request handler for the router, and its queue for [`run`].
-pub(super) fn desk() -> (Desk, mpsc::Receiver<Question>) {
+pub(crate) fn desk() -> (Desk, mpsc::Receiver<Question>) {
     let (sender, receiver) = mpsc::channel(QUESTIONS_MAX);
     (Desk(sender), receiver)
 }
 
 /// Runs the protocol until the process stops. Its outcome appears in `decided`, once.
-pub(super) async fn run(
+pub(crate) async fn run(
     mut context: Context,
     mut questions: mpsc::Receiver<Question>,
     decided: watch::Sender<Option<Decided>>,
@@ -137,7 +137,7 @@ pub(super) async fn run(
                 if !formed && let Some(cluster) = context.replica.load().cluster() {
                     formed = true;
                     driver.step(GossipEvent::Formed(cluster.clone()))?;
-                    timer = crate::host::timers::ticks(TIMER_INTERVAL_FORMED);
+                    timer = corediscover_host::timers::ticks(TIMER_INTERVAL_FORMED);
                 }
                 driver.step(GossipEvent::Timer)?;
             }

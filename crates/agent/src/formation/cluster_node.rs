@@ -7,58 +7,61 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
+use corediscover_host::site::Site;
+use corediscover_host::tasks::Spawner;
+use corediscover_model::election::{Certificate, Incarnation, SeenServer};
+use corediscover_model::membership::Tags;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::birth::{self, Decided};
-use super::config::Settings;
-use super::consensus::{self, Peer, Server};
-use super::handle::{ClusterKeys, Replica, Topic};
-use super::key_store::KeyStore;
+use super::copied_disk;
 use super::members::{self, Belonging, ServerPart, TagSource};
-use super::membership::{self, BoundGossip, Gossip};
-use super::role::{self, Machine, Part, Roles, Running, RunningServer, disk};
-use super::{AgentState, Birth, assembly, copied_disk, leader, plain_text, rpc, rpc_certificates};
-use crate::host::site::Site;
-use crate::model::election::{Certificate, Incarnation, SeenServer};
-use crate::model::membership::Tags;
-use crate::tasks::Spawner;
+use crate::config::Settings;
+use crate::consensus::{self, Peer, Server};
+use crate::handle::{ClusterKeys, Replica, Topic};
+use crate::keys::key_store::KeyStore;
+use crate::keys::{plain_text, rpc_certificates};
+use crate::membership::{self, BoundGossip, Gossip};
+use crate::role::{self, Machine, Part, Roles, Running, RunningServer, disk};
+use crate::startup::assembly;
+use crate::{AgentState, Birth, leader, rpc};
 
 /// An agent that has read its role from disk, before anything runs.
-pub(super) struct ClusterNode {
+pub(crate) struct ClusterNode {
     /// `server` is set to what the disk says, whatever the flags say.
-    pub(super) settings: Settings,
+    pub(crate) settings: Settings,
     how: Birth,
     site: Site,
-    pub(super) spawner: Spawner,
+    pub(crate) spawner: Spawner,
     incarnation: Incarnation,
-    pub(super) node_id: String,
+    pub(crate) node_id: String,
     /// The role that the disk records.
     role: disk::Start,
     link: rpc::Link,
     identity: Arc<rpc::Identity>,
     router: Arc<rpc::Router>,
-    pub(super) replica: Arc<Replica>,
+    pub(crate) replica: Arc<Replica>,
     key_store: KeyStore,
 }
 
 /// The sockets for other agents, bound but not served yet.
-pub(super) struct Bound {
-    pub(super) rpc: Option<rpc::Listener>,
-    pub(super) gossip: BoundGossip,
+pub(crate) struct Bound {
+    pub(crate) rpc: Option<rpc::Listener>,
+    pub(crate) gossip: BoundGossip,
 }
 
 /// The running parts.
-pub(super) struct RunningNode {
-    pub(super) gossip: Gossip,
-    pub(super) roles: Arc<Roles>,
-    pub(super) dead_nodes: Arc<ArcSwap<BTreeSet<Arc<str>>>>,
-    pub(super) state: watch::Receiver<AgentState>,
+pub(crate) struct RunningNode {
+    pub(crate) gossip: Gossip,
+    pub(crate) roles: Arc<Roles>,
+    pub(crate) dead_nodes: Arc<ArcSwap<BTreeSet<Arc<str>>>>,
+    pub(crate) state: watch::Receiver<AgentState>,
 }
 
 impl ClusterNode {
     /// Reads the agent's role from disk.
-    pub(super) fn look(
+    pub(crate) fn look(
         mut settings: Settings,
         how: Birth,
         site: Site,
@@ -109,27 +112,27 @@ impl ClusterNode {
     }
 
     /// The identity for requests to servers of any cluster: a member of none.
-    pub(super) fn stranger(&self) -> Arc<rpc::Identity> {
+    pub(crate) fn stranger(&self) -> Arc<rpc::Identity> {
         self.identity.stranger()
     }
 
     /// How connections to other agents are encrypted.
-    pub(super) fn encryption(&self) -> rpc::Encryption {
+    pub(crate) fn encryption(&self) -> rpc::Encryption {
         self.link.encryption.clone()
     }
 
     /// The cluster keys of this agent.
-    pub(super) fn keys(&self) -> &ClusterKeys {
+    pub(crate) fn keys(&self) -> &ClusterKeys {
         self.key_store.keys()
     }
 
     /// Whether etcd or a shared file decided how the cluster is founded.
-    pub(super) fn meets_in_etcd(&self) -> bool {
+    pub(crate) fn meets_in_etcd(&self) -> bool {
         matches!(self.how, Birth::Decided { .. })
     }
 
     /// Binds the sockets; fails if an address is in use.
-    pub(super) async fn bind(&self) -> anyhow::Result<Bound> {
+    pub(crate) async fn bind(&self) -> anyhow::Result<Bound> {
         let settings = &self.settings;
         let rpc = if self.role.server {
             let address = role::rpc_address(settings);
@@ -145,7 +148,7 @@ impl ClusterNode {
     }
 
     /// Starts all parts.
-    pub(super) async fn start(&self, bound: Bound) -> anyhow::Result<RunningNode> {
+    pub(crate) async fn start(&self, bound: Bound) -> anyhow::Result<RunningNode> {
         let Bound { rpc, gossip } = bound;
         let rpc_address = rpc.as_ref().map(rpc::Listener::address).transpose()?;
         if let (Some(address), Some(data)) = (rpc_address, &self.settings.data_dir) {
@@ -252,7 +255,7 @@ impl ClusterNode {
             advertise: SocketAddr::new(settings.advertise, bound.address().port()),
             tags: checked(tags.tags(part, &Belonging::default()))?,
             seed: u64::try_from(self.site.platform.random_bits() >> 64).unwrap_or_default(),
-            config: crate::model::membership::Config::default(),
+            config: corediscover_model::membership::Config::default(),
         };
         Gossip::start(bound, gossip_settings, &self.spawner)
     }

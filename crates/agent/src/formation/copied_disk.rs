@@ -7,14 +7,14 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use corediscover_host::disk::Disk;
+use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::versioned::Format;
+use corediscover_model::sync::servers::TAG_NODE_ID;
 use serde::{Deserialize, Serialize};
 
-use super::membership::{BoundGossip, Found, Gossip};
-use crate::hint::{WithHint as _, fault};
-use crate::host::disk::Disk;
-use crate::host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
-use crate::host::versioned::Format;
-use crate::model::sync::servers::TAG_NODE_ID;
+use crate::membership::{BoundGossip, Found, Gossip};
 
 /// File with the machine's last address.
 const FILE: &str = "address.json";
@@ -36,11 +36,11 @@ struct LastAddress {
 
 /// The agent that is about to start.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ThisAgent<'a> {
-    pub(super) name: &'a str,
-    pub(super) node_id: &'a str,
+pub(crate) struct ThisAgent<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) node_id: &'a str,
     /// Its own gossip address.
-    pub(super) address: SocketAddr,
+    pub(crate) address: SocketAddr,
 }
 
 /// Refuses a data directory whose original still runs on another machine; otherwise saves this machine's address.
@@ -50,7 +50,7 @@ pub(super) struct ThisAgent<'a> {
 ///
 /// # Errors
 /// If the original answers or has answered before, or if the file is damaged.
-pub(super) async fn refuse_copy(
+pub(crate) async fn refuse_copy(
     disk: &dyn Disk,
     data: &Path,
     me: ThisAgent<'_>,
@@ -138,12 +138,13 @@ mod tests {
     use std::net::SocketAddr;
     use std::path::Path;
 
+    use corediscover_host::disk::HostDisk;
+    use corediscover_host::files::write_atomic;
+    use corediscover_host::tasks::Tasks;
+    use corediscover_model::membership::{Config, Tags};
+
     use super::{FILE, MODE_PRIVATE, ThisAgent, refuse_copy};
-    use crate::agent::membership::{self, Gossip};
-    use crate::host::disk::HostDisk;
-    use crate::host::files::write_atomic;
-    use crate::model::membership::{Config, Tags};
-    use crate::tasks::Tasks;
+    use crate::membership::{self, Gossip};
 
     /// Starts the gossip of an agent with the node id `id`; returns its address.
     async fn agent(id: &str, tasks: &Tasks) -> SocketAddr {
@@ -165,7 +166,10 @@ mod tests {
     async fn start(data: &Path, id: &str, address: SocketAddr) -> Option<String> {
         let bound = Gossip::bind("127.81.0.5:0".parse().unwrap()).await.unwrap();
         let me = ThisAgent { name: "copy", node_id: id, address };
-        refuse_copy(&HostDisk, data, me, &bound).await.err().map(|error| crate::hint::report(&error))
+        refuse_copy(&HostDisk, data, me, &bound)
+            .await
+            .err()
+            .map(|error| corediscover_host::hint::report(&error))
     }
 
     #[tokio::test]

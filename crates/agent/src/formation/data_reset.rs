@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
+use corediscover_host::disk::HostDisk;
+use corediscover_host::files::{MODE_PRIVATE, create_private_folder, lock, sync_folder, write_atomic};
+use corediscover_host::hint::fault;
+use corediscover_model::election::INCARNATION_FILE;
 
-use super::assembly::LOCK_FILE;
-use super::config::PROTECTION_FILE;
-use super::key_store::{KEY_RING_FILE, NextKey};
-use super::local::{CHECKS_FOLDER, SERVICES_FOLDER};
 use super::members::{PEERS_FILE, PEERS_FORMAT};
-use crate::hint::fault;
-use crate::host::disk::HostDisk;
-use crate::host::files::{MODE_PRIVATE, create_private_folder, lock, sync_folder, write_atomic};
-use crate::model::election::INCARNATION_FILE;
+use crate::config::PROTECTION_FILE;
+use crate::keys::key_store::{KEY_RING_FILE, NextKey};
+use crate::local::{CHECKS_FOLDER, SERVICES_FOLDER};
+use crate::startup::assembly::LOCK_FILE;
 
 /// Name of the subfolder with the old data, followed by the time.
 const ASIDE: &str = "before-";
@@ -96,11 +96,12 @@ pub fn reset(
 mod tests {
     use std::path::Path;
 
+    use corediscover_host::disk::HostDisk;
+    use corediscover_host::files::{MODE_PRIVATE, lock, write_atomic};
+    use corediscover_host::hint::report;
+
     use super::reset;
-    use crate::agent::members::remembered;
-    use crate::hint::report;
-    use crate::host::disk::HostDisk;
-    use crate::host::files::{MODE_PRIVATE, lock, write_atomic};
+    use crate::formation::members::remembered;
 
     fn write(data: &Path, name: &str) {
         let path = data.join(name);

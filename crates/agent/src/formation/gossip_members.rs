@@ -6,31 +6,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use corediscover_host::tasks::Spawner;
+use corediscover_model::catalog::SERF_HEALTH;
+use corediscover_model::count::counted;
+use corediscover_model::membership::{Locked, MemberList, OtherCluster, UserEvent};
+use corediscover_model::sync::servers::Holdings;
 use tokio::sync::watch;
 
-use super::cluster_report;
-use super::handle::{
+use crate::handle::{
     Consensus, JoinReport, Members, NoSuchMember, Order, OrderReply, Replica, RoundTrips, UserEvents,
 };
-use super::membership::Gossip;
-use super::rpc::{Identity, RpcError};
-use crate::model::catalog::SERF_HEALTH;
-use crate::model::count::counted;
-use crate::model::membership::{Locked, MemberList, OtherCluster, UserEvent};
-use crate::model::sync::servers::Holdings;
-use crate::tasks::Spawner;
+use crate::management::cluster_report;
+use crate::membership::Gossip;
+use crate::rpc::{Identity, RpcError};
 
 /// Where servers usually answer other agents. One that does not speak to us cannot say so.
 const SERVER_PORT: u16 = 8300;
 
 /// Gossip as [`Members`].
-pub(super) struct GossipMembers {
-    pub(super) gossip: Gossip,
-    pub(super) consensus: Arc<dyn Consensus>,
-    pub(super) replica: Arc<Replica>,
+pub(crate) struct GossipMembers {
+    pub(crate) gossip: Gossip,
+    pub(crate) consensus: Arc<dyn Consensus>,
+    pub(crate) replica: Arc<Replica>,
     /// The identity for requests to servers of any cluster: a member of none.
-    pub(super) asker: Arc<Identity>,
-    pub(super) spawner: Spawner,
+    pub(crate) asker: Arc<Identity>,
+    pub(crate) spawner: Spawner,
 }
 
 impl GossipMembers {

@@ -6,26 +6,26 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-
-use super::handle::ClusterKeys;
-use super::membership::Gossip;
-use crate::host::disk::Disk;
-use crate::host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
-use crate::host::platform::Platform;
-use crate::host::versioned::{Format, VersionedError};
-use crate::model::acl::{Announcement, TAG_ACL_POLICY};
-use crate::model::catalog::Catalog;
-use crate::model::membership::{MemberList, MemberStatus, TAG_BOUND, TAG_KEYS, TAG_ORIGIN};
-use crate::model::names::ClusterId;
-use crate::model::pace;
-use crate::model::protocol;
-use crate::model::sync::servers::{
+use corediscover_host::disk::Disk;
+use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
+use corediscover_host::platform::Platform;
+use corediscover_host::versioned::{Format, VersionedError};
+use corediscover_model::acl::{Announcement, TAG_ACL_POLICY};
+use corediscover_model::catalog::Catalog;
+use corediscover_model::membership::{MemberList, MemberStatus, TAG_BOUND, TAG_KEYS, TAG_ORIGIN};
+use corediscover_model::names::ClusterId;
+use corediscover_model::pace;
+use corediscover_model::protocol;
+use corediscover_model::sync::servers::{
     ROLE_CLIENT, ROLE_SERVER, ServerMember, TAG_CLUSTER, TAG_DATACENTER, TAG_EPOCH, TAG_EXPECT, TAG_NODE_ID,
     TAG_NOMINATION, TAG_RAFT_ID, TAG_ROLE, TAG_RPC_PORT, TAG_SPARE,
 };
-use crate::model::version::{CONSUL_VERSION, REVISION};
+use corediscover_model::version::{CONSUL_VERSION, REVISION};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::handle::ClusterKeys;
+use crate::membership::Gossip;
 
 /// File with the addresses of members, so that an agent can rejoin its cluster after a restart.
 pub const PEERS_FILE: &str = "peers.json";
@@ -38,33 +38,33 @@ const SAVE_PACE: Duration = Duration::from_millis(10);
 
 /// Data for this agent's tags.
 #[derive(Debug, Clone)]
-pub(super) struct TagSource {
-    pub(super) datacenter: String,
-    pub(super) node_id: String,
-    pub(super) rpc_port: u16,
+pub(crate) struct TagSource {
+    pub(crate) datacenter: String,
+    pub(crate) node_id: String,
+    pub(crate) rpc_port: u16,
     /// Whether this agent could become a server.
-    pub(super) spare: bool,
-    pub(super) expect: Option<usize>,
-    pub(super) bootstrap: bool,
+    pub(crate) spare: bool,
+    pub(crate) expect: Option<usize>,
+    pub(crate) bootstrap: bool,
     /// The cluster that this disk belongs to, if it is known when the agent starts.
-    pub(super) bound: Option<ClusterId>,
+    pub(crate) bound: Option<ClusterId>,
     /// The cluster keys, which the tags name.
-    pub(super) keys: ClusterKeys,
-    pub(super) acls: Option<Announcement>,
+    pub(crate) keys: ClusterKeys,
+    pub(crate) acls: Option<Announcement>,
 }
 
 /// The cluster according to this agent's catalog.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Belonging {
-    pub(super) cluster: Option<ClusterId>,
+pub(crate) struct Belonging {
+    pub(crate) cluster: Option<ClusterId>,
     /// How often the cluster was recovered.
-    pub(super) epoch: u64,
+    pub(crate) epoch: u64,
     /// The first cluster in its line of predecessors.
-    pub(super) origin: Option<ClusterId>,
+    pub(crate) origin: Option<ClusterId>,
 }
 
 impl Belonging {
-    pub(super) fn of(catalog: &Catalog) -> Self {
+    pub(crate) fn of(catalog: &Catalog) -> Self {
         let table = catalog.servers();
         // After many recoveries the catalog no longer lists the oldest predecessors.
         let whole = u64::try_from(table.predecessors.len()) == Ok(table.epoch);
@@ -78,7 +78,7 @@ impl Belonging {
 
 impl TagSource {
     /// The tags, including the cluster's id once it is known. Names are Consul's where Consul has such a tag.
-    pub(super) fn tags(&self, part: ServerPart, belonging: &Belonging) -> BTreeMap<String, String> {
+    pub(crate) fn tags(&self, part: ServerPart, belonging: &Belonging) -> BTreeMap<String, String> {
         let role = if part.is_server() { ROLE_SERVER } else { ROLE_CLIENT };
         let mut tags = BTreeMap::from([
             (TAG_ROLE, role.to_owned()),
@@ -136,7 +136,7 @@ impl TagSource {
 
 /// The server role that an agent announces in its tags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ServerPart {
+pub(crate) enum ServerPart {
     /// A client.
     None,
     /// A server because of its configuration.
@@ -152,14 +152,14 @@ impl ServerPart {
 }
 
 /// RPC addresses of the living servers, except this machine.
-pub(super) fn server_addresses(members: &MemberList, own_name: &str) -> Vec<SocketAddr> {
+pub(crate) fn server_addresses(members: &MemberList, own_name: &str) -> Vec<SocketAddr> {
     let others = members.servers().filter(|member| member.name != own_name);
     let servers = others.filter_map(ServerMember::of);
     servers.filter(|server| server.status == MemberStatus::Alive).map(|server| server.address).collect()
 }
 
 /// Updates `servers` whenever the members change.
-pub(super) async fn follow_servers(
+pub(crate) async fn follow_servers(
     mut members: watch::Receiver<MemberList>,
     own_name: String,
     servers: watch::Sender<Vec<SocketAddr>>,
@@ -181,7 +181,7 @@ pub(super) async fn follow_servers(
 }
 
 /// Addresses saved before the last restart. A damaged file is logged and ignored.
-pub(super) fn remembered(disk: &dyn Disk, data_dir: Option<&PathBuf>) -> anyhow::Result<Vec<SocketAddr>> {
+pub(crate) fn remembered(disk: &dyn Disk, data_dir: Option<&PathBuf>) -> anyhow::Result<Vec<SocketAddr>> {
     let Some(path) = data_dir.map(|folder| folder.join(PEERS_FILE)) else { return Ok(Vec::new()) };
     let Some(bytes) = read_if_there_on(disk, &path)? else { return Ok(Vec::new()) };
     match PEERS_FORMAT.decode(&bytes) {
@@ -195,7 +195,7 @@ pub(super) fn remembered(disk: &dyn Disk, data_dir: Option<&PathBuf>) -> anyhow:
 }
 
 /// Saves the members' addresses whenever they change.
-pub(super) async fn remember(
+pub(crate) async fn remember(
     gossip: Gossip,
     disk: Arc<dyn Disk>,
     platform: Arc<dyn Platform>,

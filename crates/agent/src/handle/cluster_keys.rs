@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
+use corediscover_model::key_ring::KeyRing;
 use tokio::sync::watch;
-
-use crate::model::key_ring::KeyRing;
 
 /// What this agent has at a moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -69,8 +68,9 @@ impl ClusterKeys {
 mod tests {
     use std::sync::Arc;
 
+    use corediscover_model::key_ring::{ClusterKey, KeyRing};
+
     use super::{ClusterKeys, Keys};
-    use crate::model::key_ring::{ClusterKey, KeyRing};
 
     #[test]
     fn a_change_is_told_once() {

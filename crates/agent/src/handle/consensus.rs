@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use corediscover_model::catalog::{CatalogError, Command, Reply, ServerAnswer, ServerQuery};
+use corediscover_model::names::ClusterId;
 use serde::{Deserialize, Serialize};
 
 use super::{Order, OrderError, OrderReply};
-use crate::model::catalog::{CatalogError, Command, Reply, ServerAnswer, ServerQuery};
-use crate::model::names::ClusterId;
 
 /// How up to date a read must be (Consul's consistency modes).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,9 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use corediscover_model::history::Change;
 use tokio::sync::watch;
-
-use crate::model::history::Change;
 
 /// Changes that an agent keeps, of some hundred bytes each.
 const KEPT_MAX: usize = 512;
@@ -42,8 +41,9 @@ impl History {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_model::history::Change;
+
     use super::{History, KEPT_MAX};
-    use crate::model::history::Change;
 
     #[test]
     fn the_latest_changes_are_kept_under_their_numbers() {

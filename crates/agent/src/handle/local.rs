@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-
-use crate::model::catalog::{Check, Service, Status};
-use crate::model::sync::{CheckRegistration, ServiceRegistration};
+use corediscover_model::catalog::{Check, Service, Status};
+use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
 
 /// Why a request was refused. The texts are Consul's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

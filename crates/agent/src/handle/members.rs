@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use corediscover_model::membership::{Locked, MemberList, OtherCluster, UserEvent};
 
 use super::{RoundTrips, UserEvents};
-use crate::model::membership::{Locked, MemberList, OtherCluster, UserEvent};
 
 /// Result of a request to join.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -21,22 +21,21 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-use super::acl::Acl;
-
-pub use cluster_keys::{ClusterKeys, Keys};
-pub use consensus::{
+pub use self::cluster_keys::{ClusterKeys, Keys};
+pub use self::consensus::{
     Blocking, Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Peer, ProposeError, ReadError,
     ReadMode, ServerRead,
 };
-pub use history::History;
-pub use leaving::Leaving;
-pub use local::{Local, LocalError, Maintenance};
-pub use members::{JoinReport, Members, NoSuchMember};
-pub use probes::{ProbeBoard, ProbeOrder, ProbeOrders};
-pub use replica::{Replica, Topic, Watch, blocking};
-pub use round_trips::RoundTrips;
-pub use steward::{Order, OrderError, OrderReply, Steward, Which};
-pub use user_events::UserEvents;
+pub use self::history::History;
+pub use self::leaving::Leaving;
+pub use self::local::{Local, LocalError, Maintenance};
+pub use self::members::{JoinReport, Members, NoSuchMember};
+pub use self::probes::{ProbeBoard, ProbeOrder, ProbeOrders};
+pub use self::replica::{Replica, Topic, Watch, blocking};
+pub use self::round_trips::RoundTrips;
+pub use self::steward::{Order, OrderError, OrderReply, Steward, Which};
+pub use self::user_events::UserEvents;
+use super::acl::Acl;
 
 /// Key in [`Identity::debug_config`]: whether the machines find each other through etcd or a shared file.
 pub const MEETS_IN_ETCD: &str = "MeetsInEtcd";

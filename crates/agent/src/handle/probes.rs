@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
+use corediscover_model::catalog::Status;
+use corediscover_model::health::CheckDefinition;
 use imbl::OrdMap;
 use tokio::sync::watch;
-
-use crate::model::catalog::Status;
-use crate::model::health::CheckDefinition;
 
 /// A check to run repeatedly.
 #[derive(Debug, Clone, PartialEq, Eq)]

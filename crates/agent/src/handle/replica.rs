@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
+use corediscover_model::catalog::{Awaited, Catalog, Changes, TableName};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::agent::telemetry::BLOCKING_QUERIES;
-use crate::model::catalog::{Awaited, Catalog, Changes, TableName};
+use crate::telemetry::BLOCKING_QUERIES;
 
 /// A resource that a blocking query watches.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -287,10 +287,10 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
+    use corediscover_model::catalog::{Catalog, Command, Condition, KvQuery, KvWrite};
+    use corediscover_model::names::ClusterId;
 
     use super::{Replica, Topic, blocking};
-    use crate::model::catalog::{Catalog, Command, Condition, KvQuery, KvWrite};
-    use crate::model::names::ClusterId;
 
     fn write(replica: &Replica, key: &str, value: &str) {
         let mut catalog = replica.snapshot().as_ref().clone();

@@ -1,8 +1,7 @@
 //! Round trips to other members, for the parts that need to know how far apart the machines are.
 
+use corediscover_model::membership::{Note, RoundTrip};
 use tokio::sync::{broadcast, watch};
-
-use crate::model::membership::{Note, RoundTrip};
 
 /// Measurements kept for a subscriber that is slow; there is one every few seconds.
 const MEASUREMENTS_WAITING_MAX: usize = 64;

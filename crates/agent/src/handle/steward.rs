@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use corediscover_model::catalog::tables::sessions::Session;
+use corediscover_model::sync::servers::{Report, Standing};
 use serde::{Deserialize, Serialize};
 
 use super::{NoLeader, ProposeError};
-use crate::model::catalog::tables::sessions::Session;
-use crate::model::sync::servers::{Report, Standing};
 
 /// A request to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,9 +4,8 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use corediscover_model::membership::UserEvent;
 use tokio::sync::watch;
-
-use crate::model::membership::UserEvent;
 
 /// Events that an agent keeps, as in Consul.
 const KEPT_MAX: usize = 256;
@@ -60,8 +59,9 @@ impl UserEvents {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_model::membership::UserEvent;
+
     use super::{KEPT_MAX, UserEvents};
-    use crate::model::membership::UserEvent;
 
     #[test]
     fn the_latest_events_that_concern_the_agent_are_kept() {

@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
+use corediscover_model::address::networks::Network;
 use hyper::Method;
 
 use super::error::HttpError;
 use super::request::decode;
-use crate::model::address::networks::Network;
 
 /// The rules. By default everything is allowed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

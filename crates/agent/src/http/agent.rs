@@ -4,6 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::hint::{self, fault};
+use corediscover_host::{program, sockets};
+use corediscover_model::acl::{Access, Resource};
+use corediscover_model::api::{agent as rows, filter, json};
+use corediscover_model::catalog::{Check, Service, key_of};
+use corediscover_model::history::Change;
+use corediscover_model::limits::Repeats;
+use corediscover_model::membership::Member;
+use corediscover_model::other_cluster::{self, Place};
 use hyper::StatusCode;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -13,16 +22,7 @@ use super::error::HttpError;
 use super::read::{fits, list};
 use super::request::Request;
 use super::response::Answer;
-use crate::agent::handle::{JoinReport, MEETS_IN_ETCD, Topic};
-use crate::hint::{self, fault};
-use crate::host::{program, sockets};
-use crate::model::acl::{Access, Resource};
-use crate::model::api::{agent as rows, filter, json};
-use crate::model::catalog::{Check, Service, key_of};
-use crate::model::history::Change;
-use crate::model::limits::Repeats;
-use crate::model::membership::Member;
-use crate::model::other_cluster::{self, Place};
+use crate::handle::{JoinReport, MEETS_IN_ETCD, Topic};
 
 /// How often a service is looked at for which a client waits. Without a leader, the catalog does not tell of its changes.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

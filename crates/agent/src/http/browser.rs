@@ -118,7 +118,7 @@ mod tests {
     use hyper::header::{HeaderMap, HeaderName};
 
     use super::{Refusal, Settings, check};
-    use crate::agent::http::ResponseHeaders;
+    use crate::http::ResponseHeaders;
 
     /// `request` is a method and headers, separated by `|`.
     fn checked(request: &str, loopback_port: Option<u16>, settings: &Settings) -> Result<(), Refusal> {

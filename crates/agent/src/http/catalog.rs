@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use corediscover_model::api::{catalog as rows, filter, json};
+use corediscover_model::catalog::{Catalog, Command, NodeRow, key_of};
+use corediscover_model::limits::{self, Repeats};
+
 use super::Api;
 use super::cache::Listing;
 use super::cache_control::Source;
@@ -10,11 +14,8 @@ use super::read::{fits, list};
 use super::request::{Request, same_datacenter};
 use super::response::Answer;
 use super::vet::{Vet, has};
-use crate::agent::handle::Topic;
-use crate::agent::telemetry::CATALOG_SERVICE;
-use crate::model::api::{catalog as rows, filter, json};
-use crate::model::catalog::{Catalog, Command, NodeRow, key_of};
-use crate::model::limits::{self, Repeats};
+use crate::handle::Topic;
+use crate::telemetry::CATALOG_SERVICE;
 
 /// Shortest prefix of a node's ID that finds the node. A shorter text is more likely a name, such as `cafe`.
 const NODE_ID_PREFIX_MIN: usize = 8;

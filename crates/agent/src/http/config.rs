@@ -1,5 +1,14 @@
 //! `/v1/config`: configuration entries.
 
+use corediscover_model::acl::Access;
+use corediscover_model::api::config_entry::{
+    ConfigEntryError, check_kind, config_entry, decode_config_entry,
+};
+use corediscover_model::api::{json, syntax};
+use corediscover_model::catalog::tables::config_entries::{
+    ConfigEntries, ConfigEntryCommand, needed_to_read, needed_to_write,
+};
+use corediscover_model::catalog::{Catalog, Command, Listed as _, Reply, TableCommand};
 use hyper::StatusCode;
 
 use super::Api;
@@ -7,14 +16,7 @@ use super::error::HttpError;
 use super::read::Read;
 use super::request::{Request, parse_number};
 use super::response::{Answer, ReadMeta};
-use crate::agent::handle::Topic;
-use crate::model::acl::Access;
-use crate::model::api::config_entry::{ConfigEntryError, check_kind, config_entry, decode_config_entry};
-use crate::model::api::{json, syntax};
-use crate::model::catalog::tables::config_entries::{
-    ConfigEntries, ConfigEntryCommand, needed_to_read, needed_to_write,
-};
-use crate::model::catalog::{Catalog, Command, Listed as _, Reply, TableCommand};
+use crate::handle::Topic;
 
 impl From<ConfigEntryError> for HttpError {
     fn from(error: ConfigEntryError) -> Self {

@@ -28,7 +28,7 @@ use super::header_timeout::HeaderTimeout;
 use super::idle_timer::IdleTimer;
 use super::response::Body;
 use super::sending::Sending;
-use crate::agent::connection_limits::Slot;
+use crate::connection_limits::Slot;
 
 /// Largest request header in bytes, with the request line: a key of 60 KiB in the URL fits.
 const HEAD_BYTES_MAX: usize = 64 * 1024;

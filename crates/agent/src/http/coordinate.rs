@@ -1,5 +1,11 @@
 //! `/v1/coordinate`: network coordinates, from which clients estimate round trips.
 
+use corediscover_model::acl::{Access, Resource};
+use corediscover_model::api::fields::Table;
+use corediscover_model::api::{ApiError, DecodeError};
+use corediscover_model::catalog::tables::coordinates::vivaldi::{Coordinate, DIMENSIONS};
+use corediscover_model::catalog::tables::coordinates::{CoordinateUpdate, Coordinates};
+use corediscover_model::catalog::{CONSUL_SERVICE, Catalog, Command, Extent, Listed, TableCommand};
 use hyper::StatusCode;
 use serde::Serialize;
 use serde_json::Value;
@@ -10,13 +16,7 @@ use super::read::Read;
 use super::request::{Request, same_datacenter};
 use super::response::{Answer, ReadMeta};
 use super::vet::names_of;
-use crate::agent::handle::{Identity, Topic};
-use crate::model::acl::{Access, Resource};
-use crate::model::api::fields::Table;
-use crate::model::api::{ApiError, DecodeError};
-use crate::model::catalog::tables::coordinates::vivaldi::{Coordinate, DIMENSIONS};
-use crate::model::catalog::tables::coordinates::{CoordinateUpdate, Coordinates};
-use crate::model::catalog::{CONSUL_SERVICE, Catalog, Command, Extent, Listed, TableCommand};
+use crate::handle::{Identity, Topic};
 
 const UPDATE: Table = Table {
     type_name: "structs.CoordinateUpdateRequest",

@@ -1,14 +1,14 @@
 //! Errors of requests, with their status codes and Consul's texts.
 
+use corediscover_model::api::filter::{self, FilterError};
+use corediscover_model::api::{ApiError, DecodeError};
+use corediscover_model::limits::LimitError;
 use hyper::StatusCode;
 
 use super::browser;
 use super::response::Answer;
-use crate::agent::acl::Denied;
-use crate::agent::handle::{LocalError, NoLeader, NoSuchMember, ProposeError, ReadError};
-use crate::model::api::filter::{self, FilterError};
-use crate::model::api::{ApiError, DecodeError};
-use crate::model::limits::LimitError;
+use crate::acl::Denied;
+use crate::handle::{LocalError, NoLeader, NoSuchMember, ProposeError, ReadError};
 
 /// Part of Consul's error text, which scripts may search for.
 const LIMIT_DOCUMENTATION: &str =

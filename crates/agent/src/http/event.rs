@@ -1,5 +1,10 @@
 //! `/v1/event`: user events, which go to all agents by gossip.
 
+use corediscover_host::runtime::compute;
+use corediscover_model::acl::{Access, Resource};
+use corediscover_model::api::go;
+use corediscover_model::membership::{USER_EVENT_BYTES_MAX, UserEvent, UserEventId};
+use corediscover_model::regexp::{self, Budget};
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -7,11 +12,6 @@ use super::Api;
 use super::error::HttpError;
 use super::request::Request;
 use super::response::Answer;
-use crate::host::runtime::compute;
-use crate::model::acl::{Access, Resource};
-use crate::model::api::go;
-use crate::model::membership::{USER_EVENT_BYTES_MAX, UserEvent, UserEventId};
-use crate::model::regexp::{self, Budget};
 
 /// The version of the format, which has never changed.
 const VERSION: u8 = 1;

@@ -2,18 +2,19 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use corediscover_model::acl::{Access, Resource};
+use corediscover_model::catalog::{Extent, Instance};
+use corediscover_model::dns::{Name, Queries, RecordType, View, Zones};
+use corediscover_model::explain::{self, Facts};
+use corediscover_model::limits::Repeats;
+use corediscover_model::membership::Member;
+
 use super::Api;
 use super::agent::{reads_check, reads_service};
 use super::error::HttpError;
 use super::request::Request;
 use super::response::Answer;
-use crate::agent::handle::{Identity, ReadMode};
-use crate::model::acl::{Access, Resource};
-use crate::model::catalog::{Extent, Instance};
-use crate::model::dns::{Name, Queries, RecordType, View, Zones};
-use crate::model::explain::{self, Facts};
-use crate::model::limits::Repeats;
-use crate::model::membership::Member;
+use crate::handle::{Identity, ReadMode};
 
 /// Longest name in bytes. It is compared with every name in the catalog, to suggest similar ones.
 const NAME_BYTES_MAX: usize = 1024;

@@ -1,11 +1,11 @@
 //! `?filter=` of a request: parsed only for a caller who can see rows, and applied within a limit on the work.
 
+use corediscover_model::acl::{Access, Kind};
+use corediscover_model::api::filter::{Filter, Shape, Work};
 use parking_lot::Mutex;
 
 use super::error::HttpError;
 use super::request::Request;
-use crate::model::acl::{Access, Kind};
-use crate::model::api::filter::{Filter, Shape, Work};
 
 /// A filter without regular expressions and up to this many bytes costs about as much as encoding the rows.
 const CHEAP_BYTES_MAX: usize = 256;

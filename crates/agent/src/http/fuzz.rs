@@ -1,11 +1,12 @@
-//! For `crate::fuzz`: arbitrary bytes as the query string of a request.
+//! For `corediscover::fuzz`: arbitrary bytes as the query string of a request.
+
+use corediscover_model::testing::filter_text;
 
 use super::request::{Query, Request, decode};
-use crate::agent::handle::Identity;
-use crate::model::testing::filter_text;
+use crate::handle::Identity;
 
 /// Parses a query string and all options in it.
-pub(crate) fn query(bytes: &[u8]) {
+pub fn query(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     drop(decode(text, false));
     let Some(query) = Query::parse(text) else { return };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::agent::connection_limits::Slot;
+use crate::connection_limits::Slot;
 
 /// A connection that fails when a request header, once begun, is not complete in time. Otherwise a client could hold a
 /// connection forever by sending its header byte by byte ("slow loris").

@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
+use corediscover_model::api::{filter, health};
+use corediscover_model::catalog::{Catalog, Check, Status, key_of};
+use corediscover_model::limits::Repeats;
+
 use super::Api;
 use super::cache::Listing;
 use super::error::HttpError;
 use super::read::list;
 use super::request::Request;
 use super::response::Answer;
-use crate::agent::handle::Topic;
-use crate::agent::telemetry::HEALTH_SERVICE;
-use crate::model::api::{filter, health};
-use crate::model::catalog::{Catalog, Check, Status, key_of};
-use crate::model::limits::Repeats;
+use crate::handle::Topic;
+use crate::telemetry::HEALTH_SERVICE;
 
 pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let name = request.name("Missing service name")?;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use corediscover_host::tls;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
-use crate::agent::connection_limits::Slot;
-use crate::host::tls;
+use crate::connection_limits::Slot;
 
 /// Go's answer to a plain request on a port for HTTPS, which people search for.
 const PLAIN_REQUEST: &[u8] =

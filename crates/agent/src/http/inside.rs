@@ -2,15 +2,15 @@
 //! that clients get.
 
 use bytes::Bytes;
+use corediscover_model::acl::Secret;
+use corediscover_model::watch::Question;
 use http_body_util::{BodyExt as _, Collected};
 use tokio_util::sync::CancellationToken;
 
 use super::request::{Query, Request};
 use super::router::routes;
 use super::{Api, Settings, cache, not_found, refusal};
-use crate::agent::handle::AgentHandle;
-use crate::model::acl::Secret;
-use crate::model::watch::Question;
+use crate::handle::AgentHandle;
 
 /// The API without its listeners.
 pub struct Inside {

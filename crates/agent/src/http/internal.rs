@@ -1,17 +1,17 @@
 //! `/v1/internal/ui`: nodes and services with all their checks in one answer, for web interfaces.
 
+use corediscover_host::runtime::compute;
+use corediscover_model::api::summary::ServiceSummary;
+use corediscover_model::api::{catalog as rows, health, json};
+use corediscover_model::catalog::{Catalog, NodeRow};
+use corediscover_model::limits::Repeats;
 use hyper::StatusCode;
 
 use super::Api;
 use super::error::HttpError;
 use super::request::Request;
 use super::response::Answer;
-use crate::agent::handle::Topic;
-use crate::host::runtime::compute;
-use crate::model::api::summary::ServiceSummary;
-use crate::model::api::{catalog as rows, health, json};
-use crate::model::catalog::{Catalog, NodeRow};
-use crate::model::limits::Repeats;
+use crate::handle::Topic;
 
 pub(super) async fn nodes(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let read = api.read(request, Topic::Discovery, Catalog::discovery_index).await?;

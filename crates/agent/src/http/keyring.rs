@@ -7,6 +7,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use corediscover_model::api::ApiError;
+use corediscover_model::api::fields::Table;
+use corediscover_model::key_ring::{ClusterKey, KeyId, KeyRing, PlainText, RingError, RingState, WrongKey};
+use corediscover_model::membership::{Member, MemberList, MemberStatus, TAG_KEYS};
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -14,10 +18,6 @@ use super::Api;
 use super::error::HttpError;
 use super::request::{Request, parse_truth};
 use super::response::Answer;
-use crate::model::api::ApiError;
-use crate::model::api::fields::Table;
-use crate::model::key_ring::{ClusterKey, KeyId, KeyRing, PlainText, RingError, RingState, WrongKey};
-use crate::model::membership::{Member, MemberList, MemberStatus, TAG_KEYS};
 
 const KEY: Table = Table { type_name: "agent.keyringArgs", names: &["Key", "Token"], aliases: &[] };
 /// Through how many members Consul may send an answer.

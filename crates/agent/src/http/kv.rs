@@ -1,5 +1,12 @@
 //! `/v1/kv`, with the locks that sessions hold.
 
+use corediscover_host::hint::{self, fault};
+use corediscover_host::runtime::compute;
+use corediscover_model::acl::{Access, Resource};
+use corediscover_model::api::kv as rows;
+use corediscover_model::catalog::{
+    Command, Condition, KvDelete, KvQuery, KvRows, KvWrite, Reply, ServerQuery,
+};
 use hyper::StatusCode;
 
 use super::Api;
@@ -7,12 +14,7 @@ use super::error::HttpError;
 use super::read::{BYTES_MANY, ROWS_MANY};
 use super::request::{Request, parse_number};
 use super::response::{Answer, ReadMeta};
-use crate::agent::handle::{Blocking, ProposeError, ReadError, ReadMode, ServerRead};
-use crate::hint::{self, fault};
-use crate::host::runtime::compute;
-use crate::model::acl::{Access, Resource};
-use crate::model::api::kv as rows;
-use crate::model::catalog::{Command, Condition, KvDelete, KvQuery, KvRows, KvWrite, Reply, ServerQuery};
+use crate::handle::{Blocking, ProposeError, ReadError, ReadMode, ServerRead};
 
 /// What to do about a list that does not fit into one message from a server to this agent.
 const TOO_LONG_ADVICE: &str =

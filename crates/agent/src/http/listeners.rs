@@ -9,11 +9,10 @@ use std::str::FromStr;
 use std::task::{Context, Poll};
 
 use anyhow::Context as _;
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::interfaces::not_bound;
+use corediscover_host::{files, tls, unix_socket};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
-
-use crate::hint::WithHint as _;
-use crate::host::interfaces::not_bound;
-use crate::host::{files, tls, unix_socket};
 
 /// An address to listen on.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,12 +1,13 @@
 //! The endpoints of a service mesh (`/v1/connect`, `/v1/discovery-chain`), which answer as those of a Consul without one.
 
+use corediscover_model::api::json;
+use corediscover_model::catalog::Catalog;
+
 use super::Api;
 use super::error::HttpError;
 use super::request::Request;
 use super::response::Answer;
-use crate::agent::handle::Topic;
-use crate::model::api::json;
-use crate::model::catalog::Catalog;
+use crate::handle::Topic;
 
 /// Clients, Consul's own interface too, know by this text that there is no mesh.
 pub(super) fn disabled(_: &Api, _: &Request) -> Result<Answer, HttpError> {

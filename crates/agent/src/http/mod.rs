@@ -20,8 +20,8 @@ mod error;
 mod event;
 mod explain;
 mod filter;
-#[cfg(any(test, feature = "fuzz"))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod header_timeout;
 mod headers;
 mod health;
@@ -62,27 +62,26 @@ mod vet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use corediscover_host::runtime::{compute, compute_each_poll};
+use corediscover_model::dns::{Name, Policy};
 use hyper::StatusCode;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use self::error::HttpError;
-use self::request::Request;
-use self::response::{Answer, ReadMeta};
-use crate::agent::handle::{AgentHandle, Freshness, ReloadRequest};
-use crate::agent::telemetry;
-use crate::host::runtime::{compute, compute_each_poll};
-use crate::model::dns::{Name, Policy};
-
 pub use self::access::Access;
+use self::error::HttpError;
 pub use self::headers::ResponseHeaders;
 pub use self::inside::{Inside, InsideReply};
 pub use self::listeners::{Address, AddressError, Listeners, bind};
 pub use self::permission::Permission;
+use self::request::Request;
 pub use self::request::Waits;
+use self::response::{Answer, ReadMeta};
 pub use self::router::{Route, routes};
 pub use self::server::{Limits, run, start, start_with};
 pub use self::ui::UiAccess;
+use crate::handle::{AgentHandle, Freshness, ReloadRequest};
+use crate::telemetry;
 
 /// What the HTTP API needs besides the handle.
 #[derive(Debug, Clone, Default)]

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use corediscover_host::log::{Monitor, Verbosity, follow};
 use hyper::body::{Body, Frame};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
@@ -13,7 +14,6 @@ use super::Api;
 use super::error::HttpError;
 use super::request::Request;
 use super::response::Answer;
-use crate::host::log::{Monitor, Verbosity, follow};
 
 /// Lines of the log until the client leaves or the agent stops.
 pub(super) struct Lines {

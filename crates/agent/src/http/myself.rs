@@ -2,6 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_host::platform::{HostPlatform, Platform as _};
+use corediscover_model::api::debug_config::WAITS_FOR_ACLS;
+use corediscover_model::api::debug_config::{CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS};
+use corediscover_model::api::{agent as rows, json};
+use corediscover_model::catalog::Table as _;
+use corediscover_model::catalog::tables::acl::AclTokens;
+use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
+use corediscover_model::membership::{Member, MemberList, MemberStatus};
+use corediscover_model::protocol;
+use corediscover_model::version::{CONSUL_VERSION, REVISION};
 use hyper::StatusCode;
 use serde_json::Value;
 
@@ -9,19 +19,9 @@ use super::Api;
 use super::error::HttpError;
 use super::request::Request;
 use super::response::Answer;
-use crate::agent::handle::{ConsensusState, ConsensusStatus, Freshness, Members};
-use crate::agent::rpc::decode;
-use crate::agent::telemetry::Metrics;
-use crate::host::platform::{HostPlatform, Platform as _};
-use crate::model::api::debug_config::WAITS_FOR_ACLS;
-use crate::model::api::debug_config::{CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS};
-use crate::model::api::{agent as rows, json};
-use crate::model::catalog::Table as _;
-use crate::model::catalog::tables::acl::AclTokens;
-use crate::model::catalog::tables::coordinates::vivaldi::Coordinate;
-use crate::model::membership::{Member, MemberList, MemberStatus};
-use crate::model::protocol;
-use crate::model::version::{CONSUL_VERSION, REVISION};
+use crate::handle::{ConsensusState, ConsensusStatus, Freshness, Members};
+use crate::rpc::decode;
+use crate::telemetry::Metrics;
 
 type Stats = BTreeMap<&'static str, BTreeMap<&'static str, String>>;
 
@@ -155,7 +155,7 @@ fn raft(status: &ConsensusStatus, freshness: Freshness) -> BTreeMap<&'static str
     let last_contact = match (status.state, freshness.known_leader) {
         (ConsensusState::Leader, _) => "0".to_owned(),
         (_, false) => "never".to_owned(),
-        (_, true) => crate::model::duration::format(freshness.last_contact),
+        (_, true) => corediscover_model::duration::format(freshness.last_contact),
     };
     let others = status.peers.iter().filter(|peer| peer.voter).count().saturating_sub(1);
     let mut raft = BTreeMap::from([

@@ -1,9 +1,10 @@
 //! `?near=NODE`: the rows of that node first, then the others by their distance from it.
 
+use corediscover_model::catalog::tables::coordinates::Coordinates;
+use corediscover_model::catalog::tables::prepared_queries::NEAR_AGENT;
+
 use super::Api;
 use super::request::Request;
-use crate::model::catalog::tables::coordinates::Coordinates;
-use crate::model::catalog::tables::prepared_queries::NEAR_AGENT;
 
 impl Api {
     /// Sorts rows by `?near=`, where `_agent` is this agent's node. They keep their order without `?near=`, and where

@@ -1,11 +1,12 @@
 //! Requests to a new member that has not reached a server yet, and so does not know the cluster's ACL policy.
 
+use corediscover_model::acl::Secret;
+
 use super::error::HttpError;
 use super::permission::Permission;
 use super::request::Query;
 use super::{Api, Route};
-use crate::agent::acl::{Caller, Denied};
-use crate::model::acl::Secret;
+use crate::acl::{Caller, Denied};
 
 /// Routes with their own permissions that read only the replica.
 const OF_THE_REPLICA: [&str; 3] = ["/v1/agent/explain", "/v1/agent/history", "/v1/operator/reboot-lock"];

@@ -3,6 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_model::api::fields::Table;
+use corediscover_model::api::{DecodeError, syntax};
+use corediscover_model::catalog::{Autopilot, Catalog, Command, Purpose, Reply, ServersCommand, Swap};
+use corediscover_model::duration;
+use corediscover_model::sync::servers::{Health, Report, SERVERS_MAX, ServerReport};
+use corediscover_model::version::CONSUL_VERSION;
 use hyper::StatusCode;
 use serde_json::{Map, Value, json};
 
@@ -10,13 +16,7 @@ use super::Api;
 use super::error::HttpError;
 use super::request::{Request, parse_number};
 use super::response::Answer;
-use crate::agent::handle::{Order, OrderError, OrderReply, Which};
-use crate::model::api::fields::Table;
-use crate::model::api::{DecodeError, syntax};
-use crate::model::catalog::{Autopilot, Catalog, Command, Purpose, Reply, ServersCommand, Swap};
-use crate::model::duration;
-use crate::model::sync::servers::{Health, Report, SERVERS_MAX, ServerReport};
-use crate::model::version::CONSUL_VERSION;
+use crate::handle::{Order, OrderError, OrderReply, Which};
 
 /// The Raft protocol version that Consul reports.
 const RAFT_PROTOCOL: &str = "3";
@@ -78,7 +78,7 @@ fn server_of(api: &Api, report: &Report, id: &str) -> Which {
 pub(super) async fn raft_configuration(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let id = |name: &str, incarnation: &str| node_id(&api.agent.replica.load(), name, incarnation);
-    let servers: Vec<Value> = if options.mode == crate::agent::handle::ReadMode::Stale {
+    let servers: Vec<Value> = if options.mode == crate::handle::ReadMode::Stale {
         let status = api.agent.consensus.status().await;
         let rows = status.peers.iter().map(|peer| {
             json!({

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use corediscover_model::acl::{Access, Resource, Secret};
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 
@@ -10,8 +11,7 @@ use super::request::{Query, Request};
 use super::response::Answer;
 use super::router::dispatch;
 use super::{Api, Route};
-use crate::agent::acl::{Caller, Denied};
-use crate::model::acl::{Access, Resource, Secret};
+use crate::acl::{Caller, Denied};
 
 /// Consul's header field for the token.
 const TOKEN: &str = "x-consul-token";
@@ -150,7 +150,7 @@ mod tests {
     use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 
     use super::{TOKEN, token_of};
-    use crate::agent::http::request::Query;
+    use crate::http::request::Query;
 
     #[test]
     fn the_token_in_the_url_counts_before_that_in_a_header_field() {

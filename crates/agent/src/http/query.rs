@@ -3,6 +3,17 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use corediscover_host::runtime::compute;
+use corediscover_model::acl::{Access, Resource, Secret};
+use corediscover_model::api::{health, json, prepared_query as definition};
+use corediscover_model::catalog::tables::prepared_queries::{
+    self, DnsOptions, PreparedQueries, PreparedQuery, PreparedQueryCommand, PreparedQueryError, Source,
+    TemplateError,
+};
+use corediscover_model::catalog::tables::sessions::Sessions;
+use corediscover_model::catalog::{Catalog, Command, Extent, Listed as _, TableCommand};
+use corediscover_model::limits::Repeats;
+use corediscover_model::names::{is_uuid, uuid_text};
 use hyper::StatusCode;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -12,18 +23,7 @@ use super::read::{ROWS_MANY, Read};
 use super::request::{Request, parse_truth};
 use super::response::Answer;
 use super::{Api, cache_control};
-use crate::agent::handle::{ProposeError, ReadMode, Topic};
-use crate::host::runtime::compute;
-use crate::model::acl::{Access, Resource, Secret};
-use crate::model::api::{health, json, prepared_query as definition};
-use crate::model::catalog::tables::prepared_queries::{
-    self, DnsOptions, PreparedQueries, PreparedQuery, PreparedQueryCommand, PreparedQueryError, Source,
-    TemplateError,
-};
-use crate::model::catalog::tables::sessions::Sessions;
-use crate::model::catalog::{Catalog, Command, Extent, Listed as _, TableCommand};
-use crate::model::limits::Repeats;
-use crate::model::names::{is_uuid, uuid_text};
+use crate::handle::{ProposeError, ReadMode, Topic};
 
 const NOT_FOUND: &str = "Query not found";
 /// What Consul says of a text that is no UUID where it needs one.

@@ -4,6 +4,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use corediscover_host::runtime::compute;
+use corediscover_model::api::json;
+use corediscover_model::catalog::{Catalog, Extent, Visible};
 
 use super::Api;
 use super::cache::Listing;
@@ -12,10 +15,7 @@ use super::error::HttpError;
 use super::filter::RowFilter;
 use super::request::{ReadOptions, Request};
 use super::response::{Answer, ReadMeta};
-use crate::agent::handle::{Freshness, ReadMode, Topic, blocking};
-use crate::host::runtime::compute;
-use crate::model::api::json;
-use crate::model::catalog::{Catalog, Extent, Visible};
+use crate::handle::{Freshness, ReadMode, Topic, blocking};
 
 /// So many rows take milliseconds to encode, and ten times as long to filter.
 pub(super) const ROWS_MANY: usize = 1000;

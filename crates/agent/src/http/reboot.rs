@@ -3,6 +3,10 @@
 
 use std::net::IpAddr;
 
+use corediscover_model::acl::{Access, Resource};
+use corediscover_model::catalog::tables::reboot_lock::{Grant, RebootLock, RebootLockCommand};
+use corediscover_model::catalog::{Catalog, Command, Reply, TableCommand};
+use corediscover_model::reboot::{Denial, alarm, decide, is_over};
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -11,12 +15,8 @@ use super::error::HttpError;
 use super::request::Request;
 use super::response::Answer;
 use super::{Api, operator};
-use crate::agent::acl::TokenKind;
-use crate::agent::handle::ReadMode;
-use crate::model::acl::{Access, Resource};
-use crate::model::catalog::tables::reboot_lock::{Grant, RebootLock, RebootLockCommand};
-use crate::model::catalog::{Catalog, Command, Reply, TableCommand};
-use crate::model::reboot::{Denial, alarm, decide, is_over};
+use crate::acl::TokenKind;
+use crate::handle::ReadMode;
 
 /// How often a request is judged again because another machine had the lock meanwhile.
 const ATTEMPTS: usize = 3;

@@ -1,17 +1,18 @@
 //! `/v1/agent/service` and `/v1/agent/check`: registrations at this agent, TTL updates, maintenance mode.
 
+use corediscover_model::acl::{Access, Resource};
+use corediscover_model::api::{agent as rows, decode_check, decode_service};
+use corediscover_model::catalog::{Service, Status};
+use corediscover_model::sync::CheckRegistration;
+use corediscover_model::{limits, reserved};
+
 use super::Api;
 use super::error::HttpError;
 use super::request::{Request, parse_truth};
 use super::response::Answer;
 use super::vet::Vet;
-use crate::agent::acl::Denied;
-use crate::agent::handle::Maintenance;
-use crate::model::acl::{Access, Resource};
-use crate::model::api::{agent as rows, decode_check, decode_service};
-use crate::model::catalog::{Service, Status};
-use crate::model::sync::CheckRegistration;
-use crate::model::{limits, reserved};
+use crate::acl::Denied;
+use crate::handle::Maintenance;
 
 /// What is registered at this agent, for a caller who wants to change it.
 struct Own<'a> {

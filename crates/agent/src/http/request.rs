@@ -6,16 +6,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_model::api::filter::Work;
+use corediscover_model::api::syntax;
+use corediscover_model::catalog::{Instance, Node};
+use corediscover_model::duration;
 use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::error::HttpError;
-use crate::agent::acl::Caller;
-use crate::agent::handle::{Identity, ReadMode};
-use crate::model::api::filter::Work;
-use crate::model::api::syntax;
-use crate::model::catalog::{Instance, Node};
-use crate::model::duration;
+use crate::acl::Caller;
+use crate::handle::{Identity, ReadMode};
 
 /// Up to this part of the wait is added at random, so that clients do not return all at once.
 const WAIT_JITTER_PART: u32 = 16;

@@ -1,6 +1,7 @@
 //! Answers as bytes on the wire: body, content type and Consul's header fields.
 
 use bytes::Bytes;
+use corediscover_model::api::go;
 use http_body_util::{Either, Full};
 use hyper::header::{
     AGE, ALLOW, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
@@ -12,8 +13,7 @@ use serde::Serialize;
 use super::cache_control::Source;
 use super::error::HttpError;
 use super::monitor::Lines;
-use crate::agent::handle::{Freshness, ReadMode};
-use crate::model::api::go;
+use crate::handle::{Freshness, ReadMode};
 
 const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");

@@ -8,7 +8,7 @@ use super::error::HttpError;
 use super::permission::Permission;
 use super::request::{Request, decode};
 use super::response::Answer;
-use crate::agent::telemetry::{Timer, http_timer};
+use crate::telemetry::{Timer, http_timer};
 
 /// What a route has in common with others, beyond its handler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

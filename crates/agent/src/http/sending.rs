@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 
 use super::response::Body;
-use crate::agent::connection_limits::Slot;
+use crate::connection_limits::Slot;
 
 pub(super) struct Sending {
     body: Body,

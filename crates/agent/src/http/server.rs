@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use corediscover_host::tasks::Spawner;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{CACHE_CONTROL, EXPECT};
@@ -25,10 +26,9 @@ use super::request::{Query, Request, Waits};
 use super::response::{Answer, Body, deny_by_default};
 use super::router::{Route, Target, find};
 use super::{Api, Settings, browser, cache, https, not_found, refusal, ui};
-use crate::agent::acl::Caller;
-use crate::agent::connection_limits::{self, Connections};
-use crate::agent::handle::AgentHandle;
-use crate::tasks::Spawner;
+use crate::acl::Caller;
+use crate::connection_limits::{self, Connections};
+use crate::handle::AgentHandle;
 
 /// Header field of the FleetLock protocol.
 const FLEET_LOCK: &str = "fleet-lock-protocol";

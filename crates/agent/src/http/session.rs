@@ -2,6 +2,12 @@
 
 use std::sync::Arc;
 
+use corediscover_model::acl::{Access, Resource};
+use corediscover_model::api::session::{SessionError, SessionRow, decode_session};
+use corediscover_model::api::{ApiError, kv};
+use corediscover_model::catalog::tables::sessions::{Session, SessionCommand, Sessions, session_id};
+use corediscover_model::catalog::{Catalog, Command, Listed as _, ServerQuery, Table as _, TableCommand};
+use corediscover_model::limits;
 use serde_json::Value;
 
 use super::Api;
@@ -10,15 +16,9 @@ use super::kv::readable;
 use super::request::Request;
 use super::response::{Answer, ReadMeta};
 use super::vet::names_of;
-use crate::agent::handle::{
+use crate::handle::{
     Blocking, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadMode, ServerRead, Topic,
 };
-use crate::model::acl::{Access, Resource};
-use crate::model::api::session::{SessionError, SessionRow, decode_session};
-use crate::model::api::{ApiError, kv};
-use crate::model::catalog::tables::sessions::{Session, SessionCommand, Sessions, session_id};
-use crate::model::catalog::{Catalog, Command, Listed as _, ServerQuery, Table as _, TableCommand};
-use crate::model::limits;
 
 const MISSING: &str = "Missing session";
 

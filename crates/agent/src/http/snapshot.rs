@@ -2,15 +2,16 @@
 
 use std::time::SystemTime;
 
+use corediscover_host::runtime;
+use corediscover_model::catalog::tables::restoring::RestorePart;
+use corediscover_model::catalog::{Command, Reply, ServerQuery, ServerRows, TableCommand};
+use corediscover_model::snapshot_file::{self, Meta, SnapshotFileError};
+
 use super::Api;
 use super::error::HttpError;
 use super::request::Request;
 use super::response::{Answer, ReadMeta};
-use crate::agent::handle::ServerRead;
-use crate::host::runtime;
-use crate::model::catalog::tables::restoring::RestorePart;
-use crate::model::catalog::{Command, Reply, ServerQuery, ServerRows, TableCommand};
-use crate::model::snapshot_file::{self, Meta, SnapshotFileError};
+use crate::handle::ServerRead;
 
 /// Bytes of the catalog in one log entry, few enough not to delay other writes.
 const PART_BYTES: usize = 256 << 10;

@@ -1,10 +1,11 @@
 //! `/v1/status`: addresses of the leader and of the servers. The status code is 200 without a leader too.
 
+use corediscover_model::api::json;
+
 use super::Api;
 use super::error::HttpError;
 use super::request::Request;
 use super::response::Answer;
-use crate::model::api::json;
 
 pub(super) async fn leader(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;

@@ -1,13 +1,14 @@
 //! `/v1/agent/token`: gives the agent its own tokens.
 
+use corediscover_model::acl::Secret;
+use corediscover_model::api::ApiError;
+use corediscover_model::api::fields::Table;
+
 use super::Api;
 use super::error::HttpError;
 use super::request::Request;
 use super::response::Answer;
-use crate::agent::acl::TokenKind;
-use crate::model::acl::Secret;
-use crate::model::api::ApiError;
-use crate::model::api::fields::Table;
+use crate::acl::TokenKind;
 
 const TOKEN: Table = Table { type_name: "api.AgentToken", names: &["Token"], aliases: &[] };
 

@@ -1,5 +1,14 @@
 //! `/v1/txn`: several operations, of which all take effect or none.
 
+use corediscover_host::runtime::compute;
+use corediscover_model::acl::{Access, Resource};
+use corediscover_model::api::syntax;
+use corediscover_model::api::txn::{ReadFields, TxnBodyError, answer, decode_txn};
+use corediscover_model::catalog::tables::sessions::Sessions;
+use corediscover_model::catalog::{
+    Catalog, Command, KvRead, Reply, ServerQuery, TXN_RESULT_BYTES_MAX, TxnAnswer, TxnOp, TxnRow,
+};
+use corediscover_model::limits;
 use hyper::StatusCode;
 
 use super::Api;
@@ -8,16 +17,7 @@ use super::read::{BYTES_MANY, ROWS_MANY};
 use super::request::Request;
 use super::response::{Answer, ReadMeta};
 use super::vet::{Vet, has};
-use crate::agent::handle::{Freshness, ReadMode, ServerRead};
-use crate::host::runtime::compute;
-use crate::model::acl::{Access, Resource};
-use crate::model::api::syntax;
-use crate::model::api::txn::{ReadFields, TxnBodyError, answer, decode_txn};
-use crate::model::catalog::tables::sessions::Sessions;
-use crate::model::catalog::{
-    Catalog, Command, KvRead, Reply, ServerQuery, TXN_RESULT_BYTES_MAX, TxnAnswer, TxnOp, TxnRow,
-};
-use crate::model::limits;
+use crate::handle::{Freshness, ReadMode, ServerRead};
 
 pub(super) async fn run(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let identity = &api.agent.identity;

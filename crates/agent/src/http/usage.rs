@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_model::catalog::{CONSUL_SERVICE, Catalog};
 use serde_json::{Value, json};
 
 use super::Api;
 use super::error::HttpError;
 use super::request::Request;
 use super::response::Answer;
-use crate::agent::handle::{ReadMode, Topic};
-use crate::model::catalog::{CONSUL_SERVICE, Catalog};
+use crate::handle::{ReadMode, Topic};
 
 const CONNECT_NATIVE: &str = "connect-native";
 /// What a service mesh consists of, which Consul counts apart.

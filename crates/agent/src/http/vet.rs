@@ -3,17 +3,18 @@
 use std::iter;
 use std::sync::Arc;
 
+use corediscover_model::acl::{Access, Resource};
+use corediscover_model::catalog::tables::sessions::Sessions;
+use corediscover_model::catalog::{
+    Catalog, Check, Deregistration, KvRead, Node, NodeRegistration, Registration, RowVerb, Service, TxnOp,
+};
+use corediscover_model::reserved::{owner_of_check, owners_of_service};
+
 use super::Api;
 use super::error::HttpError;
 use super::request::Request;
-use crate::agent::acl::{Caller, Denied};
-use crate::agent::handle::{NoLeader, ReadMode};
-use crate::model::acl::{Access, Resource};
-use crate::model::catalog::tables::sessions::Sessions;
-use crate::model::catalog::{
-    Catalog, Check, Deregistration, KvRead, Node, NodeRegistration, Registration, RowVerb, Service, TxnOp,
-};
-use crate::model::reserved::{owner_of_check, owners_of_service};
+use crate::acl::{Caller, Denied};
+use crate::handle::{NoLeader, ReadMode};
 
 /// A caller who wants to change the catalog.
 pub(super) struct Vet<'a> {

@@ -1,16 +1,16 @@
 //! Certificates of the agent that its checks use (`enable_agent_tls_for_checks`): reads the files that the settings name.
 
 use anyhow::Context as _;
+use corediscover_host::tls::{Authorities, Identity};
 
-use super::checks::{AgentTls, Connectors};
-use super::config::{CheckTls, Settings};
-use crate::host::tls::{Authorities, Identity};
+use crate::checks::{AgentTls, Connectors};
+use crate::config::{CheckTls, Settings};
 
 /// What checks connect with. It has nothing of the agent, unless the settings say so.
 ///
 /// # Errors
 /// Names the file and what it lacks.
-pub(super) fn read(settings: &Settings) -> anyhow::Result<Connectors> {
+pub(crate) fn read(settings: &Settings) -> anyhow::Result<Connectors> {
     let own = settings.tls.checks.as_ref().map(read_files).transpose();
     Connectors::new(own.context("enable_agent_tls_for_checks")?.unwrap_or_default())
 }

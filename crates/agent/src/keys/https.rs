@@ -3,24 +3,24 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use corediscover_host::tls::{self, Authorities, Identity, Requirements, Served};
+use corediscover_model::names::is_dns_label;
 use rustls::ServerConfig;
 
-use super::config::Settings;
-use crate::host::tls::{self, Authorities, Identity, Requirements, Served};
-use crate::model::names::is_dns_label;
+use crate::config::Settings;
 
 /// The protocol of the API, as TLS names it.
 const PROTOCOL: &str = "http/1.1";
 
 /// HTTPS as it is served.
-pub(super) struct Https {
-    pub(super) addresses: Vec<SocketAddr>,
-    pub(super) served: Served,
+pub(crate) struct Https {
+    pub(crate) addresses: Vec<SocketAddr>,
+    pub(crate) served: Served,
 }
 
 impl Https {
     /// `None` without a port for HTTPS.
-    pub(super) fn new(settings: &Settings) -> anyhow::Result<Option<Self>> {
+    pub(crate) fn new(settings: &Settings) -> anyhow::Result<Option<Self>> {
         let Some(port) = settings.ports.https else { return Ok(None) };
         if settings.tls.certificate.is_none() {
             tracing::warn!(
@@ -33,7 +33,7 @@ impl Https {
     }
 
     /// Reads the certificates that the settings name, or makes one.
-    pub(super) fn read(settings: &Settings) -> anyhow::Result<ServerConfig> {
+    pub(crate) fn read(settings: &Settings) -> anyhow::Result<ServerConfig> {
         let wanted = &settings.tls;
         let identity = match &wanted.certificate {
             Some((certificate, key)) => read_identity(certificate, key)?,

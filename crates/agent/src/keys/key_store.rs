@@ -7,18 +7,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use corediscover_host::data_dir::has_cluster_state;
+use corediscover_host::disk::Disk;
+use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
+use corediscover_host::hint::fault;
+use corediscover_host::platform::Platform;
+use corediscover_host::versioned::Format;
+use corediscover_model::key_ring::{ClusterKey, KeyId, KeyRing, PlainText};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-use super::config::Settings;
-use super::handle::{ClusterKeys, Keys};
-use crate::hint::fault;
-use crate::host::data_dir::has_cluster_state;
-use crate::host::disk::Disk;
-use crate::host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
-use crate::host::platform::Platform;
-use crate::host::versioned::Format;
-use crate::model::key_ring::{ClusterKey, KeyId, KeyRing, PlainText};
+use crate::config::Settings;
+use crate::handle::{ClusterKeys, Keys};
 
 /// The file.
 pub const KEY_RING_FILE: &str = "keyring.json";
@@ -53,7 +53,7 @@ impl NextKey {
     ///
     /// # Errors
     /// If that is damaged, or does not have the key.
-    pub(super) fn file(&self, disk: &dyn Disk, data: &Path) -> anyhow::Result<Vec<u8>> {
+    pub(crate) fn file(&self, disk: &dyn Disk, data: &Path) -> anyhow::Result<Vec<u8>> {
         let (ring, given) =
             read(disk, &data.join(KEY_RING_FILE))?.map_or((None, None), |stored| (stored.ring, stored.given));
         let key = match self {
@@ -75,7 +75,7 @@ impl NextKey {
 
 /// Keeps the ring.
 #[derive(Debug, Clone)]
-pub(super) struct KeyStore {
+pub(crate) struct KeyStore {
     disk: Arc<dyn Disk>,
     /// `None`: in memory only.
     path: Option<PathBuf>,
@@ -91,7 +91,7 @@ impl KeyStore {
     ///
     /// # Errors
     /// If the file is damaged or cannot be read.
-    pub(super) fn open(
+    pub(crate) fn open(
         settings: &Settings,
         disk: Arc<dyn Disk>,
         known: Option<&KeyRing>,
@@ -128,12 +128,12 @@ impl KeyStore {
     }
 
     /// The keys for the other parts of the agent.
-    pub(super) fn keys(&self) -> &ClusterKeys {
+    pub(crate) fn keys(&self) -> &ClusterKeys {
         &self.keys
     }
 
     /// Saves and uses each later ring that is offered.
-    pub(super) async fn keep(
+    pub(crate) async fn keep(
         self,
         platform: Arc<dyn Platform>,
         stop: CancellationToken,
@@ -197,12 +197,13 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
+    use corediscover_host::disk::HostDisk;
+    use corediscover_host::files::write_atomic;
+    use corediscover_host::platform::HostPlatform;
+    use corediscover_model::key_ring::{ClusterKey, KeyRing, PlainText};
+
     use super::{KEY_RING_FILE, KeyStore, NextKey};
-    use crate::agent::config::{EncryptFragment, Fragment, Settings};
-    use crate::host::disk::HostDisk;
-    use crate::host::files::write_atomic;
-    use crate::host::platform::HostPlatform;
-    use crate::model::key_ring::{ClusterKey, KeyRing, PlainText};
+    use crate::config::{EncryptFragment, Fragment, Settings};
 
     fn key(byte: u8) -> ClusterKey {
         ClusterKey::new(&[byte; 32]).unwrap()
@@ -263,7 +264,7 @@ mod tests {
         };
         next(&NextKey::Given(key(2))).unwrap();
         assert_eq!(ring(folder.path(), Some(&key(1)), None), Some(KeyRing::new(key(2))));
-        let refused = crate::hint::report(&next(&NextKey::Known(key(1).id())).unwrap_err());
+        let refused = corediscover_host::hint::report(&next(&NextKey::Known(key(1).id())).unwrap_err());
         assert!(
             refused.contains("has no key with the id ") && refused.contains("keyring -print"),
             "{refused}"
@@ -303,7 +304,7 @@ mod tests {
         for keys in [r#"["c2VjcmV0"]"#, r#""c2VjcmV0""#] {
             let text = format!(r#"{{"ring": {{"version": 0, "plain": "refused", "keys": {keys}}}}}"#);
             write_atomic(&folder.path().join(KEY_RING_FILE), text.as_bytes(), 0o600).unwrap();
-            let report = crate::hint::report(&open(folder.path(), None, None).unwrap_err());
+            let report = corediscover_host::hint::report(&open(folder.path(), None, None).unwrap_err());
             assert!(
                 report.contains("keyring.json is damaged") && report.contains("-encrypt-file"),
                 "{report}"

@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
+use corediscover_model::key_ring::{KeyRing, RingState};
+use corediscover_model::membership::{MemberList, MemberStatus, TAG_KEYS};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::AgentState;
-use super::handle::ClusterKeys;
-use crate::model::key_ring::{KeyRing, RingState};
-use crate::model::membership::{MemberList, MemberStatus, TAG_KEYS};
+use crate::AgentState;
+use crate::handle::ClusterKeys;
 
 /// How long all must have had the key: an agent that is being restarted without it is not seen for some seconds.
 const SETTLE_AFTER: Duration = Duration::from_mins(1);
 
 /// Runs until `stop`.
-pub(super) async fn end_when_all_have_the_key(
+pub(crate) async fn end_when_all_have_the_key(
     keys: ClusterKeys,
     mut state: watch::Receiver<AgentState>,
     mut members: watch::Receiver<MemberList>,

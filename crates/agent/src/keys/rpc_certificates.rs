@@ -1,17 +1,17 @@
 //! Certificates for connections between agents: reads the files that the settings name.
 
+use corediscover_host::hint;
+use corediscover_host::tls::{self, Authorities, Identity, Trust};
 use rustls::pki_types::ServerName;
 
-use super::config::{RpcTls, Settings};
-use super::rpc::Certificates;
-use crate::hint;
-use crate::host::tls::{self, Authorities, Identity, Trust};
+use crate::config::{RpcTls, Settings};
+use crate::rpc::Certificates;
 
 /// `None` if there are none. Files that nobody verifies may be missing: tools write their names into every configuration.
 ///
 /// # Errors
 /// Names the file and what it lacks.
-pub(super) fn read(settings: &Settings) -> anyhow::Result<Option<Certificates>> {
+pub(crate) fn read(settings: &Settings) -> anyhow::Result<Option<Certificates>> {
     let Some(wanted) = &settings.tls.rpc else { return Ok(None) };
     match read_files(wanted, settings.server) {
         Err(error) if !wanted.verify_incoming && !wanted.verify_outgoing => {

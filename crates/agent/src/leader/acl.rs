@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::platform::Platform;
+use corediscover_model::acl::Secret;
+use corediscover_model::catalog::Listed as _;
+use corediscover_model::catalog::tables::acl::AclTokens;
+use corediscover_model::sync::{next_expiry, plan_acl};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::agent::handle::{Consensus, ReadMode, Replica, Topic};
-use crate::host::platform::Platform;
-use crate::model::acl::Secret;
-use crate::model::catalog::Listed as _;
-use crate::model::catalog::tables::acl::AclTokens;
-use crate::model::sync::{next_expiry, plan_acl};
+use crate::handle::{Consensus, ReadMode, Replica, Topic};
 
 /// Pause after a write that failed: older servers may have to be upgraded first.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);

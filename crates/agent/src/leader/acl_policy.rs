@@ -3,30 +3,30 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_model::acl::{Announcement, Enforcement, TAG_ACL_POLICY};
+use corediscover_model::catalog::tables::acl::{AclEnforcement, AclTokens};
+use corediscover_model::catalog::{Catalog, Command, Listed as _, TableCommand};
+use corediscover_model::membership::{Member, MemberList};
+use corediscover_model::sync::servers::ServerMember;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::MembersReceiver;
-use crate::agent::handle::{Consensus, ReadMode, Replica, Topic};
-use crate::model::acl::{Announcement, Enforcement, TAG_ACL_POLICY};
-use crate::model::catalog::tables::acl::{AclEnforcement, AclTokens};
-use crate::model::catalog::{Catalog, Command, Listed as _, TableCommand};
-use crate::model::membership::{Member, MemberList};
-use crate::model::sync::servers::ServerMember;
+use crate::handle::{Consensus, ReadMode, Replica, Topic};
 
 /// Polling interval while a server's configuration differs from the policy. Changes of raft's membership notify nobody.
 const POLL: Duration = Duration::from_millis(1024);
 
 /// The duty of one agent.
-pub(in crate::agent) struct PolicyDuty {
-    pub(in crate::agent) replica: Arc<Replica>,
-    pub(in crate::agent) consensus: Arc<dyn Consensus>,
-    pub(in crate::agent) members: MembersReceiver,
+pub(crate) struct PolicyDuty {
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) consensus: Arc<dyn Consensus>,
+    pub(crate) members: MembersReceiver,
 }
 
 impl PolicyDuty {
     /// Runs until `stop` is cancelled, and writes only while `leading` is true.
-    pub(in crate::agent) async fn run(
+    pub(crate) async fn run(
         mut self,
         mut leading: watch::Receiver<bool>,
         stop: CancellationToken,

@@ -15,20 +15,19 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
+use corediscover_host::tasks::Spawner;
+use corediscover_model::catalog::{Autopilot, Command, Key, Reply, ServersCommand, key_of};
+use corediscover_model::membership::MemberList;
+use corediscover_model::pace;
+use corediscover_model::sync::{LeaderView, UNHEARD_GRACE, dead_nodes, plan_members};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use self::tombstones::Tombstones;
-use crate::agent::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
-use crate::model::catalog::{Autopilot, Command, Key, Reply, ServersCommand, key_of};
-use crate::model::membership::MemberList;
-use crate::model::pace;
-use crate::model::sync::{LeaderView, UNHEARD_GRACE, dead_nodes, plan_members};
-use crate::tasks::Spawner;
-
 pub use self::acl::AclDuty;
 pub(super) use self::acl_policy::PolicyDuty;
+use self::tombstones::Tombstones;
+use crate::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
 
 /// Pause between two comparisons of all members with the catalog (Consul's).
 const RECONCILE_INTERVAL: Duration = Duration::from_mins(1);

@@ -8,20 +8,20 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use bytes::Bytes;
+use corediscover_host::tasks::Tasks;
+use corediscover_model::catalog::{
+    Autopilot, Catalog, Command, Condition, Deregistration, KvDelete, KvWrite, Reply, SERF_HEALTH,
+    ServerAnswer, ServersCommand, Status,
+};
+use corediscover_model::membership::{Member, MemberList, MemberStatus};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{Settings, follow_dead_nodes, start};
-use crate::agent::handle::{
+use crate::handle::{
     Consensus, ConsensusStatus, Freshness, NoLeader, ProposeError, ReadError, ReadMode, Replica, ServerRead,
 };
-use crate::agent::testing::poll;
-use crate::model::catalog::{
-    Autopilot, Catalog, Command, Condition, Deregistration, KvDelete, KvWrite, Reply, SERF_HEALTH,
-    ServerAnswer, ServersCommand, Status,
-};
-use crate::model::membership::{Member, MemberList, MemberStatus};
-use crate::tasks::Tasks;
+use crate::testing::poll;
 
 #[derive(Default)]
 struct OneMachine {

@@ -3,9 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use corediscover_model::catalog::Command;
 use tokio::time::Instant;
-
-use crate::model::catalog::Command;
 
 /// How long a tombstone is kept, counted within one leadership (Consul's `tombstone_ttl`). Longer than the longest
 /// blocking query (10 minutes and a sixteenth).
@@ -48,10 +47,10 @@ impl Tombstones {
 mod tests {
     use std::time::Duration;
 
+    use corediscover_model::catalog::Command;
     use tokio::time::Instant;
 
     use super::Tombstones;
-    use crate::model::catalog::Command;
 
     #[test]
     fn tombstones_are_removed_after_fifteen_minutes() {

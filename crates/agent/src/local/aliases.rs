@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_model::catalog::{Check, Status};
+use corediscover_model::health::{OUTPUT_BYTES_MAX, alias_result};
+
 use super::state::State;
-use crate::model::catalog::{Check, Status};
-use crate::model::health::{OUTPUT_BYTES_MAX, alias_result};
 
 /// Longest output of an alias: the output of the check that it follows, with room for that check's name. Aliases that follow
 /// each other in a circle would otherwise quote each other without end.

@@ -1,8 +1,9 @@
 //! Maintenance of services that are gone: it ends only on request, so it goes on when they return.
 
+use corediscover_model::health::maintenance_id;
+
 use super::state::State;
 use super::store::CheckOrigin;
-use crate::model::health::maintenance_id;
 
 impl State {
     /// Keeps the maintenance of a service that is about to be removed.

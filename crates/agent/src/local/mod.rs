@@ -22,6 +22,12 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 use async_trait::async_trait;
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::runtime;
+use corediscover_host::tasks::Spawner;
+use corediscover_model::catalog::{Check, NodeRegistration, Service, Status};
+use corediscover_model::health::{OUTPUT_BYTES_MAX, maintenance_id};
+use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -33,12 +39,6 @@ pub(super) use self::store::{CHECKS_FOLDER, SERVICES_FOLDER};
 use self::store::{CheckOrigin, Loaded, Store};
 use super::acl::Acl;
 use super::handle::{Consensus, Local, LocalError, Maintenance, ProbeBoard, ProbeOrders, Replica};
-use crate::hint::WithHint as _;
-use crate::host::runtime;
-use crate::model::catalog::{Check, NodeRegistration, Service, Status};
-use crate::model::health::{OUTPUT_BYTES_MAX, maintenance_id};
-use crate::model::sync::{CheckRegistration, ServiceRegistration};
-use crate::tasks::Spawner;
 
 /// How long a change of only a check's output may wait (Consul's `check_update_interval`).
 pub const CHECK_UPDATE_INTERVAL: Duration = Duration::from_mins(5);
@@ -48,7 +48,7 @@ pub const CHECK_UPDATE_INTERVAL: Duration = Duration::from_mins(5);
 pub struct Settings {
     /// The agent's data directory; `None` keeps nothing on disk (`-dev`).
     pub data_dir: Option<PathBuf>,
-    /// This agent's node in the catalog ([`crate::model::sync::agent_node`]).
+    /// This agent's node in the catalog ([`corediscover_model::sync::agent_node`]).
     pub node: NodeRegistration,
     /// See [`CHECK_UPDATE_INTERVAL`]; with zero every change is synchronised at once.
     pub check_update_interval: Duration,

@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use corediscover_model::acl::{Access, Resource, Secret};
+use corediscover_model::catalog::{Check, Command};
 use parking_lot::Mutex;
 
 use super::Shared;
 use super::state::Source;
-use crate::agent::acl::{Acl, Denied, TokenKind};
-use crate::model::acl::{Access, Resource, Secret};
-use crate::model::catalog::{Check, Command};
+use crate::acl::{Acl, Denied, TokenKind};
 
 /// Decides about the commands of the synchronisation.
 pub(super) struct Permits {

@@ -6,14 +6,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use corediscover_model::acl::Secret;
+use corediscover_model::catalog::Check;
+use corediscover_model::health::maintenance_id;
+use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
+
 use super::state::{Source, State};
 use super::store::{CheckOrigin, CheckRecord, Loaded, ServiceRecord};
 use super::{Shared, check_id_of};
-use crate::agent::handle::{LocalError, Maintenance};
-use crate::model::acl::Secret;
-use crate::model::catalog::Check;
-use crate::model::health::maintenance_id;
-use crate::model::sync::{CheckRegistration, ServiceRegistration};
+use crate::handle::{LocalError, Maintenance};
 
 /// Registrations of clients that the configuration has replaced. On disk, they would come back when it has them no longer.
 #[derive(Debug, Default)]

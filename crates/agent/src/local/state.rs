@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_model::acl::Secret;
+use corediscover_model::catalog::{Check, Service, SharedTags, Status};
+use corediscover_model::health::{CheckDefinition, CheckKind, Ttl, maintenance_check};
+use corediscover_model::names::hidden_from_dns;
+use corediscover_model::sync::{CheckRegistration, Owned, check_row};
+
 use super::store::{CheckOrigin, CheckRecord, ServiceRecord, StateRecord};
-use crate::agent::handle::{ProbeOrder, ProbeOrders};
-use crate::model::acl::Secret;
-use crate::model::catalog::{Check, Service, SharedTags, Status};
-use crate::model::health::{CheckDefinition, CheckKind, Ttl, maintenance_check};
-use crate::model::names::hidden_from_dns;
-use crate::model::sync::{CheckRegistration, Owned, check_row};
+use crate::handle::{ProbeOrder, ProbeOrders};
 
 /// Where a registration came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,21 +9,20 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_host::files::{
+    MODE_PRIVATE, create_private_folder, read_if_there, remove_if_there, sync_folder, write_atomic,
+};
+use corediscover_host::versioned::{Format, VersionedError};
+use corediscover_model::acl::Secret;
+use corediscover_model::catalog::{Service, Status};
+use corediscover_model::sync::CheckRegistration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::host::files::{
-    MODE_PRIVATE, create_private_folder, read_if_there, remove_if_there, sync_folder, write_atomic,
-};
-use crate::host::versioned::{Format, VersionedError};
-use crate::model::acl::Secret;
-use crate::model::catalog::{Service, Status};
-use crate::model::sync::CheckRegistration;
-
 /// Folder of the services registered at this agent.
-pub(in crate::agent) const SERVICES_FOLDER: &str = "services";
+pub(crate) const SERVICES_FOLDER: &str = "services";
 /// Folder of the checks that belong to no service, and of the file with the status of all checks.
-pub(in crate::agent) const CHECKS_FOLDER: &str = "checks";
+pub(crate) const CHECKS_FOLDER: &str = "checks";
 /// The format of [`ServiceRecord`]s.
 const SERVICE_FORMAT: Format = Format::new(1);
 /// The format of [`CheckRecord`]s.
@@ -63,7 +62,7 @@ pub(super) struct ServiceRecord {
     pub(super) service_id: String,
     pub(super) service: Option<Service>,
     pub(super) checks: Vec<CheckOrigin>,
-    /// See [`crate::model::sync::ServiceRegistration::token`].
+    /// See [`corediscover_model::sync::ServiceRegistration::token`].
     #[serde(default, skip_serializing_if = "Secret::is_empty")]
     pub(super) token: Secret,
 }

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_model::catalog::{Command, NodeRow, key_of};
+use corediscover_model::sync::{Scope, full_sync_interval, overridden_tags, plan};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::Shared;
 use super::permitted::Permits;
 use super::state::Dirty;
-use crate::agent::acl::Acl;
-use crate::agent::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
-use crate::model::catalog::{Command, NodeRow, key_of};
-use crate::model::sync::{Scope, full_sync_interval, overridden_tags, plan};
+use crate::acl::Acl;
+use crate::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
 
 /// First pause after a failure; doubles up to [`RETRY_MAX`].
 const RETRY_FIRST: Duration = Duration::from_millis(100);

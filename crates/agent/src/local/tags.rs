@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use corediscover_model::catalog::SharedTags;
+
 use super::state::State;
-use crate::model::catalog::SharedTags;
 
 impl State {
     /// Replaces a service's tags by those in the catalog, without marking the service as changed.

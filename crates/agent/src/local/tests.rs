@@ -7,22 +7,22 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use corediscover_host::tasks::Tasks;
+use corediscover_model::acl::{self, DefaultPolicy, Secret};
+use corediscover_model::catalog::{
+    Catalog, Command, Deregistration, Registration, Reply, ServerAnswer, Service, Status,
+};
+use corediscover_model::health::{CheckDefinition, CheckKind};
+use corediscover_model::sync::{CheckRegistration, ServiceRegistration, agent_node, plan_acl};
 use parking_lot::Mutex;
 
 use super::{ConfiguredCheck, LocalState, Settings};
-use crate::agent::acl::{Acl, Setup, TokenKind};
-use crate::agent::handle::{
+use crate::acl::{Acl, Setup, TokenKind};
+use crate::handle::{
     Consensus, ConsensusStatus, Freshness, Local, LocalError, Maintenance, NoLeader, ProbeBoard,
     ProposeError, ReadError, ReadMode, Replica, ServerRead,
 };
-use crate::agent::testing::poll;
-use crate::model::acl::{self, DefaultPolicy, Secret};
-use crate::model::catalog::{
-    Catalog, Command, Deregistration, Registration, Reply, ServerAnswer, Service, Status,
-};
-use crate::model::health::{CheckDefinition, CheckKind};
-use crate::model::sync::{CheckRegistration, ServiceRegistration, agent_node, plan_acl};
-use crate::tasks::Tasks;
+use crate::testing::poll;
 
 /// A log that applies each command at once, unless it has no leader.
 struct OneMachine {
@@ -568,7 +568,7 @@ async fn a_ttl_that_ran_out_while_the_agent_was_down_is_not_restored() {
     let mut states: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
     assert!(states["data"][0]["expires"].as_u64().unwrap() > 1_000_000_000_000);
     states["data"][0]["expires"] = 1.into();
-    crate::host::files::write_atomic(&path, states.to_string().as_bytes(), 0o600).unwrap();
+    corediscover_host::files::write_atomic(&path, states.to_string().as_bytes(), 0o600).unwrap();
     let local = LocalState::open(settings(Some(folder.path()))).unwrap();
     assert_eq!(local.checks()["beat"].status, Status::Critical);
     assert_eq!(local.checks()["beat"].output, "");
@@ -583,8 +583,8 @@ async fn a_file_that_cannot_be_read_is_set_aside_and_the_others_are_kept() {
     }
     drop(local);
     let services = folder.path().join("services");
-    crate::host::files::write_atomic(&services.join("web-1.json"), b"{\"service", 0o600).unwrap();
-    crate::host::files::write_atomic(&services.join(".web-3.json.1.new"), b"half", 0o600).unwrap();
+    corediscover_host::files::write_atomic(&services.join("web-1.json"), b"{\"service", 0o600).unwrap();
+    corediscover_host::files::write_atomic(&services.join(".web-3.json.1.new"), b"half", 0o600).unwrap();
     let local = LocalState::open(settings(Some(folder.path()))).unwrap();
     assert_eq!(local.services().keys().collect::<Vec<_>>(), ["web-2"]);
     assert_eq!(files(&services), ["web-1.json.corrupt", "web-2.json"]);
@@ -647,7 +647,7 @@ async fn a_change_that_cannot_be_written_leaves_the_service_as_it_was() {
 fn a_data_directory_that_is_a_file_is_refused_with_a_hint() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let Err(error) = LocalState::open(settings(Some(file.path()))) else { panic!("opened a file") };
-    let text = crate::hint::report(&error);
+    let text = corediscover_host::hint::report(&error);
     assert!(text.starts_with("error: ") && text.contains("-data-dir"), "{text}");
 }
 

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::runtime;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::{Shared, unix_milliseconds};
-use crate::host::runtime;
 
 /// Pause between two searches for services that have been critical for too long (Consul's).
 const REAP_INTERVAL: Duration = Duration::from_secs(30);

@@ -3,18 +3,18 @@
 
 use std::sync::Arc;
 
+use corediscover_host::platform::HostPlatform;
+use corediscover_host::tasks::Spawner;
 use tokio::sync::watch;
 
-use super::AgentState;
-use super::acl::{Acl, PolicyFile, Setup};
-use super::cluster_node::RunningNode;
-use super::config::{Settings, remember_acls};
-use super::leader::{AclDuty, PolicyDuty};
-use crate::host::platform::HostPlatform;
-use crate::tasks::Spawner;
+use crate::AgentState;
+use crate::acl::{Acl, PolicyFile, Setup};
+use crate::config::{Settings, remember_acls};
+use crate::formation::cluster_node::RunningNode;
+use crate::leader::{AclDuty, PolicyDuty};
 
 /// Creates the agent's ACLs and starts their tasks.
-pub(super) fn start(
+pub(crate) fn start(
     setup: Setup,
     policy_file: PolicyFile,
     settings: &Settings,

@@ -4,20 +4,20 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::tasks::Spawner;
+use corediscover_model::names::ClusterId;
+use corediscover_model::sync::servers::Report;
 
-use super::handle::{Order, OrderReply};
-use super::rpc::messages::OrderAnswer;
-use super::rpc::{Connection, Identity, Method, decode, encode};
-use crate::model::names::ClusterId;
-use crate::model::sync::servers::Report;
-use crate::tasks::Spawner;
+use crate::handle::{Order, OrderReply};
+use crate::rpc::messages::OrderAnswer;
+use crate::rpc::{Connection, Identity, Method, decode, encode};
 
 /// Timeout of the request.
-pub(super) const ANSWER_WAIT: Duration = Duration::from_secs(2);
+pub(crate) const ANSWER_WAIT: Duration = Duration::from_secs(2);
 
 /// The report of the leader of the cluster that the server at `address` belongs to, and that cluster's id. `asker` is
 /// an identity that belongs to no cluster.
-pub(super) async fn ask(
+pub(crate) async fn ask(
     address: SocketAddr,
     asker: &Identity,
     spawner: &Spawner,

@@ -5,23 +5,23 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
+use corediscover_host::platform::Platform;
+use corediscover_host::timers::next_tick;
+use corediscover_model::catalog::{Catalog, Command, Departure, Purpose, ServersCommand, Settlement};
+use corediscover_model::membership::{Member, MemberList};
+use corediscover_model::sync::servers::{
+    Action, ConfiguredServer, NotNow, Policy, ServerChange, ServerMember, Steward, View, usable,
+};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::consensus::{Peer, Server};
-use super::handle::{
+use super::sessions::SessionClock;
+use crate::consensus::{Peer, Server};
+use crate::handle::{
     Consensus as _, NoLeader, Order, OrderError, OrderReply, ProposeError, Replica, Steward as Desk, Topic,
     Which,
-};
-use super::sessions::SessionClock;
-use crate::host::platform::Platform;
-use crate::host::timers::next_tick;
-use crate::model::catalog::{Catalog, Command, Departure, Purpose, ServersCommand, Settlement};
-use crate::model::membership::{Member, MemberList};
-use crate::model::sync::servers::{
-    Action, ConfiguredServer, NotNow, Policy, ServerChange, ServerMember, Steward, View, usable,
 };
 
 /// Time between checks of the servers when nothing seems to change: learners catch up meanwhile.
@@ -36,21 +36,21 @@ const BEHIND: &str =
     "the leader has not applied what it wrote before: a majority of the servers is slow; try again";
 
 /// The parts of the agent that the stewardship uses.
-pub(super) struct Context {
-    pub(super) server: Server,
-    pub(super) replica: Arc<Replica>,
-    pub(super) members: watch::Receiver<MemberList>,
-    pub(super) policy: Policy,
+pub(crate) struct Context {
+    pub(crate) server: Server,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) members: watch::Receiver<MemberList>,
+    pub(crate) policy: Policy,
     /// When the data directory of this server was created.
-    pub(super) begun: Option<SystemTime>,
+    pub(crate) begun: Option<SystemTime>,
     /// Tells the time of day.
-    pub(super) platform: Arc<dyn Platform>,
+    pub(crate) platform: Arc<dyn Platform>,
     /// Renews sessions.
-    pub(super) sessions: Arc<SessionClock>,
+    pub(crate) sessions: Arc<SessionClock>,
 }
 
 /// The stewardship of one server; it acts while that server leads.
-pub(super) struct Stewardship {
+pub(crate) struct Stewardship {
     context: Context,
     began: Instant,
     steward: Mutex<Steward>,
@@ -96,7 +96,7 @@ impl Facts {
 
 impl Stewardship {
     /// A stewardship that has seen nothing yet.
-    pub(super) fn new(context: Context) -> Arc<Self> {
+    pub(crate) fn new(context: Context) -> Arc<Self> {
         Arc::new(Self {
             context,
             began: Instant::now(),
@@ -108,7 +108,7 @@ impl Stewardship {
     }
 
     /// Runs while the server runs.
-    pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) -> anyhow::Result<()> {
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) -> anyhow::Result<()> {
         let mut leaders = self.context.server.leader_changes();
         let mut table = self.context.replica.watch(Topic::Servers);
         // The leader that has told this server how long ago servers were replaced.

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::platform::Platform;
+use corediscover_model::catalog::tables::sessions::{Session, SessionCommand, Sessions};
+use corediscover_model::catalog::{Command, Listed as _, TableCommand};
+use corediscover_model::sync::Timekeeper;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::consensus::Server;
-use super::handle::{NoLeader, ProposeError, Replica, Topic};
-use crate::host::platform::Platform;
-use crate::model::catalog::tables::sessions::{Session, SessionCommand, Sessions};
-use crate::model::catalog::{Command, Listed as _, TableCommand};
-use crate::model::sync::Timekeeper;
+use crate::consensus::Server;
+use crate::handle::{NoLeader, ProposeError, Replica, Topic};
 
 /// Pause after a change of the table, so that many changes cost one look.
 const SETTLE: Duration = Duration::from_millis(50);
@@ -23,7 +23,7 @@ const LEASE_PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The count of one server; it matters while that server leads.
-pub(super) struct SessionClock {
+pub(crate) struct SessionClock {
     server: Server,
     replica: Arc<Replica>,
     platform: Arc<dyn Platform>,
@@ -33,12 +33,12 @@ pub(super) struct SessionClock {
 
 impl SessionClock {
     /// A count that has not begun.
-    pub(super) fn new(server: Server, replica: Arc<Replica>, platform: Arc<dyn Platform>) -> Arc<Self> {
+    pub(crate) fn new(server: Server, replica: Arc<Replica>, platform: Arc<dyn Platform>) -> Arc<Self> {
         Arc::new(Self { server, replica, platform, began: Instant::now(), timekeeper: Mutex::default() })
     }
 
     /// Runs while the server runs.
-    pub(super) async fn run(
+    pub(crate) async fn run(
         self: Arc<Self>,
         mut leading: watch::Receiver<bool>,
         stop: CancellationToken,
@@ -125,7 +125,7 @@ impl SessionClock {
     ///
     /// # Errors
     /// If this server does not count the time of sessions, or not yet.
-    pub(super) fn renew(&self, id: &str) -> Result<Option<Arc<Session>>, NoLeader> {
+    pub(crate) fn renew(&self, id: &str) -> Result<Option<Arc<Session>>, NoLeader> {
         let catalog = self.replica.load();
         let renewed = self.timekeeper.lock().renew(self.began.elapsed(), catalog.table::<Sessions>(), id);
         renewed.map_err(|_| NoLeader)

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_model::sync::plan_storage;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::handle::{Consensus, Replica};
-use crate::model::sync::plan_storage;
+use crate::handle::{Consensus, Replica};
 
 /// Pause before a failed write to the catalog is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
@@ -16,7 +16,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const LOOK_PAUSE: Duration = Duration::from_mins(1);
 
 /// Runs until `stop`. `full` has a message as long as the disk is full.
-pub(super) async fn run(
+pub(crate) async fn run(
     node: String,
     mut full: watch::Receiver<Option<String>>,
     replica: Arc<Replica>,

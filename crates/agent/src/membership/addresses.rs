@@ -4,9 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-
-use crate::hint::WithHint as _;
-use crate::host::names;
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::names;
 
 /// Longest wait for a name server.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,6 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::net::Datagrams;
+use corediscover_model::membership::{
+    Change, DATAGRAM_BYTES_MAX, Event, Input, JoinFailure, Member, MemberList, Note, Output, Swim, Tags,
+    UserEvent,
+};
+use corediscover_model::pace;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
@@ -14,17 +20,11 @@ use tracing::{debug, info, warn};
 use super::flaps::Failures;
 use super::secured::Secured;
 use super::streams::{Report, Streams};
-use crate::agent::handle::{Keys, RoundTrips, UserEvents};
-use crate::agent::telemetry::{
+use crate::handle::{Keys, RoundTrips, UserEvents};
+use crate::telemetry::{
     PROBE_NODE, SERF_EVENTS, SERF_FAILED, SERF_FLAP, SERF_JOIN, SERF_LEFT, SERF_UPDATE, SUSPECTED,
     UDP_RECEIVED, UDP_SENT,
 };
-use crate::host::net::Datagrams;
-use crate::model::membership::{
-    Change, DATAGRAM_BYTES_MAX, Event, Input, JoinFailure, Member, MemberList, Note, Output, Swim, Tags,
-    UserEvent,
-};
-use crate::model::pace;
 
 /// Datagrams read before other events are handled.
 const DATAGRAMS_PER_TURN: usize = 128;

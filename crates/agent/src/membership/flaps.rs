@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use corediscover_model::membership::Change;
 use tokio::time::Instant;
-
-use crate::model::membership::Change;
 
 /// Who is back within this time flaps (Serf's).
 const SOON: Duration = Duration::from_mins(1);
@@ -36,10 +35,10 @@ impl Failures {
 mod tests {
     use std::time::Duration;
 
+    use corediscover_model::membership::Change;
     use tokio::time::Instant;
 
     use super::Failures;
-    use crate::model::membership::Change;
 
     #[test]
     fn a_member_flaps_when_it_is_back_within_a_minute() {

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use corediscover_model::membership::{MemberStatus, OtherCluster};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
 use super::{Gossip, Joining, addresses};
-use crate::agent::handle::JoinReport;
-use crate::model::membership::{MemberStatus, OtherCluster};
+use crate::handle::JoinReport;
 
 /// First pause between two rounds. Machines that boot at the same time find each other in the second round.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);

@@ -18,29 +18,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use corediscover_host::interfaces::not_bound;
+use corediscover_host::net::{Datagrams, Listener, Network};
+use corediscover_host::platform::Platform;
+use corediscover_host::tasks::Spawner;
+use corediscover_host::timers;
+use corediscover_model::key_ring::RingState;
+use corediscover_model::membership::{
+    Config, JoinFailure, Locked, Member, MemberList, MemberStatus, OtherCluster, StreamFailure, Swim,
+    TAG_KEYS, TICK, Tags, UserEvent,
+};
+use corediscover_model::other_cluster::key_there;
+use corediscover_model::sync::servers::ServerMember;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tracing::debug;
 
-use crate::agent::handle::{ClusterKeys, JoinReport, NoSuchMember, RoundTrips, UserEvents};
-use crate::host::interfaces::not_bound;
-use crate::host::net::{Datagrams, Listener, Network};
-use crate::host::platform::Platform;
-use crate::host::timers;
-use crate::model::key_ring::RingState;
-use crate::model::membership::{
-    Config, JoinFailure, Locked, Member, MemberList, MemberStatus, OtherCluster, StreamFailure, Swim,
-    TAG_KEYS, TICK, Tags, UserEvent,
-};
-use crate::model::other_cluster::key_there;
-use crate::model::sync::servers::ServerMember;
-use crate::tasks::Spawner;
-
 use self::driver::{Command, Driver};
 pub use self::secured::Found;
 use self::secured::Secured;
+use crate::handle::{ClusterKeys, JoinReport, NoSuchMember, RoundTrips, UserEvents};
 
 /// Gossip's port, UDP and TCP (Consul's `serf_lan`).
 pub const PORT: u16 = 8301;

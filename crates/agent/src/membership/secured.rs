@@ -4,13 +4,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::net::Network;
+use corediscover_host::platform::{HostPlatform, Platform};
+use corediscover_model::membership::{
+    Opened, Sealer, Secrets, Tags, is_refusal, open, who_answered, who_are_you,
+};
 use tracing::debug;
 
 use super::streams::converse;
-use crate::agent::handle::{ClusterKeys, Keys};
-use crate::host::net::Network;
-use crate::host::platform::{HostPlatform, Platform};
-use crate::model::membership::{Opened, Sealer, Secrets, Tags, is_refusal, open, who_answered, who_are_you};
+use crate::handle::{ClusterKeys, Keys};
 
 /// What an agent says about itself to somebody who is no member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +28,7 @@ pub enum Found {
 pub(super) struct Secured {
     pub(super) keys: ClusterKeys,
     pub(super) platform: Arc<dyn Platform>,
-    /// See [`crate::agent::config::Encrypt::never_plain`].
+    /// See [`crate::config::Encrypt::never_plain`].
     pub(super) never_plain: bool,
 }
 

@@ -5,16 +5,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::net::{Listener, Network, ReadHalf, Stream, WriteHalf};
+use corediscover_host::tasks::Spawner;
+use corediscover_model::membership::{FRAME_BYTES_MAX, Input, StreamFailure};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, warn};
 
-use crate::agent::connection_limits::{Connections, Slot};
-use crate::agent::telemetry::{TCP_ACCEPT, TCP_CONNECT};
-use crate::host::net::{Listener, Network, ReadHalf, Stream, WriteHalf};
-use crate::model::membership::{FRAME_BYTES_MAX, Input, StreamFailure};
-use crate::tasks::Spawner;
+use crate::connection_limits::{Connections, Slot};
+use crate::telemetry::{TCP_ACCEPT, TCP_CONNECT};
 
 /// Most incoming connections: enough for a thousand agents that start together on busy machines. Requests take milliseconds, so
 /// more than this are connections that are held open. A new one then closes the oldest one of the address with the most.

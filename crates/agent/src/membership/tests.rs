@@ -5,15 +5,15 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
+use corediscover_host::tasks::Tasks;
+use corediscover_model::membership::{Config, MemberList, MemberStatus, Note, Tags, who_are_you};
+use corediscover_model::protocol;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::{Gossip, JoinReport, Joining, NoSuchMember, Settings};
-use crate::model::membership::{Config, MemberList, MemberStatus, Note, Tags, who_are_you};
-use crate::model::protocol;
-use crate::tasks::Tasks;
 
 /// Longest wait for anything here; much more than is needed, for busy machines.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -261,7 +261,7 @@ async fn an_address_in_use_is_named_with_a_hint() {
     let address = address();
     let _held = Gossip::bind(address).await.unwrap();
     let error = Gossip::bind(address).await.unwrap_err();
-    let text = crate::hint::report(&error);
+    let text = corediscover_host::hint::report(&error);
     assert!(text.starts_with(&format!("error: cannot listen for gossip on tcp {address}")), "{text}");
     assert!(text.contains("hint: is another agent running?"), "{text}");
     let chosen = Gossip::bind(SocketAddr::new(address.ip(), 0)).await.unwrap();

@@ -4,6 +4,7 @@
 use std::sync::Weak;
 use std::time::Duration;
 
+use corediscover_model::catalog::{KvQuery, ServerAnswer, ServerQuery, ServerRows};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::sync::{mpsc, oneshot};
@@ -11,9 +12,8 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::Inner;
-use crate::agent::handle::{NoLeader, ReadMode, ServerRead};
-use crate::agent::rpc::messages::{KvReadAnswer, ServerReadAnswer};
-use crate::model::catalog::{KvQuery, ServerAnswer, ServerQuery, ServerRows};
+use crate::handle::{NoLeader, ReadMode, ServerRead};
+use crate::rpc::messages::{KvReadAnswer, ServerReadAnswer};
 
 /// Most reads that wait to be sent; further ones are delayed until there is room in the queue.
 pub(super) const WAITING_MAX: usize = 4096;

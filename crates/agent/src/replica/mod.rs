@@ -18,25 +18,25 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use corediscover_host::disk::Disk;
+use corediscover_host::platform::Platform;
+use corediscover_host::tasks::Spawner;
+use corediscover_model::catalog::{Command, KvQuery, Reply, ServerAnswer, ServerQuery};
+use corediscover_model::protocol;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::store::ReplicaFile;
-use crate::agent::handle::{
+use crate::handle::{
     Blocking, Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply,
     ProposeError, ReadError, ReadMode, Replica, ServerRead,
 };
-use crate::agent::rpc::messages::{OrderAnswer, ProposeAnswer, ReadIndexAnswer, ReadIndexQuestion};
-use crate::agent::rpc::{
+use crate::rpc::messages::{OrderAnswer, ProposeAnswer, ReadIndexAnswer, ReadIndexQuestion};
+use crate::rpc::{
     Barrier, Channel, Identity, Method, RemoteError, Request, RpcError, decode, encode, server_read,
 };
-use crate::host::disk::Disk;
-use crate::host::platform::Platform;
-use crate::model::catalog::{Command, KvQuery, Reply, ServerAnswer, ServerQuery};
-use crate::model::protocol;
-use crate::tasks::Spawner;
 
 /// How long a request waits for a server that answers: Consul's `rpc_hold_timeout`.
 const HOLD: Duration = Duration::from_secs(7);

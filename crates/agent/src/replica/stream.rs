@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::BytesMut;
+use corediscover_model::catalog::{Catalog, Changes, Command, TableCommand};
 use tokio::time::Instant;
 
 use super::Inner;
-use crate::agent::rpc::messages::{FollowEvent, FollowQuestion};
-use crate::agent::rpc::{Channel, Connection, Method, decode, encode};
-use crate::model::catalog::{Catalog, Changes, Command, TableCommand};
+use crate::rpc::messages::{FollowEvent, FollowQuestion};
+use crate::rpc::{Channel, Connection, Method, decode, encode};
 
 /// A stream that is silent for this long is closed: four keep-alive events were missed, in a large cluster two.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);

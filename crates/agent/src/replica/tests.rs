@@ -8,28 +8,28 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use corediscover_host::tasks::Tasks;
+use corediscover_model::catalog::{
+    Catalog, CatalogError, Command, Condition, Depth, KvQuery, KvRows, KvWrite, NodeRegistration,
+    Registration, Reply, ServerQuery,
+};
+use corediscover_model::names::ClusterId;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::{Client, Settings};
-use crate::agent::handle::{
+use crate::handle::{
     Blocking, Consensus as _, Freshness, Order, OrderReply, ProposeError, ReadMode, Replica, ServerRead,
 };
-use crate::agent::rpc::messages::{
+use crate::rpc::messages::{
     FollowEvent, FollowQuestion, OrderAnswer, ProposeAnswer, ReadIndex, ReadIndexAnswer, ServerReadAnswer,
 };
-use crate::agent::rpc::{
+use crate::rpc::{
     Answer, FRAME_BYTES_MAX, Handler, Hello, Identity, Listener, Method, RemoteError, Request, Router,
     decode, encode,
 };
-use crate::agent::testing::poll;
-use crate::model::catalog::{
-    Catalog, CatalogError, Command, Condition, Depth, KvQuery, KvRows, KvWrite, NodeRegistration,
-    Registration, Reply, ServerQuery,
-};
-use crate::model::names::ClusterId;
-use crate::tasks::Tasks;
+use crate::testing::poll;
 
 const WAIT: Duration = Duration::from_secs(20);
 const FRESH: Freshness = Freshness { known_leader: true, last_contact: Duration::ZERO };
@@ -165,8 +165,8 @@ fn open(
     let replica = Arc::new(Replica::default());
     let (sender, receiver) = watch::channel(servers);
     let settings = Settings {
-        disk: Arc::new(crate::host::disk::HostDisk),
-        platform: Arc::new(crate::host::platform::HostPlatform),
+        disk: Arc::new(corediscover_host::disk::HostDisk),
+        platform: Arc::new(corediscover_host::platform::HostPlatform),
         data: data.map(ToOwned::to_owned),
     };
     let identity = Identity::new(8, "client", own);

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Part, Roles};
-use crate::agent::consensus::Server;
-use crate::agent::handle::{Consensus as _, Order, OrderError, OrderReply};
+use crate::consensus::Server;
+use crate::handle::{Consensus as _, Order, OrderError, OrderReply};
 
 /// How long a leaving server waits for a replacement.
 const SWAP_WAIT: Duration = Duration::from_secs(15);
@@ -18,7 +18,7 @@ const REMOVAL_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Roles {
     /// Before a server stops, moves the leadership to another one, so that no election is needed.
-    pub(in crate::agent) async fn hand_over_leadership(&self) {
+    pub(crate) async fn hand_over_leadership(&self) {
         if let Some(server) = self.part().server {
             hand_over_leadership(&server).await;
         }
@@ -27,7 +27,7 @@ impl Roles {
     /// Leaves the cluster. A server is first replaced by another machine, if possible. `silence` must stop this
     /// agent's writes to the catalog. Then the other members are told, and the server helps to commit its own
     /// removal.
-    pub(in crate::agent) async fn leave(&self, silence: impl FnOnce()) {
+    pub(crate) async fn leave(&self, silence: impl FnOnce()) {
         let part = self.part();
         self.hand_over_place(&part).await;
         silence();

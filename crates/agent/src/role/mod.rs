@@ -16,6 +16,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use corediscover_host::disk::may_fit;
+use corediscover_host::site::Site;
+use corediscover_host::tasks::Spawner;
+use corediscover_host::timers;
+use corediscover_model::catalog::Nomination;
+use corediscover_model::election::Incarnation;
+use corediscover_model::names::ClusterId;
+use corediscover_model::sync::servers::Standing;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
@@ -32,14 +40,6 @@ use super::consensus::Server;
 use super::handle::{Consensus, Replica, Topic};
 use super::membership::Gossip;
 use super::rpc::{Identity, Link, Listener, Router};
-use crate::host::disk::may_fit;
-use crate::host::site::Site;
-use crate::host::timers;
-use crate::model::catalog::Nomination;
-use crate::model::election::Incarnation;
-use crate::model::names::ClusterId;
-use crate::model::sync::servers::Standing;
-use crate::tasks::Spawner;
 
 /// How often a server without contact to a leader asks whether it still belongs to the servers.
 const STANDING_INTERVAL: Duration = Duration::from_millis(1024);
@@ -284,7 +284,7 @@ impl Roles {
     }
 
     fn other_servers(&self) -> Vec<std::net::SocketAddr> {
-        super::members::server_addresses(&self.gossip.members(), &self.machine.settings.node_name)
+        crate::formation::members::server_addresses(&self.gossip.members(), &self.machine.settings.node_name)
     }
 
     /// Turns a server into a client: stops raft and archives its folder. The replica keeps its content.
@@ -334,7 +334,7 @@ impl Roles {
                         Ok(Some(server)) => return Ok(server),
                         Ok(None) => {}
                         Err(error) => {
-                            let error = crate::hint::causes(&error);
+                            let error = corediscover_host::hint::causes(&error);
                             tracing::warn!(error, "this machine was nominated but cannot become a server");
                             tokio::time::sleep(RETRY_PAUSE).await;
                         }

@@ -3,39 +3,42 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use corediscover_host::tasks::Spawner;
+use corediscover_model::sync::servers::Policy;
 use tokio::sync::watch;
 
 use super::Machine;
 use super::recovery_promise::PromiseDesk;
-use crate::agent::config::Settings;
-use crate::agent::consensus::{self, Peer, Server};
-use crate::agent::handle::Replica;
-use crate::agent::membership::Gossip;
-use crate::agent::replica::{self, Client};
-use crate::agent::rpc::{Identity, Listener, Router};
-use crate::agent::servers::{self, Stewardship};
-use crate::agent::sessions::SessionClock;
-use crate::agent::{assembly, leader, members, storage_check};
-use crate::model::sync::servers::Policy;
-use crate::tasks::Spawner;
+use crate::config::Settings;
+use crate::consensus::{self, Peer, Server};
+use crate::formation::members;
+use crate::handle::Replica;
+use crate::leader;
+use crate::management::servers::{self, Stewardship};
+use crate::management::sessions::SessionClock;
+use crate::management::storage_check;
+use crate::membership::Gossip;
+use crate::replica::{self, Client};
+use crate::rpc::{Identity, Listener, Router};
+use crate::startup::assembly;
 
 /// A running server.
-pub(in crate::agent) struct RunningServer {
-    pub(in crate::agent) server: Server,
-    pub(in crate::agent) identity: Arc<Identity>,
-    pub(in crate::agent) router: Arc<Router>,
-    pub(in crate::agent) group: Spawner,
+pub(crate) struct RunningServer {
+    pub(crate) server: Server,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) router: Arc<Router>,
+    pub(crate) group: Spawner,
 }
 
 /// A running client.
-pub(in crate::agent) struct RunningClient {
+pub(crate) struct RunningClient {
     pub(super) client: Client,
     pub(super) identity: Arc<Identity>,
     pub(super) group: Spawner,
 }
 
 /// The address of a server's RPC port.
-pub(in crate::agent) fn rpc_address(settings: &Settings) -> SocketAddr {
+pub(crate) fn rpc_address(settings: &Settings) -> SocketAddr {
     SocketAddr::new(settings.bind, settings.ports.server)
 }
 

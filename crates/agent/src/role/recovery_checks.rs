@@ -3,20 +3,21 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use corediscover_model::catalog::CONSUL_SERVICE;
+use corediscover_model::membership::MemberStatus;
+use corediscover_model::names::ClusterId;
+use corediscover_model::sync::servers::{ServerMember, TAG_CLUSTER, TAG_EPOCH};
+
 use super::Roles;
 use super::parts::{RunningClient, RunningServer};
 use super::recovery_promise::OwnAttempt;
 use super::succession::Lineage;
 use super::switch::Recovery;
-use crate::agent::cluster_report::ANSWER_WAIT;
-use crate::agent::consensus::LogEnd;
-use crate::agent::handle::{Consensus as _, ConsensusStatus};
-use crate::agent::rpc::messages::{PromiseAnswer, PromiseQuestion};
-use crate::agent::rpc::{Connection, Identity, Method, RemoteError, RpcError, decode, encode};
-use crate::model::catalog::CONSUL_SERVICE;
-use crate::model::membership::MemberStatus;
-use crate::model::names::ClusterId;
-use crate::model::sync::servers::{ServerMember, TAG_CLUSTER, TAG_EPOCH};
+use crate::consensus::LogEnd;
+use crate::handle::{Consensus as _, ConsensusStatus};
+use crate::management::cluster_report::ANSWER_WAIT;
+use crate::rpc::messages::{PromiseAnswer, PromiseQuestion};
+use crate::rpc::{Connection, Identity, Method, RemoteError, RpcError, decode, encode};
 
 /// Hint if a server does not answer.
 const ADVICE_SILENT: &str =
@@ -282,7 +283,7 @@ impl Roles {
         let (promises, cluster) = (self.machine.promises.clone(), recovery.cluster.clone());
         let made =
             self.machine.site.platform.blocking(move || promises.made(&cluster, committed)).await.flatten();
-        let own = made.map_err(|error| crate::hint::causes(&error))?;
+        let own = made.map_err(|error| corediscover_host::hint::causes(&error))?;
         let binding = |founder: &str| !recovery.force && !granted.contains(founder);
         let all = own.iter().map(|founder| (self.machine.settings.node_name.as_str(), founder));
         let mut all = all.chain(taken.iter().map(|(survivor, founder)| (survivor.name(), founder)));
@@ -363,7 +364,7 @@ fn last_entry(status: &ConsensusStatus) -> String {
 #[cfg(test)]
 mod tests {
     use super::{is_ahead, last_entry};
-    use crate::agent::handle::{ConsensusState, ConsensusStatus};
+    use crate::handle::{ConsensusState, ConsensusStatus};
 
     fn log(term: Option<u64>, index: u64) -> ConsensusStatus {
         ConsensusStatus {

@@ -9,17 +9,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use corediscover_host::disk::Disk;
+use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
+use corediscover_host::platform::Platform;
+use corediscover_host::versioned::Format;
+use corediscover_model::names::ClusterId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::agent::consensus::{LogEnd, LogState, Server};
-use crate::agent::rpc::messages::{PromiseAnswer, PromiseQuestion};
-use crate::agent::rpc::{Answer, Handler, Hello, RemoteError, Request, decode, encode};
-use crate::host::disk::Disk;
-use crate::host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
-use crate::host::platform::Platform;
-use crate::host::versioned::Format;
-use crate::model::names::ClusterId;
+use crate::consensus::{LogEnd, LogState, Server};
+use crate::rpc::messages::{PromiseAnswer, PromiseQuestion};
+use crate::rpc::{Answer, Handler, Hello, RemoteError, Request, decode, encode};
 
 /// File with the last promise.
 const FILE: &str = "succession.json";
@@ -39,7 +39,7 @@ struct Record {
 }
 
 /// The promises of this machine.
-pub(in crate::agent) struct Promises {
+pub(crate) struct Promises {
     /// This machine's node name.
     name: String,
     disk: Arc<dyn Disk>,
@@ -81,7 +81,7 @@ impl OwnAttempt<'_> {
 }
 
 impl Promises {
-    pub(in crate::agent) fn new(name: String, disk: Arc<dyn Disk>, data: Option<PathBuf>) -> Self {
+    pub(crate) fn new(name: String, disk: Arc<dyn Disk>, data: Option<PathBuf>) -> Self {
         Self { name, disk, data, attempt: Mutex::default(), answering: Mutex::default() }
     }
 
@@ -176,7 +176,11 @@ impl PromiseDesk {
         let log = self.server.log_state();
         let (promises, asker) = (self.promises.clone(), peer.name.clone());
         let answer = self.platform.blocking(move || promises.answer(&asker, &question, log)).await;
-        encode(&answer.flatten().map_err(|error| RemoteError::Failed(crate::hint::causes(&error)))?)
+        encode(
+            &answer
+                .flatten()
+                .map_err(|error| RemoteError::Failed(corediscover_host::hint::causes(&error)))?,
+        )
     }
 }
 
@@ -192,12 +196,13 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
+    use corediscover_host::disk::Disk as _;
+    use corediscover_host::disk::simulated::SimulatedDisk;
+    use corediscover_model::names::ClusterId;
+
     use super::Promises;
-    use crate::agent::consensus::{LogEnd, LogState};
-    use crate::agent::rpc::messages::{PromiseAnswer, PromiseQuestion};
-    use crate::host::disk::Disk as _;
-    use crate::host::disk::simulated::SimulatedDisk;
-    use crate::model::names::ClusterId;
+    use crate::consensus::{LogEnd, LogState};
+    use crate::rpc::messages::{PromiseAnswer, PromiseQuestion};
 
     const END: LogEnd = (Some(3), 40);
     const LOG: LogState = LogState { end: END, committed: END };

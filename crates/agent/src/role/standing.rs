@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::tasks::Spawner;
+use corediscover_model::sync::servers::Standing;
 use parking_lot::Mutex;
 
-use crate::agent::handle::{Order, OrderReply};
-use crate::agent::rpc::messages::OrderAnswer;
-use crate::agent::rpc::{Channel, Identity, Method, decode, encode};
-use crate::model::sync::servers::Standing;
-use crate::tasks::Spawner;
+use crate::handle::{Order, OrderReply};
+use crate::rpc::messages::OrderAnswer;
+use crate::rpc::{Channel, Identity, Method, decode, encode};
 
 /// Timeout of one server: the leader asks a majority before it answers.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);

@@ -6,19 +6,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::hint::causes;
+use corediscover_host::timers::next_tick;
+use corediscover_model::catalog::Catalog;
+use corediscover_model::membership::MemberStatus;
+use corediscover_model::names::ClusterId;
+use corediscover_model::sync::servers::{ServerMember, TAG_EPOCH};
+
 use super::parts::{self, RunningClient, RunningServer};
 use super::switch::{BROKE_OFF, Recovery};
 use super::{Part, Roles, Running};
-use crate::agent::cluster_report;
-use crate::agent::consensus::{self, Peer};
-use crate::agent::handle::OrderError;
-use crate::agent::rpc::{Identity, Listener, Router};
-use crate::hint::causes;
-use crate::host::timers::next_tick;
-use crate::model::catalog::Catalog;
-use crate::model::membership::MemberStatus;
-use crate::model::names::ClusterId;
-use crate::model::sync::servers::{ServerMember, TAG_EPOCH};
+use crate::consensus::{self, Peer};
+use crate::handle::OrderError;
+use crate::management::cluster_report;
+use crate::rpc::{Identity, Listener, Router};
 
 /// How often to ask servers that may be of a successor, besides each change of the members.
 const LOOK_INTERVAL: Duration = Duration::from_millis(1024);
@@ -250,8 +251,9 @@ impl Roles {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_model::names::ClusterId;
+
     use super::{Lineage, goes_before};
-    use crate::model::names::ClusterId;
 
     #[test]
     fn of_two_successors_exactly_one_yields_and_unrelated_clusters_never_do() {

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
+use corediscover_model::catalog::{Command, Reply, ServerAnswer};
+use corediscover_model::names::ClusterId;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::TaskTracker;
 
-use crate::agent::handle::{
+use crate::handle::{
     Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadError,
     ReadMode, ServerRead,
 };
-use crate::model::catalog::{Command, Reply, ServerAnswer};
-use crate::model::names::ClusterId;
 
 /// How long requests in progress may take when the role changes: a write takes milliseconds.
 const DRAIN_WAIT: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ impl Recovery {
 
 /// Beginning of the error if it is unknown whether a successor was founded. The agent stops, and its next start
 /// tells.
-pub(in crate::agent) const BROKE_OFF: &str = "the recovery broke off";
+pub(crate) const BROKE_OFF: &str = "the recovery broke off";
 /// Recovery commands that may wait.
 const RECOVERIES_WAITING_MAX: usize = 1;
 

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::messages::ReadIndex;
-use crate::agent::handle::NoLeader;
+use crate::handle::NoLeader;
 
 /// Most waiting reads; further ones are delayed until there is room in the queue.
 const READS_WAITING_MAX: usize = 4096;
@@ -101,7 +101,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::Barrier;
-    use crate::agent::rpc::messages::ReadIndex;
+    use crate::rpc::messages::ReadIndex;
 
     #[tokio::test(start_paused = true)]
     async fn reads_share_a_request_that_was_sent_after_they_began() {

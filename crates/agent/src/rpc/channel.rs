@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_host::tasks::Spawner;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{Connection, Identity, Method, RpcError};
-use crate::tasks::Spawner;
 
 /// Pause after the first failed attempt; doubles up to [`RETRY_WAIT_MAX`]. Short enough to reach a restarted server
 /// well within one election timeout.

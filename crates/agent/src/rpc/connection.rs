@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_host::tasks::Spawner;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -16,8 +17,7 @@ use super::frame::{
 };
 use super::handshake::{Met, connect};
 use super::{FRAME_BYTES_MAX, Hello, Identity, Method, RemoteError, RpcError, decode};
-use crate::agent::telemetry::{CLIENT_RPC, CLIENT_RPC_FAILED};
-use crate::tasks::Spawner;
+use crate::telemetry::{CLIENT_RPC, CLIENT_RPC_FAILED};
 
 /// Unread answers of one stream. When there are more, the whole connection waits, and with it the sender.
 const STREAM_WAITING_MAX: usize = 64;

@@ -8,15 +8,15 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
+use corediscover_host::tls::{self, Trust};
+use corediscover_model::key_ring::{KeyId, KeyRing};
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
 
 use super::RpcError;
-use crate::agent::handle::{ClusterKeys, Keys};
-use crate::host::tls::{self, Trust};
-use crate::model::key_ring::{KeyId, KeyRing};
+use crate::handle::{ClusterKeys, Keys};
 
 /// The name in certificates that are made at the start. Nobody looks at it.
 const MADE_NAME: &str = "corediscover";

@@ -5,6 +5,7 @@
 use std::io;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use corediscover_host::tls;
 use futures_util::{FutureExt as _, StreamExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -13,7 +14,6 @@ use tokio::sync::mpsc;
 use tokio_util::codec::{FramedRead, LengthDelimitedCodec};
 
 use super::{FRAME_BYTES_MAX, HANDSHAKE_WAIT, Hello, RpcError, decode, encode};
-use crate::host::tls;
 
 /// Longest handshake in bytes. Limits the memory that an unknown sender can make us reserve.
 const HELLO_BYTES_MAX: usize = 4 << 10;

@@ -1,5 +1,9 @@
 //! Fuzz targets: any bytes as the data of a new connection, plain and encrypted.
 
+#![allow(clippy::unwrap_used, reason = "only tests run this code")]
+
+use corediscover_host::net::BINDING_BYTES;
+use corediscover_model::key_ring::{ClusterKey, KeyRing};
 use futures_util::FutureExt as _;
 use tokio::runtime::{Builder, Runtime};
 
@@ -7,14 +11,12 @@ use super::encryption::Needed;
 use super::frame::{Frame, read, reader, shake_hands, write_all};
 use super::greeting::Session;
 use super::{Hello, Method, PROTOCOL_VERSION, RemoteError, decode};
-use crate::host::net::BINDING_BYTES;
-use crate::model::key_ring::{ClusterKey, KeyRing};
 
 /// Our name, which nobody learns without the key.
 const SECRET_NAME: &str = "the-name-of-this-agent";
 
 /// Reads a handshake and frames. Each frame that was read must be encoded to the same bytes again.
-pub(crate) fn frames(bytes: &[u8]) {
+pub fn frames(bytes: &[u8]) {
     let ours =
         Hello { version: PROTOCOL_VERSION, cluster: None, node: 1, name: "me".to_owned(), protocol: 2 };
     let mut incoming = reader(bytes);
@@ -31,7 +33,7 @@ pub(crate) fn frames(bytes: &[u8]) {
 }
 
 /// Reads the first frame of an encrypted connection, as the server and as the client.
-pub(crate) fn greetings(bytes: &[u8]) {
+pub fn greetings(bytes: &[u8]) {
     let (ring, ours, refusal) = parties();
     let session = Session { ring: Some(&ring), binding: [0; BINDING_BYTES], is_trusted: false };
     let mut sent = Vec::new();
@@ -51,8 +53,7 @@ fn parties() -> (KeyRing, Hello, Hello) {
 }
 
 /// What a client, a server and a server that refuses send.
-#[cfg(test)]
-pub(crate) fn greeting_seeds() -> Vec<Vec<u8>> {
+pub fn greeting_seeds() -> Vec<Vec<u8>> {
     let (ring, ours, refusal) = parties();
     let session = |ring| Session { ring, binding: [0; BINDING_BYTES], is_trusted: false };
     let [mut client, mut stranger, mut server, mut refused] = [const { Vec::new() }; 4];
@@ -85,8 +86,7 @@ fn written(runtime: &Runtime, frame: Frame) -> Option<Frame> {
 }
 
 /// Valid data as a starting point for the fuzzer.
-#[cfg(test)]
-pub(crate) fn seeds() -> Vec<Vec<u8>> {
+pub fn seeds() -> Vec<Vec<u8>> {
     use bytes::Bytes;
 
     let hello =

@@ -3,14 +3,14 @@
 //! The client sends its frame first. The server sends its own identity only after it has verified the client's proof.
 
 use bytes::Bytes;
+use corediscover_host::net::BINDING_BYTES;
+use corediscover_model::key_ring::{ClusterKey, KEYS_MAX, KeyRing};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::encryption::{Ground, Needed, Side};
 use super::frame::{FrameReader, receive_first, send_first};
 use super::{Hello, RpcError, decode, encode};
-use crate::host::net::BINDING_BYTES;
-use crate::model::key_ring::{ClusterKey, KEYS_MAX, KeyRing};
 
 /// What the cluster key is used for here.
 const USAGE: &str = "rpc";

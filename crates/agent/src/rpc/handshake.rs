@@ -5,13 +5,14 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use corediscover_host::net::{ReadHalf, Stream, WriteHalf};
+use corediscover_host::tls::{HANDSHAKE_RECORD, is_about_plain_answer};
+use corediscover_model::names::ClusterId;
+
 use super::encryption::{Ground, Needed, Side, Terms};
 use super::frame::{FrameReader, broken, in_time, reader, shake_hands};
 use super::greeting::Session;
 use super::{CONNECT_WAIT, Hello, Identity, RpcError};
-use crate::host::net::{ReadHalf, Stream, WriteHalf};
-use crate::host::tls::{HANDSHAKE_RECORD, is_about_plain_answer};
-use crate::model::names::ClusterId;
 
 /// A connection whose two sides know each other.
 pub(super) struct Met {

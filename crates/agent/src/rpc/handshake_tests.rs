@@ -4,18 +4,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use corediscover_host::net::Network;
+use corediscover_host::simulation::network::Net;
+use corediscover_host::tasks::Tasks;
+use corediscover_host::tls::{self, Authorities, Trust};
+use corediscover_model::key_ring::{ClusterKey, KeyRing};
+use corediscover_model::names::ClusterId;
 
 use super::encryption::{Ground, Needed, Side};
 use super::handshake::{accept, connect};
 use super::tests::{Echo, WAIT};
 use super::{Certificates, Channel, Encryption, Identity, Link, Listener, Method, Router, RpcError};
-use crate::agent::handle::{ClusterKeys, Keys};
-use crate::host::net::Network;
-use crate::host::tls::{self, Authorities, Trust};
-use crate::model::key_ring::{ClusterKey, KeyRing};
-use crate::model::names::ClusterId;
-use crate::simulation::network::Net;
-use crate::tasks::Tasks;
+use crate::handle::{ClusterKeys, Keys};
 
 const SERVER: u64 = 7;
 /// A connection that is not encrypted, as its client sees it.
@@ -166,8 +166,8 @@ impl Signer {
 
     fn write(&self, name: &str, issued: &tls::Issued) {
         let write = |file: String, text: &str| {
-            let mode = crate::host::files::MODE_PRIVATE;
-            crate::host::files::write_atomic(&self.path(&file), text.as_bytes(), mode).unwrap();
+            let mode = corediscover_host::files::MODE_PRIVATE;
+            corediscover_host::files::write_atomic(&self.path(&file), text.as_bytes(), mode).unwrap();
         };
         write(format!("{name}.pem"), &issued.certificate);
         write(format!("{name}-key.pem"), &issued.key);
@@ -271,7 +271,7 @@ async fn who_looks_for_a_living_cluster_without_the_key_finds_it() {
     let tasks = Tasks::default();
     for demanding in [with_keys(&[1], true), with_certificate(&Signer::new(), true, None)] {
         let address = serve(demanding, &tasks).await;
-        let found = crate::agent::probe(&[address.to_string()], 0).await.unwrap();
+        let found = crate::probe(&[address.to_string()], 0).await.unwrap();
         assert_eq!(found, Some(cluster()));
     }
 }

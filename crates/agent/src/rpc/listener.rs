@@ -7,6 +7,10 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use corediscover_host::interfaces::not_bound;
+use corediscover_host::net::{self, Stream};
+use corediscover_host::tasks::Spawner;
+use corediscover_model::names::ClusterId;
 use futures_util::StreamExt as _;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::FuturesUnordered;
@@ -18,12 +22,8 @@ use super::frame::{
 };
 use super::handshake::{Met, accept};
 use super::{Answer, Handler, Hello, Identity, Method, RemoteError, Request, RpcError, encode};
-use crate::agent::connection_limits::{Connections, Slot};
-use crate::agent::telemetry::{RPC_ACCEPT, RPC_ERROR, RPC_QUERY, RPC_REQUEST};
-use crate::host::interfaces::not_bound;
-use crate::host::net::{self, Stream};
-use crate::model::names::ClusterId;
-use crate::tasks::Spawner;
+use crate::connection_limits::{Connections, Slot};
+use crate::telemetry::{RPC_ACCEPT, RPC_ERROR, RPC_QUERY, RPC_REQUEST};
 
 /// Most connections from machines that are not servers. A client has two, so 1,000 clients have 2,000 when only one
 /// server is left. After a power failure of all machines, as many dead connections may remain until the kernel closes
@@ -295,10 +295,10 @@ mod tests {
 
     use async_trait::async_trait;
     use bytes::Bytes;
+    use corediscover_host::tasks::Tasks;
 
     use super::{CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX, Listener, Router};
-    use crate::agent::rpc::{Answer, Connection, Handler, Hello, Identity, Method, Request};
-    use crate::tasks::Tasks;
+    use crate::rpc::{Answer, Connection, Handler, Hello, Identity, Method, Request};
 
     const SERVER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 1, 0, 1));
 

@@ -1,13 +1,13 @@
 //! Requests and answers between agents, except those of the raft protocol.
 
 use bytes::Bytes;
+use corediscover_model::catalog::{KvAnswer, KvQuery, Reply, ServerAnswer, ServerQuery};
+use corediscover_model::names::ClusterId;
 use serde::{Deserialize, Serialize};
 
-use crate::agent::handle::{
+use crate::handle::{
     Blocking, Freshness, NoLeader, OrderError, OrderReply, ProposeError, ReadMode, ServerRead,
 };
-use crate::model::catalog::{KvAnswer, KvQuery, Reply, ServerAnswer, ServerQuery};
-use crate::model::names::ClusterId;
 
 /// Answer to [`super::Method::Propose`] and [`super::Method::ProposeHere`], whose request is an encoded command: the
 /// log index and the catalog's reply.

@@ -9,8 +9,8 @@ mod channel;
 mod connection;
 mod encryption;
 mod frame;
-#[cfg(any(test, feature = "fuzz"))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod greeting;
 mod handshake;
 #[cfg(test)]
@@ -29,21 +29,20 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use corediscover_host::net::{Network, Stream};
+use corediscover_model::names::ClusterId;
+use corediscover_model::protocol;
 use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use crate::host::net::{Network, Stream};
-use crate::model::names::ClusterId;
-use crate::model::protocol;
-
-pub use barrier::Barrier;
-pub use channel::Channel;
-pub use connection::Connection;
-pub use encryption::{Certificates, Encryption, Needed};
-pub use listener::{Listener, Router};
-pub use server_read::server_read;
+pub use self::barrier::Barrier;
+pub use self::channel::Channel;
+pub use self::connection::Connection;
+pub use self::encryption::{Certificates, Encryption, Needed};
+pub use self::listener::{Listener, Router};
+pub use self::server_read::server_read;
 
 /// Deepest nesting of values. Ours have ten levels; deeper nested batches could overflow the stack while they are
 /// decoded.

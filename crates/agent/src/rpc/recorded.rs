@@ -5,6 +5,10 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_model::catalog::{Catalog, CatalogError, KvAnswer, KvEntry, KvQuery, KvRows, Reply};
+use corediscover_model::election::{BirthReply, BirthRequest};
+use corediscover_model::names::ClusterId;
+use corediscover_model::protocol;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -14,16 +18,12 @@ use super::messages::{
     ProposeAnswer, ReadIndex, ReadIndexAnswer, ReadIndexQuestion,
 };
 use super::{Hello, Method, RemoteError, decode, encode};
-use crate::agent::handle::{
+use crate::handle::{
     Blocking, ConsensusState, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply,
     ProposeError, ReadMode, Which,
 };
-use crate::model::catalog::{Catalog, CatalogError, KvAnswer, KvEntry, KvQuery, KvRows, Reply};
-use crate::model::election::{BirthReply, BirthRequest};
-use crate::model::names::ClusterId;
-use crate::model::protocol;
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures");
 /// The cluster of most messages, and two of its servers.
 pub(crate) const CLUSTER: &str = "bcc83dbe-6b9d-4842-bde7-8fed57b225ab";
 pub(crate) const M2: u64 = 7_921_166_841_530_259_098;

@@ -1,11 +1,11 @@
 //! Reads of data that only servers hold, sent to a server of any release.
 
 use bytes::Bytes;
+use corediscover_model::catalog::{KvQuery, ServerAnswer, ServerQuery, ServerRows};
 
 use super::messages::{KvReadAnswer, KvReadQuestion, ServerReadAnswer};
 use super::{Method, RemoteError, RpcError, decode, encode};
-use crate::agent::handle::{Freshness, NoLeader, ReadError, ServerRead};
-use crate::model::catalog::{KvQuery, ServerAnswer, ServerQuery, ServerRows};
+use crate::handle::{Freshness, NoLeader, ReadError, ServerRead};
 
 /// Sends a read with `ask`. A server of release 0.1 can only read keys, and has a message of its own for that.
 ///

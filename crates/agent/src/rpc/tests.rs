@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use corediscover_host::runtime;
+use corediscover_host::tasks::Tasks;
+use corediscover_model::names::ClusterId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
@@ -13,9 +16,6 @@ use super::{
     Answer, Channel, Connection, FRAME_BYTES_MAX, Handler, Hello, Identity, Listener, Method, RemoteError,
     Request, Router, RpcError,
 };
-use crate::host::runtime;
-use crate::model::names::ClusterId;
-use crate::tasks::Tasks;
 
 pub(super) const WAIT: Duration = Duration::from_secs(5);
 

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-
-use crate::agent::rpc::decode;
-use crate::model::catalog::{
+use corediscover_host::simulation::running::{Applied, Founded};
+use corediscover_model::catalog::{
     Catalog, Command, Departure, KvQuery, KvRows, Purpose, ServersCommand, Settlement,
 };
-use crate::model::names::ClusterId;
-use crate::simulation::running::{Applied, Founded};
+use corediscover_model::names::ClusterId;
+
+use crate::rpc::decode;
 
 /// All committed entries of one cluster, in order.
 #[derive(Default)]

@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
+use corediscover_host::simulation::network::Weather;
+use corediscover_host::simulation::running;
+
 use super::World;
 use super::machine::End;
-use crate::simulation::network::Weather;
-use crate::simulation::running;
 
 /// Most copies in one history.
 const COPIES_MAX: u8 = 2;

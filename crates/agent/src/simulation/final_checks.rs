@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Display};
 use std::time::Duration;
 
+use corediscover_host::disk::simulated::Faults;
+use corediscover_host::simulation::network::Weather;
+use corediscover_host::simulation::running;
+use corediscover_model::sync::servers::REPLACEMENTS_PER_HOUR_MAX;
 use tokio::time::Instant;
 
 use super::World;
-use crate::agent::testing::poll;
-use crate::host::disk::simulated::Faults;
-use crate::model::sync::servers::REPLACEMENTS_PER_HOUR_MAX;
-use crate::simulation::network::Weather;
-use crate::simulation::running;
+use crate::testing::poll;
 
 /// Longest time for the cluster to recover after all faults are removed.
 const QUIET_MAX: Duration = Duration::from_secs(90);

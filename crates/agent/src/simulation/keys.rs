@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use corediscover_model::cluster_key::ClusterKey;
+use corediscover_model::key_ring::RingState;
+
 use super::World;
 use super::machine::{End, Machine};
-use crate::model::cluster_key::ClusterKey;
-use crate::model::key_ring::RingState;
 
 /// How long an operator looks at a machine that was restarted before the next one.
 const PAUSE: Duration = Duration::from_millis(500);

@@ -6,27 +6,27 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::disk::Disk as _;
+use corediscover_host::disk::simulated::{Faults, SimulatedDisk};
+use corediscover_host::net::Network;
+use corediscover_host::simulation::network::Net;
+use corediscover_host::simulation::platform::SimulatedPlatform;
+use corediscover_host::simulation::running;
+use corediscover_host::site::Site;
+use corediscover_host::tasks::{Spawner, Tasks};
+use corediscover_model::cluster_key::ClusterKey;
+use corediscover_model::key_ring::RingState;
+use corediscover_model::membership::MemberStatus;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::agent::cluster_node::{ClusterNode, RunningNode};
-use crate::agent::config::{EncryptFragment, Fragment, GivenKey, Settings};
-use crate::agent::consensus::Server;
-use crate::agent::handle::{ClusterKeys, Consensus, Replica};
-use crate::agent::role::{Part, Roles};
-use crate::agent::{Birth, GOSSIP_BIRTH_FILE};
-use crate::host::disk::Disk as _;
-use crate::host::disk::simulated::{Faults, SimulatedDisk};
-use crate::host::net::Network;
-use crate::host::site::Site;
-use crate::model::cluster_key::ClusterKey;
-use crate::model::key_ring::RingState;
-use crate::model::membership::MemberStatus;
-use crate::simulation::network::Net;
-use crate::simulation::platform::SimulatedPlatform;
-use crate::simulation::running;
-use crate::tasks::{Spawner, Tasks};
+use crate::config::{EncryptFragment, Fragment, GivenKey, Settings};
+use crate::consensus::Server;
+use crate::formation::cluster_node::{ClusterNode, RunningNode};
+use crate::handle::{ClusterKeys, Consensus, Replica};
+use crate::role::{Part, Roles};
+use crate::{Birth, GOSSIP_BIRTH_FILE};
 
 const PORT_GOSSIP: u16 = 8301;
 /// The data directory.
@@ -218,7 +218,7 @@ impl Machine {
                 net.stop(self.ip, true);
                 self.disk.kill();
                 running::kill(number);
-                Err(crate::hint::report(&error))
+                Err(corediscover_host::hint::report(&error))
             }
         }
     }

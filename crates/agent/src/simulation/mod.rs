@@ -20,6 +20,11 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use corediscover_host::disk::Disk as _;
+use corediscover_host::disk::simulated::Faults;
+use corediscover_host::simulation::network::{Net, Weather};
+use corediscover_host::simulation::running;
+use corediscover_model::cluster_key::ClusterKey;
 use histories::explore::Histories;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -29,12 +34,7 @@ use self::oracle::Oracle;
 use self::plan::{Setup, Step};
 use self::ruin::Ruin;
 use self::workload::{Access, Users};
-use crate::agent::consensus::RaftView;
-use crate::host::disk::Disk as _;
-use crate::host::disk::simulated::Faults;
-use crate::model::cluster_key::ClusterKey;
-use crate::simulation::network::{Net, Weather};
-use crate::simulation::running;
+use crate::consensus::RaftView;
 
 /// A quarter of an hour, the unit of [`Step::Clock`].
 const CLOCK_SECONDS: i64 = 900;

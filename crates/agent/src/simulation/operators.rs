@@ -6,13 +6,13 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::simulation::running;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use super::World;
-use crate::agent::consensus::RaftView;
-use crate::agent::handle::{Consensus, Order, Which};
-use crate::simulation::running;
+use crate::consensus::RaftView;
+use crate::handle::{Consensus, Order, Which};
 
 /// How long an operator waits for the result of a command before the next step. The command continues anyway.
 const GLANCE: Duration = Duration::from_millis(200);

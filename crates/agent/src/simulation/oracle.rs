@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use corediscover_host::simulation::running::{self, Applied, Founded, Seen};
+use corediscover_model::catalog::{Catalog, Departure, Purpose, Swap};
+use corediscover_model::names::ClusterId;
+use corediscover_model::sync::servers::REPLACEMENTS_PER_HOUR_MAX;
 use tokio::time::Instant;
 
 use super::cluster_history::ClusterHistory;
 use super::machine::Machine;
-use crate::model::catalog::{Catalog, Departure, Purpose, Swap};
-use crate::model::names::ClusterId;
-use crate::model::sync::servers::REPLACEMENTS_PER_HOUR_MAX;
-use crate::simulation::running::{self, Applied, Founded, Seen};
 
 /// The hour of the replacement limit, less the duration of a step, because commits are only checked after each step.
 const LIMITED: Duration = Duration::from_mins(58);

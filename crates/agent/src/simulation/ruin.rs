@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use corediscover_host::disk::simulated::Faults;
+use corediscover_host::simulation::network::Weather;
+use corediscover_host::simulation::running;
+use corediscover_model::names::ClusterId;
 use tokio::time::Instant;
 
 use super::World;
 use super::machine::{End, Machine, Process};
-use crate::agent::handle::{Consensus as _, OrderError};
-use crate::agent::role::BROKE_OFF;
-use crate::host::disk::simulated::Faults;
-use crate::model::names::ClusterId;
-use crate::simulation::network::Weather;
-use crate::simulation::running;
+use crate::handle::{Consensus as _, OrderError};
+use crate::role::BROKE_OFF;
 
 /// How long an operator waits for the answer to a command.
 const ANSWER_MAX: Duration = Duration::from_secs(20);

@@ -6,6 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_host::simulation::running;
+use corediscover_model::catalog::{
+    Catalog, Command, Condition, KvDelete, KvQuery, KvRows, KvWrite, NodeRegistration, Registration, Reply,
+    ServerQuery, Service,
+};
+use corediscover_model::names::ClusterId;
 use histories::chance::Chance;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
@@ -14,17 +20,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::cluster_history::ClusterHistory;
 use super::oracle::Oracle;
-use crate::agent::handle::{
-    Consensus, NoLeader, ProposeError, ReadMode, Replica, ServerRead, Topic, blocking,
-};
-use crate::agent::role::Roles;
-use crate::agent::rpc::encode;
-use crate::model::catalog::{
-    Catalog, Command, Condition, KvDelete, KvQuery, KvRows, KvWrite, NodeRegistration, Registration, Reply,
-    ServerQuery, Service,
-};
-use crate::model::names::ClusterId;
-use crate::simulation::running;
+use crate::handle::{Consensus, NoLeader, ProposeError, ReadMode, Replica, ServerRead, Topic, blocking};
+use crate::role::Roles;
+use crate::rpc::encode;
 
 /// Keys to write; few, so that writers conflict.
 const KEYS: [&str; 3] = ["a", "a/b", "c"];

@@ -7,45 +7,45 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use anyhow::Context as _;
-use serde_json::{Value, json};
-use tokio::sync::{mpsc, watch};
-
-use super::config::{Definition, HttpAddress, Settings};
-use super::consensus::Server;
-use super::dns::{DnsSettings, Strategy};
-use super::handle::{Consensus, Identity, ReloadRequest, Replica};
-use super::{acl, http, local};
-use crate::hint::{WithHint as _, fault};
-use crate::host::data_dir::refuse_consul_server;
-use crate::host::disk::{Disk, Held, HostDisk};
-use crate::host::files::{
+use corediscover_host::data_dir::refuse_consul_server;
+use corediscover_host::disk::{Disk, Held, HostDisk};
+use corediscover_host::files::{
     MODE_PRIVATE, create_private_folder, create_private_folder_on, lock as lock_folder, read_if_there_on,
     write_atomic_on,
 };
-use crate::host::site::Site;
-use crate::model::api::debug_config::IGNORED_PROTECTION;
-use crate::model::dns::{Name, Policy, SoaPolicy};
-use crate::model::election::{INCARNATION_FILE, Incarnation};
-use crate::model::sync::{ServiceRegistration, agent_node};
-use crate::tasks::Spawner;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::site::Site;
+use corediscover_host::tasks::Spawner;
+use corediscover_model::api::debug_config::IGNORED_PROTECTION;
+use corediscover_model::dns::{Name, Policy, SoaPolicy};
+use corediscover_model::election::{INCARNATION_FILE, Incarnation};
+use corediscover_model::sync::{ServiceRegistration, agent_node};
+use serde_json::{Value, json};
+use tokio::sync::{mpsc, watch};
+
+use crate::config::{Definition, HttpAddress, Settings};
+use crate::consensus::Server;
+use crate::dns::{DnsSettings, Strategy};
+use crate::handle::{Consensus, Identity, ReloadRequest, Replica};
+use crate::{acl, http, local};
 
 /// File that is locked while an agent uses the data directory.
-pub(super) const LOCK_FILE: &str = "agent.lock";
+pub(crate) const LOCK_FILE: &str = "agent.lock";
 /// Port of recursors that are configured without one.
 const RECURSOR_PORT: u16 = 53;
 
 /// Where the agent listens.
 #[derive(Debug, Clone)]
-pub(super) struct Sockets {
-    pub(super) gossip: SocketAddr,
-    pub(super) rpc: Option<SocketAddr>,
-    pub(super) dns: Vec<SocketAddr>,
-    pub(super) http: Vec<SocketAddr>,
-    pub(super) https: Vec<SocketAddr>,
+pub(crate) struct Sockets {
+    pub(crate) gossip: SocketAddr,
+    pub(crate) rpc: Option<SocketAddr>,
+    pub(crate) dns: Vec<SocketAddr>,
+    pub(crate) http: Vec<SocketAddr>,
+    pub(crate) https: Vec<SocketAddr>,
 }
 
 /// Locks the data directory until the returned file is dropped: two agents would overwrite each other's state.
-pub(super) fn lock(settings: &Settings) -> anyhow::Result<Option<Box<dyn Held>>> {
+pub(crate) fn lock(settings: &Settings) -> anyhow::Result<Option<Box<dyn Held>>> {
     let Some(folder) = &settings.data_dir else { return Ok(None) };
     let advice = "give a folder that this user may write to with -data-dir";
     refuse_consul_server(folder)?;
@@ -54,7 +54,7 @@ pub(super) fn lock(settings: &Settings) -> anyhow::Result<Option<Box<dyn Held>>>
 }
 
 /// The incarnation of the data directory; created with it. In memory (`-dev`) every start has a new one.
-pub(super) fn incarnation(settings: &Settings, site: &Site) -> anyhow::Result<Incarnation> {
+pub(crate) fn incarnation(settings: &Settings, site: &Site) -> anyhow::Result<Incarnation> {
     let fresh = || Incarnation::from_random(site.platform.random_bits());
     let Some(folder) = &settings.data_dir else { return Ok(fresh()) };
     create_private_folder_on(&*site.disk, folder)
@@ -63,7 +63,7 @@ pub(super) fn incarnation(settings: &Settings, site: &Site) -> anyhow::Result<In
 }
 
 /// When the data directory was created.
-pub(super) fn begun(data: &Path) -> Option<SystemTime> {
+pub(crate) fn begun(data: &Path) -> Option<SystemTime> {
     std::fs::metadata(data.join(INCARNATION_FILE)).and_then(|file| file.modified()).ok()
 }
 
@@ -87,7 +87,7 @@ fn read_or_make(
 }
 
 /// The settings of the HTTP API. Its limits are lowered if this process may not have enough files and sockets open.
-pub(super) fn http_settings(
+pub(crate) fn http_settings(
     settings: &Settings,
     open_files_max: u64,
     reload: mpsc::Sender<ReloadRequest>,
@@ -128,7 +128,7 @@ pub(super) fn http_settings(
 }
 
 /// The addresses on which the HTTP API listens.
-pub(super) fn http_addresses(settings: &Settings) -> Vec<http::Address> {
+pub(crate) fn http_addresses(settings: &Settings) -> Vec<http::Address> {
     let mut addresses = Vec::new();
     for address in &settings.http {
         match (address, settings.ports.http) {
@@ -143,7 +143,7 @@ pub(super) fn http_addresses(settings: &Settings) -> Vec<http::Address> {
 }
 
 /// Parses an address from a birth certificate, with or without a port.
-pub(super) fn rpc_address(text: &str, port: u16) -> anyhow::Result<SocketAddr> {
+pub(crate) fn rpc_address(text: &str, port: u16) -> anyhow::Result<SocketAddr> {
     if let Ok(address) = text.parse::<SocketAddr>() {
         return Ok(address);
     }
@@ -155,7 +155,7 @@ pub(super) fn rpc_address(text: &str, port: u16) -> anyhow::Result<SocketAddr> {
 }
 
 /// Settings of the local state, including the services and checks from configuration files.
-pub(super) fn local_settings(settings: &Settings, node_id: &str) -> anyhow::Result<local::Settings> {
+pub(crate) fn local_settings(settings: &Settings, node_id: &str) -> anyhow::Result<local::Settings> {
     let mut node = agent_node(
         node_id,
         &settings.node_name,
@@ -178,7 +178,7 @@ pub(super) fn local_settings(settings: &Settings, node_id: &str) -> anyhow::Resu
 }
 
 /// The services and checks from configuration files.
-pub(super) fn definitions(
+pub(crate) fn definitions(
     settings: &Settings,
 ) -> anyhow::Result<(Vec<ServiceRegistration>, Vec<local::ConfiguredCheck>)> {
     let services = settings.services.iter().map(Definition::service).collect::<anyhow::Result<_>>()?;
@@ -190,7 +190,7 @@ pub(super) fn definitions(
 }
 
 /// What the HTTP API reports about this agent.
-pub(super) fn identity(settings: &Settings, node_id: &str, sockets: &Sockets) -> Identity {
+pub(crate) fn identity(settings: &Settings, node_id: &str, sockets: &Sockets) -> Identity {
     let mut listeners = BTreeMap::from([("serf_lan".to_owned(), sockets.gossip)]);
     let first = |list: &[SocketAddr]| list.first().copied();
     let others = [
@@ -250,7 +250,7 @@ fn debug_config(settings: &Settings, sockets: &Sockets) -> BTreeMap<String, Valu
 }
 
 /// What the agent's ACLs need. `waits` is what [`Settings::waits_for_acls`] says.
-pub(super) fn acl_setup(
+pub(crate) fn acl_setup(
     settings: &Settings,
     waits: bool,
     replica: &Arc<Replica>,
@@ -269,7 +269,7 @@ pub(super) fn acl_setup(
 }
 
 /// The settings of the DNS server.
-pub(super) fn dns_settings(settings: &Settings) -> anyhow::Result<DnsSettings> {
+pub(crate) fn dns_settings(settings: &Settings) -> anyhow::Result<DnsSettings> {
     let zone = |text: &str| -> anyhow::Result<Name> {
         text.parse().with_context(|| format!("`{text}` is not a DNS domain"))
     };
@@ -316,7 +316,7 @@ fn dns_policy(settings: &Settings) -> Policy {
 }
 
 /// Whether this server is the leader, updated when that changes.
-pub(super) fn leading(server: &Server, spawner: &Spawner) -> watch::Receiver<bool> {
+pub(crate) fn leading(server: &Server, spawner: &Spawner) -> watch::Receiver<bool> {
     let mut leaders = server.leader_changes();
     let (sender, receiver) = watch::channel(false);
     let stop = spawner.stop_token();
@@ -335,7 +335,7 @@ pub(super) fn leading(server: &Server, spawner: &Spawner) -> watch::Receiver<boo
 }
 
 /// Reports the state of the start to systemd; does nothing without systemd.
-pub(super) fn notify(state: sd_notify::NotifyState<'_>) {
+pub(crate) fn notify(state: sd_notify::NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!("cannot notify systemd: {error}");
     }
@@ -344,7 +344,7 @@ pub(super) fn notify(state: sd_notify::NotifyState<'_>) {
 #[cfg(test)]
 mod tests {
     use super::{Sockets, debug_config, local_settings};
-    use crate::agent::config::{Dialect, Fragment, Settings, parse_file};
+    use crate::config::{Dialect, Fragment, Settings, parse_file};
 
     fn settings(text: &str) -> Settings {
         let fragment = parse_file("a.json", Dialect::Json, text).unwrap();

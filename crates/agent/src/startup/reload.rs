@@ -5,42 +5,43 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
+use corediscover_host::hint;
+use corediscover_host::runtime;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::checks::Connectors;
-use super::config::Source;
-use super::handle::ReloadRequest;
-use super::https::Https;
-use super::local::LocalState;
-use super::rpc::Encryption;
-use super::watches::{self, Watches};
-use super::{assembly, check_certificates, rpc_certificates};
-use crate::hint;
-use crate::host::runtime;
+use super::assembly;
+use crate::checks::Connectors;
+use crate::config::Source;
+use crate::handle::ReloadRequest;
+use crate::keys::https::Https;
+use crate::keys::{check_certificates, rpc_certificates};
+use crate::local::LocalState;
+use crate::rpc::Encryption;
+use crate::watches::{self, Watches};
 
 /// Reload requests that may wait; any more are refused at once.
 const REQUESTS_WAITING_MAX: usize = 16;
 
 /// A channel for reload requests.
-pub(super) fn desk() -> (mpsc::Sender<ReloadRequest>, mpsc::Receiver<ReloadRequest>) {
+pub(crate) fn desk() -> (mpsc::Sender<ReloadRequest>, mpsc::Receiver<ReloadRequest>) {
     mpsc::channel(REQUESTS_WAITING_MAX)
 }
 
 /// The parts of the agent that a reload changes.
-pub(super) struct Parts {
-    pub(super) local: Arc<LocalState>,
-    pub(super) https: Option<Https>,
+pub(crate) struct Parts {
+    pub(crate) local: Arc<LocalState>,
+    pub(crate) https: Option<Https>,
     /// Of connections to other agents.
-    pub(super) encryption: Encryption,
+    pub(crate) encryption: Encryption,
     /// Of checks.
-    pub(super) connectors: Arc<ArcSwap<Connectors>>,
+    pub(crate) connectors: Arc<ArcSwap<Connectors>>,
     /// Absent in tests.
-    pub(super) watches: Option<Watches>,
+    pub(crate) watches: Option<Watches>,
 }
 
 /// Handles requests until `stop` is cancelled.
-pub(super) async fn run(
+pub(crate) async fn run(
     source: Arc<Source>,
     parts: Parts,
     mut requests: mpsc::Receiver<ReloadRequest>,
@@ -111,18 +112,18 @@ mod tests {
     use std::sync::Arc;
 
     use arc_swap::ArcSwap;
+    use corediscover_host::files::{MODE_PRIVATE, write_atomic};
+    use corediscover_host::hint::advise_if_none;
     use tokio::sync::{oneshot, watch};
     use tokio_util::sync::CancellationToken;
 
     use super::{Parts, desk, run};
-    use crate::agent::assembly::local_settings;
-    use crate::agent::check_certificates;
-    use crate::agent::config::{Fragment, Settings, Source, read_paths};
-    use crate::agent::handle::{Local as _, ReloadRequest};
-    use crate::agent::local::LocalState;
-    use crate::agent::rpc::Encryption;
-    use crate::hint::advise_if_none;
-    use crate::host::files::{MODE_PRIVATE, write_atomic};
+    use crate::config::{Fragment, Settings, Source, read_paths};
+    use crate::handle::{Local as _, ReloadRequest};
+    use crate::keys::check_certificates;
+    use crate::local::LocalState;
+    use crate::rpc::Encryption;
+    use crate::startup::assembly::local_settings;
 
     fn read(file: &Path) -> anyhow::Result<Settings> {
         let flags = Fragment { dev: Some(true), ..Fragment::default() };

@@ -3,23 +3,24 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use corediscover_host::descriptors;
+use corediscover_host::pid_file::PidFile;
+use corediscover_host::site::Site;
+use corediscover_host::tasks::Tasks;
 
-use super::acl::PolicyFile;
 use super::assembly::{self, Sockets};
-use super::cluster_node::{self, ClusterNode};
-use super::config::{Settings, Source, remember_protection};
-use super::gossip_members::GossipMembers;
-use super::handle::{AgentHandle, History, Leaving, MEETS_IN_ETCD};
-use super::https::Https;
-use super::local::LocalState;
-use super::watches::{self, Watches};
-use super::{
-    Agent, Birth, acl_tasks, check_certificates, checks, dns, features, http, reload, rpc, telemetry,
-};
-use crate::host::descriptors;
-use crate::host::pid_file::PidFile;
-use crate::host::site::Site;
-use crate::tasks::Tasks;
+use super::reload;
+use crate::acl::PolicyFile;
+use crate::config::{Settings, Source, remember_protection};
+use crate::formation::cluster_node::{self, ClusterNode};
+use crate::formation::gossip_members::GossipMembers;
+use crate::handle::{AgentHandle, History, Leaving, MEETS_IN_ETCD};
+use crate::keys::check_certificates;
+use crate::keys::https::Https;
+use crate::local::LocalState;
+use crate::management::acl_tasks;
+use crate::watches::{self, Watches};
+use crate::{Agent, Birth, checks, dns, features, http, rpc, telemetry};
 
 /// All sockets, bound but not served yet.
 struct Bound {
@@ -31,7 +32,7 @@ struct Bound {
 }
 
 /// See [`Agent::start`].
-pub(super) async fn start(settings: Settings, how: Birth, source: Arc<Source>) -> anyhow::Result<Agent> {
+pub(crate) async fn start(settings: Settings, how: Birth, source: Arc<Source>) -> anyhow::Result<Agent> {
     settings.log_notes();
     if let Some(reason) = &settings.advertise_reason {
         tracing::info!("advertising the address {}: {reason}", settings.advertise);

@@ -5,10 +5,10 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use corediscover_model::catalog::{Command, TableCommand};
 use parking_lot::Mutex;
 
 use super::timer::Timer;
-use crate::model::catalog::{Command, TableCommand};
 
 /// Counts events since the start.
 pub(crate) struct Counter(AtomicU64);

@@ -1,14 +1,15 @@
 //! What is looked up when somebody asks: the state of raft, of the catalog, of the members and of this process.
 
+use corediscover_host::process;
+use corediscover_model::catalog::Catalog;
+use corediscover_model::catalog::tables::config_entries::ConfigEntries;
+use corediscover_model::catalog::tables::sessions::Sessions;
+use corediscover_model::membership::{Member, MemberStatus};
+use corediscover_model::sync::servers::Health;
+use corediscover_model::version::CONSUL_VERSION;
+
 use super::counted::BLOCKING_QUERIES;
-use crate::agent::handle::{AgentHandle, ConsensusState, Order, OrderReply};
-use crate::host::process;
-use crate::model::catalog::Catalog;
-use crate::model::catalog::tables::config_entries::ConfigEntries;
-use crate::model::catalog::tables::sessions::Sessions;
-use crate::model::membership::{Member, MemberStatus};
-use crate::model::sync::servers::Health;
-use crate::model::version::CONSUL_VERSION;
+use crate::handle::{AgentHandle, ConsensusState, Order, OrderReply};
 
 /// A value that goes up and down.
 pub(super) struct Gauge {

@@ -92,7 +92,7 @@ impl Metrics {
             counters: counters.collect(),
             samples: samples.collect(),
         };
-        crate::model::api::go::compact(&report)
+        corediscover_model::api::go::compact(&report)
     }
 }
 

@@ -12,13 +12,9 @@ mod report;
 mod settings;
 mod timer;
 
+use corediscover_host::tasks::Spawner;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
-
-use self::gauges::Gauge;
-use self::report::{CounterRow, INTERVAL, TimerRow};
-use super::handle::AgentHandle;
-use crate::tasks::Spawner;
 
 pub(crate) use self::counted::{
     BLOCKING_QUERIES, CATALOG_SERVICE, CLIENT_RPC, CLIENT_RPC_FAILED, DNS_DOMAIN_QUERY, DNS_PTR_QUERY,
@@ -26,8 +22,11 @@ pub(crate) use self::counted::{
     RPC_QUERY, RPC_REQUEST, SERF_EVENTS, SERF_FAILED, SERF_FLAP, SERF_JOIN, SERF_LEFT, SERF_UPDATE,
     SUSPECTED, TCP_ACCEPT, TCP_CONNECT, UDP_RECEIVED, UDP_SENT, WriteKind, http_timer,
 };
+use self::gauges::Gauge;
+use self::report::{CounterRow, INTERVAL, TimerRow};
 pub use self::settings::Settings;
 pub(crate) use self::timer::Timer;
+use super::handle::AgentHandle;
 
 /// All values at one time, with the settings that name them.
 pub struct Metrics {
@@ -44,7 +43,7 @@ impl Metrics {
     pub async fn collect(agent: &AgentHandle, settings: &Settings) -> Self {
         let gauges = gauges::gauges(agent).await;
         let (timers, counters) = report::rows();
-        let host = crate::host::name().unwrap_or_else(|_| agent.identity.node_name.clone());
+        let host = corediscover_host::name().unwrap_or_else(|_| agent.identity.node_name.clone());
         Self { settings: settings.clone(), host, gauges, counters, timers }
     }
 

@@ -2,8 +2,9 @@
 
 use std::fmt::{Display, Write as _};
 
+use corediscover_host::process;
+
 use super::Metrics;
-use crate::host::process;
 
 /// Consul's quantiles.
 const QUANTILES: [f64; 3] = [0.5, 0.9, 0.99];

@@ -7,11 +7,11 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::names;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UdpSocket;
 
 use super::{Metrics, Settings};
-use crate::host::names;
 
 /// Longest datagram in bytes, so that no network has to divide it (go-metrics' number).
 const DATAGRAM_BYTES_MAX: usize = 1400;

@@ -8,17 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::handler;
+use corediscover_host::hint::causes;
+use corediscover_host::tasks::Spawner;
+use corediscover_model::watch::{Answer, Change, Follower};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+pub use self::post::Post;
 use super::config::{WatchDefinition, WatchHandler};
 use super::http::Inside;
-use crate::hint::causes;
-use crate::host::handler;
-use crate::model::watch::{Answer, Change, Follower};
-use crate::tasks::Spawner;
-
-pub use post::Post;
 
 /// The variable by which a handler learns the index of a change.
 pub const INDEX_VARIABLE: &str = "CONSUL_INDEX";

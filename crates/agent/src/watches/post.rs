@@ -1,14 +1,14 @@
 //! Tells changes to a server.
 
 use anyhow::{Context as _, bail};
+use corediscover_host::names;
+use corediscover_host::tls::{self, Trust};
+use corediscover_model::watch::Change;
 use reqwest::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Client, Method, Response, Url};
 
 use super::input;
-use crate::agent::config::PostSettings;
-use crate::host::names;
-use crate::host::tls::{self, Trust};
-use crate::model::watch::Change;
+use crate::config::PostSettings;
 
 /// The header field with the index of a change.
 const INDEX: HeaderName = HeaderName::from_static("x-consul-index");

@@ -1,11 +1,11 @@
 //! Parses the answers of etcd's v2 API.
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use corediscover_host::hint::fault;
+use corediscover_model::election::{Revision, View};
 use serde::Deserialize;
 
-use crate::bootstrap::keys::{Keys, Pair, view_of};
-use crate::hint::fault;
-use crate::model::election::{Revision, View};
+use crate::keys::{Keys, Pair, view_of};
 
 /// The key or one of its parents does not exist.
 pub(super) const KEY_NOT_FOUND: u32 = 100;
@@ -188,19 +188,20 @@ pub fn view_of_answer(prefix: &str, status: u16, body: &[u8]) -> Result<Option<V
 }
 
 /// Fuzz target: any bytes as an event.
-#[cfg(any(test, feature = "fuzz"))]
-pub(crate) fn fuzz_event(status: u16, body: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz_event(status: u16, body: &[u8]) {
     match read(status, body) {
         Ok(Read::Done(event)) => drop(event.is_news()),
-        Ok(Read::Refused(fault)) => assert!(!crate::hint::report(&fault.error("/p")).is_empty()),
+        Ok(Read::Refused(fault)) => assert!(!corediscover_host::hint::report(&fault.error("/p")).is_empty()),
         Ok(Read::Empty | Read::Foreign) | Err(_) => {}
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use corediscover_model::election::View;
+
     use super::{Read, read, view_of_answer};
-    use crate::model::election::View;
 
     const EVENT: &str = r#"{"action": "compareAndSwap",
         "node": {"key": "/p/machines/a", "value": "10.0.0.1", "modifiedIndex": 9, "createdIndex": 4},
@@ -229,7 +230,8 @@ mod tests {
 
     #[track_caller]
     fn refused(status: u16, body: &str, texts: &[&str]) {
-        let report = crate::hint::report(&view_of_answer("/p", status, body.as_bytes()).unwrap_err());
+        let report =
+            corediscover_host::hint::report(&view_of_answer("/p", status, body.as_bytes()).unwrap_err());
         for text in texts {
             assert!(report.contains(text), "`{text}` is not in: {report}");
         }

@@ -5,20 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use corediscover_host::hint::fault;
+use corediscover_host::names;
+use corediscover_host::tls::is_cause as is_about_tls;
+use corediscover_model::election::Revision;
 use futures_util::future::join_all;
 use reqwest::Method;
 use reqwest::header::DATE;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::bootstrap::endpoints::{Endpoints, NO_QUORUM};
-use crate::bootstrap::etcd::Tls;
-use crate::bootstrap::user::User;
-use crate::bootstrap::version::Version;
-use crate::hint::fault;
-use crate::host::names;
-use crate::host::tls::is_cause as is_about_tls;
-use crate::model::election::Revision;
+use crate::endpoints::{Endpoints, NO_QUORUM};
+use crate::etcd::Tls;
+use crate::user::User;
+use crate::version::Version;
 
 /// Timeout of one endpoint. During an election, etcd answers within two election timeouts (2 s).
 const ATTEMPT_DEADLINE: Duration = Duration::from_secs(5);
@@ -42,7 +42,7 @@ const HEALTH_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Sends requests and remembers which endpoint works.
 #[derive(Debug)]
-pub(in crate::bootstrap) struct Http {
+pub(crate) struct Http {
     client: reqwest::Client,
     endpoints: Arc<Endpoints>,
     user: Option<User>,
@@ -69,11 +69,7 @@ pub(super) struct Unanswered {
 }
 
 impl Http {
-    pub(in crate::bootstrap) fn new(
-        endpoints: Arc<Endpoints>,
-        tls: Option<&Tls>,
-        user: Option<User>,
-    ) -> Result<Self> {
+    pub(crate) fn new(endpoints: Arc<Endpoints>, tls: Option<&Tls>, user: Option<User>) -> Result<Self> {
         let client = names::http_client()
             .tls_backend_preconfigured(tls_config(tls)?)
             .no_proxy()
@@ -144,7 +140,7 @@ impl Http {
     }
 
     /// As [`Http::version`], with the endpoint's time.
-    pub(in crate::bootstrap) async fn version_and_date(&self) -> Result<(Option<Version>, Option<String>)> {
+    pub(crate) async fn version_and_date(&self) -> Result<(Option<Version>, Option<String>)> {
         match self.ask(Method::GET, "/version", &[]).await {
             Ok(reply) if reply.status == 404 => Ok((None, reply.date)),
             Ok(reply) => Ok((Some(Version::read(&reply.body)?), reply.date)),
@@ -154,12 +150,12 @@ impl Http {
     }
 
     /// etcd's version. `None` if the endpoint does not speak HTTP, like an etcd with a separate port for gRPC.
-    pub(in crate::bootstrap) async fn version(&self) -> Result<Option<Version>> {
+    pub(crate) async fn version(&self) -> Result<Option<Version>> {
         Ok(self.version_and_date().await?.0)
     }
 
     /// The client URLs of etcd 2's members; empty if etcd does not list them.
-    pub(in crate::bootstrap) async fn member_urls(&self) -> Result<Vec<String>> {
+    pub(crate) async fn member_urls(&self) -> Result<Vec<String>> {
         let reply =
             self.ask(Method::GET, "/v2/members", &[]).await.context("cannot ask for etcd's members")?;
         if reply.status == 404 {
@@ -314,7 +310,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::{Endpoints, Http, encoded, path_of};
-    use crate::bootstrap::etcd::Tls;
+    use crate::etcd::Tls;
 
     #[test]
     fn values_and_keys_are_percent_encoded() {
@@ -327,6 +323,6 @@ mod tests {
         let tls = Tls { authority: b"nothing".to_vec(), identity: None };
         let endpoints = Endpoints::new(&["https://127.0.0.1:1".to_owned()]);
         let error = Http::new(Arc::new(endpoints), Some(&tls), None).unwrap_err();
-        assert!(crate::hint::report(&error).contains("--etcd-ca"), "{error:?}");
+        assert!(corediscover_host::hint::report(&error).contains("--etcd-ca"), "{error:?}");
     }
 }

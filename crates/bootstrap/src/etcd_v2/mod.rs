@@ -15,22 +15,21 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use async_trait::async_trait;
+use corediscover_host::hint::WithHint as _;
+use corediscover_model::election::{Certificate, Revision, View};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use reqwest::Method;
 
+#[cfg(any(test, feature = "testing"))]
+pub use self::answer::fuzz_event;
+pub use self::answer::view_of_answer;
+use self::answer::{COMPARE_FAILED, INDEX_CLEARED, KEY_EXISTS, KEY_NOT_FOUND, Read, Tree};
+pub(super) use self::http::Http;
 use super::claims::{Changes, ClaimStore, NewClaim};
 use super::endpoints::Endpoints;
 use super::etcd::Tls;
 use super::keys::{Keys, StoredDetails};
-use crate::hint::WithHint as _;
-use crate::model::election::{Certificate, Revision, View};
-use answer::{COMPARE_FAILED, INDEX_CLEARED, KEY_EXISTS, KEY_NOT_FOUND, Read, Tree};
-pub(super) use http::Http;
-
-#[cfg(any(test, feature = "fuzz"))]
-pub(crate) use answer::fuzz_event;
-pub use answer::view_of_answer;
 
 /// Pause before a watch is restarted after the server has closed it, as etcd does when its leader changes.
 const WATCH_PAUSE: Duration = Duration::from_millis(200);

@@ -1,15 +1,15 @@
 //! Keys that are no claims, through the v2 API.
 
 use anyhow::{Context as _, Result};
+use corediscover_host::hint::WithHint as _;
 use reqwest::Method;
 
 use super::{EtcdV2, If, answer, http};
-use crate::bootstrap::keys::Pair;
-use crate::hint::WithHint as _;
+use crate::keys::Pair;
 
 impl EtcdV2 {
     /// All keys below `folder`.
-    pub(in crate::bootstrap) async fn read_plain(&self, folder: &str) -> Result<Vec<Pair>> {
+    pub(crate) async fn read_plain(&self, folder: &str) -> Result<Vec<Pair>> {
         let folder = folder.trim_end_matches('/');
         let path = format!("{}?recursive=true&quorum=true", http::path_of(folder));
         let what = "cannot read the keys";
@@ -20,17 +20,17 @@ impl EtcdV2 {
     }
 
     /// Writes a key.
-    pub(in crate::bootstrap) async fn put_plain(&self, key: &str, value: &str, lives: bool) -> Result<()> {
+    pub(crate) async fn put_plain(&self, key: &str, value: &str, lives: bool) -> Result<()> {
         self.put(key, value, lives, If::Always).await.map(|_| ())
     }
 
     /// Removes a key, if it exists.
-    pub(in crate::bootstrap) async fn delete_plain(&self, key: &str) -> Result<()> {
+    pub(crate) async fn delete_plain(&self, key: &str) -> Result<()> {
         self.write(Method::DELETE, key, &[]).await.map(|_| ())
     }
 
     /// Restarts a key's time to live, if it still has this value.
-    pub(in crate::bootstrap) async fn renew_plain(&self, key: &str, value: &str) -> Result<()> {
+    pub(crate) async fn renew_plain(&self, key: &str, value: &str) -> Result<()> {
         self.refresh(key, value).await.map(|_| ())
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use corediscover_host::names;
 use etcd_client::{BalancedChannelBuilder, Channel, Client, ConnectOptions, Error};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{self, Sender};
@@ -9,8 +10,6 @@ use tonic::transport::channel::Change;
 use tonic::transport::{Endpoint, Uri};
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt as _};
-
-use crate::host::names;
 
 pub(super) async fn connect(url: &str, options: ConnectOptions) -> Result<Client, Error> {
     Client::connect_with_balanced_channel([url], Some(options), OneEndpoint).await

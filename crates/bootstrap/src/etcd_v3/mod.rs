@@ -10,6 +10,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use async_trait::async_trait;
+use corediscover_host::hint::fault;
+use corediscover_host::names;
+use corediscover_model::election::{Certificate, Revision, View};
 use etcd_client::{
     Certificate as TlsCertificate, Client, Compare, CompareOp, ConnectOptions, Error, GetOptions, Identity,
     PutOptions, TlsOptions, Txn, TxnOp, WatchOptions, WatchStream,
@@ -22,9 +25,6 @@ use super::endpoints::{Endpoints, NO_QUORUM, host};
 use super::etcd::Tls;
 use super::keys::{Keys, Pair, view_of};
 use super::user::{User, explained};
-use crate::hint::fault;
-use crate::host::names;
-use crate::model::election::{Certificate, Revision, View};
 
 /// Timeout of a call to one endpoint. During an election, etcd answers within two election timeouts (2 s).
 const CALL_DEADLINE: Duration = Duration::from_secs(5);

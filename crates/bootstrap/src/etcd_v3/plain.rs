@@ -4,17 +4,17 @@ use anyhow::Result;
 use etcd_client::{Client, PutOptions};
 
 use super::EtcdV3;
-use crate::bootstrap::ClaimStore as _;
-use crate::bootstrap::keys::Pair;
+use crate::ClaimStore as _;
+use crate::keys::Pair;
 
 impl EtcdV3 {
     /// All keys that begin with `below`.
-    pub(in crate::bootstrap) async fn read_plain(&self, below: &str) -> Result<Vec<Pair>> {
+    pub(crate) async fn read_plain(&self, below: &str) -> Result<Vec<Pair>> {
         self.pairs("read the keys", below).await
     }
 
     /// Writes a key.
-    pub(in crate::bootstrap) async fn put_plain(&self, key: &str, value: &str, lives: bool) -> Result<()> {
+    pub(crate) async fn put_plain(&self, key: &str, value: &str, lives: bool) -> Result<()> {
         let lease = if lives { Some(self.lease().await?) } else { None };
         let put = |mut client: Client| {
             let (key, value) = (key.to_owned(), value.to_owned());
@@ -25,7 +25,7 @@ impl EtcdV3 {
     }
 
     /// Removes a key, if it exists.
-    pub(in crate::bootstrap) async fn delete_plain(&self, key: &str) -> Result<()> {
+    pub(crate) async fn delete_plain(&self, key: &str) -> Result<()> {
         let delete = |mut client: Client| {
             let key = key.to_owned();
             async move { client.delete(key, None).await }
@@ -34,7 +34,7 @@ impl EtcdV3 {
     }
 
     /// Renews the lease of all keys that were written with one.
-    pub(in crate::bootstrap) async fn renew_plain(&self) -> Result<()> {
+    pub(crate) async fn renew_plain(&self) -> Result<()> {
         self.renew().await.map(|_| ())
     }
 }

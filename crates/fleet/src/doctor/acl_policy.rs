@@ -2,11 +2,12 @@
 
 use std::fmt;
 
+use corediscover_model::acl::{Announcement, Enforcement, Level};
+pub use corediscover_model::api::debug_config::{CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS};
+use corediscover_model::catalog::Table as _;
+use corediscover_model::catalog::tables::acl::AclEnforcement;
+
 use super::Finding;
-use crate::acl::{Announcement, Enforcement, Level};
-pub use crate::api::debug_config::{CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS};
-use crate::catalog::Table as _;
-use crate::catalog::tables::acl::AclEnforcement;
 
 /// A member that is alive.
 #[derive(Debug, Clone, Copy)]
@@ -17,7 +18,7 @@ pub struct Member<'a> {
     pub is_server: bool,
     /// Its protocol number.
     pub protocol: u32,
-    /// Its tag [`crate::acl::TAG_ACL_POLICY`].
+    /// Its tag [`corediscover_model::acl::TAG_ACL_POLICY`].
     pub tag: Option<&'a str>,
 }
 

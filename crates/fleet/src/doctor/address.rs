@@ -2,9 +2,12 @@
 
 use std::net::IpAddr;
 
+use corediscover_model::address::{
+    AddressSource, Facts as Machine, Objection, Refusal, Verdict, choose, objection,
+};
+use corediscover_model::shell::quote;
+
 use super::{Check, Finding};
-use crate::address::{AddressSource, Facts as Machine, Objection, Refusal, Verdict, choose, objection};
-use crate::shell::quote;
 
 /// The check's name.
 pub const NAME: &str = "address";
@@ -155,11 +158,12 @@ fn usable(facts: &Facts) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Advertise, Facts, judge};
-    use crate::address::variables::Variable;
-    use crate::address::{AddressSource, Flags, InterfaceAddress};
+    use corediscover_model::address::variables::Variable;
+    use corediscover_model::address::{AddressSource, Flags, InterfaceAddress};
 
-    fn machine(addresses: &[(&str, &str)], private: &str) -> crate::address::Facts {
+    use super::{Advertise, Facts, judge};
+
+    fn machine(addresses: &[(&str, &str)], private: &str) -> corediscover_model::address::Facts {
         let entry = |(interface, address): &(&str, &str)| InterfaceAddress {
             interface: (*interface).to_owned(),
             address: address.parse().unwrap(),
@@ -167,10 +171,10 @@ mod tests {
             flags: Flags { up: true, ..Flags::default() },
         };
         let variable = Variable { name: "COREOS_PRIVATE_IPV4".to_owned(), value: private.to_owned() };
-        crate::address::Facts {
+        corediscover_model::address::Facts {
             addresses: addresses.iter().map(entry).collect(),
             files: vec![("/etc/environment".to_owned(), Some(vec![variable]))],
-            ..crate::address::Facts::default()
+            ..corediscover_model::address::Facts::default()
         }
     }
 

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+pub use corediscover_model::api::debug_config::{IGNORED_PROTECTION, WAITS_FOR_ACLS};
+use corediscover_model::count::counted;
+use corediscover_model::membership::OtherCluster;
+
 use super::gossip_port::{self, CutOff, Here};
 use super::other_cluster::{self, Place};
 use super::{Check, Finding, acl_policy};
-pub use crate::api::debug_config::{IGNORED_PROTECTION, WAITS_FOR_ACLS};
-use crate::count::counted;
-use crate::membership::OtherCluster;
 
 /// The check's name.
 pub const NAME: &str = "cluster";
@@ -336,9 +337,10 @@ fn host(address: &str, name: Option<&str>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_model::sync::Blocked;
+
     use super::{CutOff, Disagreement, Facts, Here, Peer, Place, Told, Untold, disagreements, judge};
     use crate::doctor::Level;
-    use crate::sync::Blocked;
 
     fn peer(name: &str, rpc: &str, alive: bool, cluster: &str) -> Peer {
         Peer { name: name.to_owned(), rpc: rpc.to_owned(), alive, cluster: Some(cluster.to_owned()) }

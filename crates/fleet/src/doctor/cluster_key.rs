@@ -1,7 +1,7 @@
 //! What `doctor` remarks about the cluster key: who can read it, and who needs none. A cluster works without a key, so these are no
 //! findings.
 
-use crate::key_ring::{PlainText, RingState};
+use corediscover_model::key_ring::{PlainText, RingState};
 
 /// What the agent knows about its cluster's key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,9 +69,10 @@ fn gossip(gossip: &Gossip) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_model::cluster_key::ClusterKey;
+    use corediscover_model::key_ring::KeyRing;
+
     use super::{Facts, Gossip, remarks};
-    use crate::cluster_key::ClusterKey;
-    use crate::key_ring::KeyRing;
 
     fn told(ring: Option<&KeyRing>, keyless: &[&str]) -> Facts {
         let keyless = keyless.iter().map(|name| (*name).to_owned()).collect();

@@ -1,6 +1,7 @@
 //! Parses the command lines and variables of a systemd unit.
 
-use crate::unit_file::unit_options;
+pub use corediscover_model::unit_file::command_words as words;
+use corediscover_model::unit_file::unit_options;
 
 /// A program that a unit starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,40 +50,12 @@ pub fn variable(texts: &[&str], name: &str) -> Option<String> {
     value.map(str::to_owned)
 }
 
-/// Splits a line into words: quotes group them, a backslash keeps the next character, `%%` and `$$` mean `%` and `$`.
-pub fn words(line: &str) -> Vec<String> {
-    let mut words = Vec::new();
-    let mut word: Option<String> = None;
-    let mut quote: Option<char> = None;
-    let mut characters = line.chars().peekable();
-    while let Some(character) = characters.next() {
-        match (quote, character) {
-            (Some(open), close) if open == close => quote = None,
-            (None, '\'' | '"') => {
-                quote = Some(character);
-                word.get_or_insert_default();
-            }
-            (None, blank) if blank.is_whitespace() => words.extend(word.take()),
-            (_, '\\') => {
-                let kept = characters.next().unwrap_or('\\');
-                word.get_or_insert_default().push(kept);
-            }
-            (_, '%' | '$') if characters.peek() == Some(&character) => {
-                characters.next();
-                word.get_or_insert_default().push(character);
-            }
-            (_, other) => word.get_or_insert_default().push(other),
-        }
-    }
-    words.extend(word);
-    words
-}
-
 #[cfg(test)]
 mod tests {
+    use corediscover_provision::model::Spec;
+    use corediscover_provision::model::units::{Manager, RESOLVED, unit_files};
+
     use super::{commands, variable, words};
-    use crate::provision::Spec;
-    use crate::provision::units::{Manager, RESOLVED, unit_files};
 
     #[test]
     fn a_line_is_split_as_systemd_does() {

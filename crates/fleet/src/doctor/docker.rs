@@ -1,8 +1,9 @@
 //! Docker as the registrator needs it: running, accessible, and with an API version that we support.
 
+pub use corediscover_model::host_facts::Socket;
+use corediscover_model::shell::quote;
+
 use super::{Check, Finding};
-pub use crate::host_facts::Socket;
-use crate::shell::quote;
 
 /// The check's name.
 pub const NAME: &str = "docker";

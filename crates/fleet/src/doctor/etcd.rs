@@ -1,7 +1,8 @@
 //! etcd: whether each endpoint answers, its version, and whether the machines use the same of etcd's two key spaces.
 
+use corediscover_model::shell::quote;
+
 use super::{Check, Finding};
-use crate::shell::quote;
 
 /// The check's name.
 pub const NAME: &str = "etcd";

@@ -1,8 +1,9 @@
 //! Files and folders that every user may change or read, but should not.
 
+pub use corediscover_model::host_facts::{Entry, Purpose};
+use corediscover_model::shell::quote;
+
 use super::{Check, Finding};
-pub use crate::host_facts::{Entry, Purpose};
-use crate::shell::quote;
 
 /// The check's name.
 pub const NAME: &str = "files";

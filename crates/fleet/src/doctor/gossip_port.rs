@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 
+use corediscover_model::sync::Blocked;
+use corediscover_resolver::model::firewall::Firewall;
+
 use super::Finding;
-use crate::resolved::firewall::Firewall;
-use crate::sync::Blocked;
 
 /// A machine that reports that a firewall keeps it out of gossip.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,7 +99,8 @@ impl Here {
 
 /// The network of `prefix` bits around `own` if it has all the others, else the address of each.
 pub fn others(own: IpAddr, prefix: Option<u8>, others: &[IpAddr]) -> Vec<String> {
-    let network = prefix.map(|prefix| (prefix, crate::address::networks::Network::of(own, prefix)));
+    let network =
+        prefix.map(|prefix| (prefix, corediscover_model::address::networks::Network::of(own, prefix)));
     match network {
         Some((prefix, network)) if others.iter().all(|other| network.contains(*other)) => {
             vec![format!("{}/{prefix}", network.base())]
@@ -109,9 +111,10 @@ pub fn others(own: IpAddr, prefix: Option<u8>, others: &[IpAddr]) -> Vec<String>
 
 #[cfg(test)]
 mod tests {
+    use corediscover_model::sync::Blocked;
+    use corediscover_resolver::model::firewall::Firewall;
+
     use super::{CutOff, Here, finding, others};
-    use crate::resolved::firewall::Firewall;
-    use crate::sync::Blocked;
 
     const CHAINS: &str = r#"{"nftables": [{"chain": {"family": "inet", "table": "own", "name": "incoming", "hook": "input",
         "policy": "drop"}}]}"#;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use corediscover_model::election::{Claim, Incarnation};
+use corediscover_model::names::MachineId;
+use corediscover_model::shell::quote;
+
 use super::{Check, Finding};
-use crate::election::{Claim, Incarnation};
-use crate::names::MachineId;
-use crate::shell::quote;
 
 /// The check's name.
 pub const NAME: &str = "machine-id";
@@ -172,8 +173,9 @@ fn several(disks: impl Iterator<Item = Vec<String>>, facts: &Facts) -> Vec<Findi
 
 #[cfg(test)]
 pub(super) mod tests {
+    use corediscover_model::election::{Claim, ClaimDetails, Incarnation};
+
     use super::{Facts, File, Member, judge};
-    use crate::election::{Claim, ClaimDetails, Incarnation};
 
     pub(in crate::doctor) const ID: &str = "0123456789abcdef0123456789abcdef";
 

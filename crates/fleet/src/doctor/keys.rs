@@ -1,10 +1,11 @@
 //! Stale keys in etcd, from machines that are gone, other programs or other clusters.
 
+use corediscover_model::election::{Claim, InitialMember, View};
+use corediscover_model::names::ClusterId;
+use corediscover_model::shell::quote;
+
 use super::identity::Member;
 use super::{Check, Finding};
-use crate::election::{Claim, InitialMember, View};
-use crate::names::ClusterId;
-use crate::shell::quote;
 
 /// The check's name.
 pub const NAME: &str = "keys";
@@ -114,11 +115,12 @@ fn certificate(facts: &Facts, view: &View) -> Option<Finding> {
 mod tests {
     use std::collections::BTreeSet;
 
+    use corediscover_model::election::{Certificate, InitialMember, View};
+    use corediscover_model::names::ClusterId;
+
     use super::super::identity::tests::{ID, claim, member};
     use super::{Facts, judge};
     use crate::doctor::{Level, identity::Member};
-    use crate::election::{Certificate, InitialMember, View};
-    use crate::names::ClusterId;
 
     fn facts() -> Facts {
         let certificate = Certificate {

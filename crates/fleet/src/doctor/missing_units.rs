@@ -3,13 +3,13 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::provision::Spec;
-use crate::provision::binary::BINARY_PATH;
-use crate::provision::render::RenderError;
-use crate::provision::spec::{DnsPort, Domain};
-use crate::provision::system::Systemd;
-use crate::provision::units::{AGENT, Manager, has_use, unit_files};
-use crate::shell::quote;
+use corediscover_model::shell::quote;
+use corediscover_provision::model::Spec;
+use corediscover_provision::model::binary::BINARY_PATH;
+use corediscover_provision::model::render::RenderError;
+use corediscover_provision::model::spec::{DnsPort, Domain};
+use corediscover_provision::model::system::Systemd;
+use corediscover_provision::model::units::{AGENT, Manager, has_use, unit_files};
 
 /// Folder for the administrator's units.
 const FOLDER: &str = "/etc/systemd/system";

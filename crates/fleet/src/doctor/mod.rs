@@ -24,10 +24,9 @@ pub mod units;
 
 use std::fmt;
 
+use corediscover_model::count::counted;
+use corediscover_model::shell::quote;
 use serde::Serialize;
-
-use crate::count::counted;
-use crate::shell::quote;
 
 /// Severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]

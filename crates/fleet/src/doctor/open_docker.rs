@@ -2,9 +2,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use corediscover_model::shell::quote;
+
 use super::ports::Listener;
 use super::{Check, Finding};
-use crate::shell::quote;
 
 /// The check's name.
 pub const NAME: &str = "docker-tcp";

@@ -1,9 +1,12 @@
 //! The finding for an agent that is told to join another cluster.
 
+use corediscover_model::membership::OtherCluster;
+pub use corediscover_model::other_cluster::{
+    NO_KEY, Place, advice, advice_on_keys, key_there, moving_command, symptom,
+};
+use corediscover_model::shell::quote;
+
 use super::Finding;
-use crate::membership::OtherCluster;
-pub use crate::other_cluster::{NO_KEY, Place, advice, advice_on_keys, key_there, moving_command, symptom};
-use crate::shell::quote;
 
 /// The agent is configured to join another cluster.
 pub(super) fn finding(other: &OtherCluster, place: &Place) -> Finding {
@@ -47,6 +50,8 @@ mod tests {
             let fix = finding(&other, &place).fix;
             assert_eq!(fix.contains("reset"), resets, "{fix}");
             assert!(!fix.contains("rm "), "{fix}");
+            let without_unit = finding(&other, &Place { unit: None, ..place.clone() }).fix;
+            assert!(!without_unit.contains("reset"), "{without_unit}");
         }
     }
 }

@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 
+pub use corediscover_model::host_facts::{Holder, Listener, Protocol};
+use corediscover_model::shell::quote;
+
 use super::{Check, Finding};
-pub use crate::host_facts::{Holder, Listener, Protocol};
-use crate::shell::quote;
 
 /// The check's name.
 pub const NAME: &str = "ports";

@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
+use corediscover_resolver::model::docker::DAEMON_FILE;
+use corediscover_resolver::model::firewall::Firewall;
+use corediscover_resolver::model::{KEEP_SERVERS, LINK_ADDRESS, PACKAGES, RESOLVER};
+
 use super::{Check, Finding};
-use crate::resolved::docker::DAEMON_FILE;
-use crate::resolved::firewall::Firewall;
-use crate::resolved::{KEEP_SERVERS, LINK_ADDRESS, PACKAGES, RESOLVER};
 
 /// The check's name.
 pub const NAME: &str = "resolved";
@@ -227,9 +228,10 @@ fn told(answer: &Answer) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_resolver::model::KEEP_SERVERS;
+    use corediscover_resolver::model::firewall::Firewall;
+
     use super::{Answer, Facts, Inside, judge};
-    use crate::resolved::KEEP_SERVERS;
-    use crate::resolved::firewall::Firewall;
 
     fn facts() -> Facts {
         let inside = Inside {

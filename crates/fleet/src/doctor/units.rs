@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_provision::model::units::{AGENT, ALL, CONTAINERS, INSTALL, REGISTRATOR, RESOLVED};
+
 use super::missing_units::Known;
 use super::{Check, Finding};
-use crate::provision::units::{AGENT, ALL, CONTAINERS, INSTALL, REGISTRATOR, RESOLVED};
 
 /// The check's name.
 pub const NAME: &str = "units";
@@ -197,10 +198,11 @@ fn judge_one(unit: &Unit, uptime_seconds: u64) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_provision::model::Spec;
+    use corediscover_provision::model::units::{Manager, UnitFile, unit_files};
+
     use super::{AGENT, Facts, INSTALL, Known, REGISTRATOR, Unit, judge, read};
     use crate::doctor::{Finding, Level};
-    use crate::provision::Spec;
-    use crate::provision::units::{Manager, UnitFile, unit_files};
 
     fn text(name: &str, more: &str) -> String {
         format!(

@@ -190,10 +190,11 @@ fn is_hash_of(hosts: &str, name: &str) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::{KnownHosts, Place, Verdict, fingerprint, new_line, preferred_algorithms};
-    use crate::fleet::certificate::{Certificate, blob_of};
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;
+
+    use super::{KnownHosts, Place, Verdict, fingerprint, new_line, preferred_algorithms};
+    use crate::model::certificate::{Certificate, blob_of};
 
     fn key(kind: &str, number: u8) -> Vec<u8> {
         let length = u32::try_from(kind.len()).unwrap().to_be_bytes();

@@ -23,4 +23,4 @@ pub mod survey;
 pub mod tables;
 mod wire;
 
-pub use crate::shell;
+pub use corediscover_model::shell;

@@ -59,8 +59,8 @@ pub fn objection(unit: &str, asks: &Requirements, host: &Host<'_>) -> Option<Str
 #[cfg(test)]
 mod tests {
     use super::{Host, place};
-    use crate::fleet::machines::{Metadata, parse_metadata};
-    use crate::fleet::requirements::Requirements;
+    use crate::model::machines::{Metadata, parse_metadata};
+    use crate::model::requirements::Requirements;
 
     type Unit = (&'static str, Requirements);
 

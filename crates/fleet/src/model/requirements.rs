@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use corediscover_model::glob::{glob, is_pattern};
+use corediscover_model::unit_file::unit_options;
+pub use corediscover_model::unit_file::{resolve_specifiers, template_of, words};
+
 use super::machines::Metadata;
-pub use crate::glob::{glob, is_pattern};
-use crate::unit_file::unit_options;
-pub use crate::unit_file::{resolve_specifiers, template_of, words};
 
 /// The requirements of a unit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -123,7 +124,7 @@ fn is_true(value: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::Requirements;
-    use crate::fleet::machines::{Metadata, parse_metadata};
+    use crate::model::machines::{Metadata, parse_metadata};
 
     fn read(section: &str) -> Requirements {
         Requirements::read("web@1.service", &format!("[Service]\nGlobal=true\n[X-Fleet]\n{section}")).unwrap()

@@ -303,8 +303,8 @@ fn unread(options: &Options<'_>) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::{AgentSocket, Here, HostKeys, Route, Via};
-    use crate::fleet::machines::Target;
-    use crate::fleet::ssh_config::parse;
+    use crate::model::machines::Target;
+    use crate::model::ssh_config::parse;
 
     fn variable(name: &str) -> Option<String> {
         (name == "KEYS").then(|| "/50%".to_owned())

@@ -1,10 +1,11 @@
 //! Chooses machines for several units that are started together.
 
+use corediscover_provision::model::lint::unit_name_fault;
+
 use super::machines::Metadata;
 use super::placement::{Host, objection, place};
 use super::requirements::Requirements;
 use super::survey::Survey;
-use crate::provision::lint::unit_name_fault;
 
 /// A unit to be placed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -176,9 +177,9 @@ pub fn text_to_read(known: &[Known<'_>], unit: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::{Known, Wanted, misfits, schedule, text_of, whole_name};
-    use crate::fleet::machines::{Metadata, parse_metadata};
-    use crate::fleet::requirements::Requirements;
-    use crate::fleet::survey::{Desired, Survey, UnitRecord};
+    use crate::model::machines::{Metadata, parse_metadata};
+    use crate::model::requirements::Requirements;
+    use crate::model::survey::{Desired, Survey, UnitRecord};
 
     fn survey(id: &str, units: &[(&str, &str)]) -> Survey {
         let unit = |(name, section): &(&str, &str)| UnitRecord {

@@ -1,15 +1,16 @@
 //! `fleet apply`: the settings that a machine runs with, and what changes with new ones.
 
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::in_force::{InForce, VARIABLE};
+use corediscover_provision::model::proxy::PROXY;
+use corediscover_provision::model::reboot::REBOOT;
+use corediscover_provision::model::spec_file;
+use corediscover_provision::model::template::TEMPLATE;
+use corediscover_provision::model::units::RESOLVED;
+use corediscover_resolver::model::{Mode, version};
+
 use super::shell::quote;
 use crate::doctor::command_line::{Command, commands, variable};
-use crate::provision::draft::Draft;
-use crate::provision::in_force::{InForce, VARIABLE};
-use crate::provision::proxy::PROXY;
-use crate::provision::reboot::REBOOT;
-use crate::provision::spec_file;
-use crate::provision::template::TEMPLATE;
-use crate::provision::units::RESOLVED;
-use crate::resolved::{Mode, version};
 
 /// Shell script that runs as root on a machine and prints its settings. It contains no user input.
 pub const SCRIPT: &str = r"export LC_ALL=C
@@ -180,12 +181,13 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_provision::model::draft::Draft;
+    use corediscover_provision::model::format::Format;
+    use corediscover_provision::model::in_force::{InForce, drop_in};
+    use corediscover_provision::model::spec_file::{read, read_one};
+    use corediscover_provision::model::units::{AGENT, Manager, packaged_unit_files, unit_files};
+
     use super::{PROXY, RESOLVED, Refusal, State};
-    use crate::provision::draft::Draft;
-    use crate::provision::format::Format;
-    use crate::provision::in_force::{InForce, drop_in};
-    use crate::provision::spec_file::{read, read_one};
-    use crate::provision::units::{AGENT, Manager, packaged_unit_files, unit_files};
 
     fn answer(unit: &str, settings: &str) -> String {
         format!(

@@ -6,14 +6,14 @@
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use corediscover_model::text;
+use corediscover_model::unit_file::unit_options;
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::spec_file;
+use corediscover_provision::model::units::AGENT;
 use ring::digest;
 
 use super::formation::flag_in_unit;
-use crate::provision::draft::Draft;
-use crate::provision::spec_file;
-use crate::provision::units::AGENT;
-use crate::text;
-use crate::unit_file::unit_options;
 
 /// Folder for the submitted units of a machine.
 pub const UNITS: &str = "/var/lib/corediscover-fleet/units";
@@ -305,7 +305,7 @@ mod tests {
         let names = SCRIPT.lines().find_map(|line| line.strip_prefix("for unit in ")?.strip_suffix("; do"));
         let names: Vec<String> =
             names.unwrap().split(' ').map(|name| format!("corediscover-{name}.service")).collect();
-        assert_eq!(names, crate::provision::units::INSTALLED);
+        assert_eq!(names, corediscover_provision::model::units::INSTALLED);
     }
 
     #[test]

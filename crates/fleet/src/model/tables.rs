@@ -209,7 +209,7 @@ fn with_tabs(lines: &[Vec<String>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::{MachineRow, Place, UnitFileRow, UnitRow, View, machines, unit_files, units};
-    use crate::fleet::machines::{Metadata, parse_metadata};
+    use crate::model::machines::{Metadata, parse_metadata};
 
     fn at(id: &str, ip: &str) -> Place {
         Place { name: ip.to_owned(), id: id.repeat(8), ip: ip.to_owned() }

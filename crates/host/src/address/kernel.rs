@@ -5,9 +5,8 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::Context as _;
+use corediscover_model::address::{Flags, InterfaceAddress};
 use nix::net::if_::InterfaceFlags;
-
-use crate::model::address::{Flags, InterfaceAddress};
 
 /// Folder with one subfolder per interface.
 const INTERFACES: &str = "/sys/class/net";

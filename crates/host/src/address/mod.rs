@@ -8,10 +8,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 
 use anyhow::Context as _;
+use corediscover_model::address::variables::{self, FILE_BYTES_MAX, Variable};
+use corediscover_model::address::{AddressSource, Choice, Facts, Refusal, choose};
 
 use crate::hint::fault;
-use crate::model::address::variables::{self, FILE_BYTES_MAX, Variable};
-use crate::model::address::{AddressSource, Choice, Facts, Refusal, choose};
 
 /// Files with addresses, by priority: coreos-cloudinit's, then those of coreos-metadata on old CoreOS and on Flatcar,
 /// then Afterburn's.
@@ -77,7 +77,7 @@ fn toward(any: IpAddr, far: IpAddr) -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::{facts, read};
-    use crate::host::files::{MODE_PUBLIC, write_atomic};
+    use crate::files::{MODE_PUBLIC, write_atomic};
 
     #[test]
     fn this_machine_has_a_loopback_address() {

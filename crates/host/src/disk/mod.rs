@@ -3,14 +3,14 @@
 //!
 //! The trait is used as `dyn`: its overhead is negligible beside the system calls.
 
-#[cfg(test)]
+#[cfg(any(test, feature = "simulation"))]
 mod faults;
-#[cfg(test)]
+#[cfg(any(test, feature = "simulation"))]
 mod names;
-#[cfg(test)]
+#[cfg(any(test, feature = "simulation"))]
 mod sectors;
-#[cfg(test)]
-pub(crate) mod simulated;
+#[cfg(any(test, feature = "simulation"))]
+pub mod simulated;
 
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -70,7 +70,7 @@ pub trait Disk: Debug + Send + Sync {
     fn threads(&self) -> bool;
 
     /// Time to wait for the next write with its sync, for disks that only simulate the duration.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "simulation"))]
     fn delay(&self) -> std::time::Duration {
         std::time::Duration::ZERO
     }

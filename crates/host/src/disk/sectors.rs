@@ -1,10 +1,12 @@
 //! Sectors of a simulated disk, and its random numbers.
 
+#![allow(clippy::unwrap_used, reason = "only tests run this code")]
+
 /// Bytes that are written completely or not at all.
-pub(crate) const SECTOR_BYTES: usize = 512;
+pub const SECTOR_BYTES: usize = 512;
 
 /// The next random number of a seed (splitmix64).
-pub(crate) fn mix(seed: &mut u64) -> u64 {
+pub fn mix(seed: &mut u64) -> u64 {
     *seed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut mixed = *seed;
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

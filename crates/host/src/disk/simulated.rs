@@ -4,6 +4,8 @@
 //! sync writes only some of the data; the process can still read all of it, although it is not on the disk. The disk
 //! can be full (with or without overwriting in place), read-only, partly unreadable or slow, and its data can decay.
 
+#![allow(clippy::unwrap_used, reason = "only tests run this code")]
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -13,15 +15,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-pub(crate) use super::faults::Faults;
+pub use super::faults::Faults;
 use super::names::{FileId, NameChange, Tree};
-pub(crate) use super::sectors::{SECTOR_BYTES, mix};
+pub use super::sectors::{SECTOR_BYTES, mix};
 use super::sectors::{put, sectors};
 use super::{Disk, DiskFile, Held};
 
 /// A change of the disk, or a note by its user, for the journal.
 #[derive(Debug, Clone)]
-pub(crate) enum Event {
+pub enum Event {
     /// An empty file was created.
     Create(PathBuf, FileId),
     /// Data was written at an offset.
@@ -70,7 +72,7 @@ struct State {
 
 /// The simulated disk; clones share it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct SimulatedDisk(Arc<Mutex<State>>);
+pub struct SimulatedDisk(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct Open {
@@ -81,57 +83,58 @@ struct Open {
 
 impl SimulatedDisk {
     /// Creates an empty disk.
-    pub(crate) fn new(seed: u64) -> Self {
+    pub fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(State { random: seed, ..State::default() })))
     }
 
     /// An independent copy with the same content and the same future faults.
-    pub(crate) fn copy(&self) -> Self {
+    #[must_use]
+    pub fn copy(&self) -> Self {
         Self(Arc::new(Mutex::new(self.0.lock().clone())))
     }
 
     /// Changes the faults.
-    pub(crate) fn set(&self, change: impl FnOnce(&mut Faults)) {
+    pub fn set(&self, change: impl FnOnce(&mut Faults)) {
         change(&mut self.0.lock().faults);
     }
 
     /// Bytes used by files.
-    pub(crate) fn used(&self) -> u64 {
+    pub fn used(&self) -> u64 {
         self.0.lock().used()
     }
 
     /// Starts to record changes for [`SimulatedDisk::journal`].
-    pub(crate) fn record(&self) {
+    pub fn record(&self) {
         self.0.lock().journal = Some(Vec::new());
     }
 
     /// The changes since [`SimulatedDisk::record`].
-    pub(crate) fn journal(&self) -> Vec<Event> {
+    pub fn journal(&self) -> Vec<Event> {
         self.0.lock().journal.clone().unwrap_or_default()
     }
 
     /// Adds a note to the journal, such as what the disk's user considers durable at this point.
-    pub(crate) fn note(&self, note: u64) {
+    pub fn note(&self, note: u64) {
         self.0.lock().log(|| Event::Note(note));
     }
 
     /// Repeats a change from a journal.
-    pub(crate) fn apply(&self, event: &Event) {
+    pub fn apply(&self, event: &Event) {
         self.0.lock().apply(event);
     }
 
     /// Number of sectors and names that a power failure may lose.
-    pub(crate) fn unsynced(&self) -> usize {
+    pub fn unsynced(&self) -> usize {
         self.0.lock().unsynced()
     }
 
     /// Simulates a power failure. Of the unsynced changes, only those remain for whose number `keep` returns true.
-    pub(crate) fn lose_power(&self, mut keep: impl FnMut(usize) -> bool) {
+    pub fn lose_power(&self, mut keep: impl FnMut(usize) -> bool) {
         self.0.lock().lose_power(&mut keep);
     }
 
     /// Simulates a power failure with random losses.
-    pub(crate) fn lose_power_by_chance(&self) {
+    pub fn lose_power_by_chance(&self) {
         let mut state = self.0.lock();
         let mut random = state.next_random();
         state.lose_power(&mut |_| mix(&mut random) & 1 == 0);
@@ -139,12 +142,12 @@ impl SimulatedDisk {
     }
 
     /// Whether the machine has stopped. Then all changes fail until a power failure or a kill is simulated.
-    pub(crate) fn has_stopped(&self) -> bool {
+    pub fn has_stopped(&self) -> bool {
         self.0.lock().stopped
     }
 
     /// Simulates a killed process: its written data remains in the kernel.
-    pub(crate) fn kill(&self) {
+    pub fn kill(&self) {
         let mut state = self.0.lock();
         state.life += 1;
         state.locked.clear();
@@ -152,12 +155,12 @@ impl SimulatedDisk {
     }
 
     /// Flips bits of a byte permanently.
-    pub(crate) fn rot(&self, path: &Path, offset: usize, mask: u8) {
+    pub fn rot(&self, path: &Path, offset: usize, mask: u8) {
         self.damage(path, |bytes| bytes[offset] ^= mask);
     }
 
     /// Overwrites a part of a file permanently.
-    pub(crate) fn wipe(&self, path: &Path, range: Range<usize>, fill: u8) {
+    pub fn wipe(&self, path: &Path, range: Range<usize>, fill: u8) {
         self.damage(path, |bytes| {
             let end = range.end.min(bytes.len());
             bytes[range.start..end].fill(fill);

@@ -18,14 +18,13 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
+pub use self::file::FileSettings;
 use self::file::RotatingFile;
 use self::journal::Journal;
 use self::json::ConsulJson;
-use self::syslog::Syslog;
-
-pub use self::file::FileSettings;
 pub use self::monitor::{Monitor, follow};
 pub use self::syslog::Facility;
+use self::syslog::Syslog;
 
 /// How this program calls itself in the journal and in syslog.
 const IDENTIFIER: &str = "corediscover";

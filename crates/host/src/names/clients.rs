@@ -9,16 +9,16 @@ use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
 /// The adapter from the libraries' traits to [`super::resolve`]. They replace port 0 with the port of the URL.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Resolver;
+pub struct Resolver;
 
 /// Starts to build a reqwest client.
-pub(crate) fn http_client() -> reqwest::ClientBuilder {
+pub fn http_client() -> reqwest::ClientBuilder {
     #[allow(clippy::disallowed_methods, reason = "the resolver is replaced here")]
     reqwest::Client::builder().dns_resolver(Resolver)
 }
 
 /// Returns a TCP connector for hyper and tonic. It accepts `https` URLs too, for which tonic adds TLS.
-pub(crate) fn connector() -> HttpConnector<Resolver> {
+pub fn connector() -> HttpConnector<Resolver> {
     let mut connector = HttpConnector::new_with_resolver(Resolver);
     connector.enforce_http(false);
     connector.set_nodelay(true);

@@ -2,8 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 
-use crate::host::interfaces;
-use crate::model::address::is_container_interface;
+use corediscover_model::address::is_container_interface;
+
+use crate::interfaces;
 
 const HOSTS: &str = "/etc/hosts";
 
@@ -39,7 +40,7 @@ pub(super) fn find(host: &str) -> Option<Vec<SocketAddr>> {
 
 /// Returns this machine's addresses if `host` is its host name, as `nss-myhostname` does.
 pub(super) fn own_addresses(host: &str) -> Option<Vec<SocketAddr>> {
-    if canonical(host) != canonical(&crate::host::name().ok()?) {
+    if canonical(host) != canonical(&crate::name().ok()?) {
         return None;
     }
     let mut own = interfaces::addresses().unwrap_or_default();
@@ -47,7 +48,7 @@ pub(super) fn own_addresses(host: &str) -> Option<Vec<SocketAddr>> {
         IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
         IpAddr::V6(ip) => !ip.is_loopback() && !ip.is_unicast_link_local(),
     });
-    if let Ok(facts) = crate::host::address::facts() {
+    if let Ok(facts) = crate::address::facts() {
         let is_default = |interface: &String| facts.default_interface.as_ref() == Some(interface);
         own.sort_by_key(|(interface, _)| (!is_default(interface), is_container_interface(interface, &facts)));
     }

@@ -17,7 +17,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use tokio::net::TcpStream;
 
-pub(crate) use self::clients::{connector, http_client};
+pub use self::clients::{Resolver, connector, http_client};
 use self::resolv_conf::ResolvConf;
 use super::runtime;
 
@@ -35,7 +35,7 @@ impl Lookup {
 }
 
 /// Returns the addresses of a host name or address literal in the order in which to try them. The list is never empty.
-pub(crate) async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>> {
+pub async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>> {
     if let Some(address) = local::literal(host) {
         return Ok(arrange(vec![address], port));
     }
@@ -48,7 +48,7 @@ pub(crate) async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>> {
 }
 
 /// Like [`resolve`], but blocks the calling thread.
-pub(crate) fn resolve_blocking(host: &str, port: u16) -> Result<Vec<SocketAddr>> {
+pub fn resolve_blocking(host: &str, port: u16) -> Result<Vec<SocketAddr>> {
     let found = match local::literal(host).map_or_else(|| Lookup::start(host), |one| Lookup::Found(vec![one]))
     {
         Lookup::Found(found) => found,
@@ -65,14 +65,14 @@ pub(crate) fn resolve_blocking(host: &str, port: u16) -> Result<Vec<SocketAddr>>
 }
 
 /// Like [`resolve`], for `host:port`.
-pub(crate) async fn resolve_address(address: &str) -> Result<Vec<SocketAddr>> {
+pub async fn resolve_address(address: &str) -> Result<Vec<SocketAddr>> {
     let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
     let (host, port) = parts.ok_or_else(|| Error::new(ErrorKind::InvalidInput, "expected HOST:PORT"))?;
     resolve(host, port).await
 }
 
 /// Connects to the first address of `host:port` that accepts the connection.
-pub(crate) async fn connect(address: &str) -> Result<TcpStream> {
+pub async fn connect(address: &str) -> Result<TcpStream> {
     TcpStream::connect(&resolve_address(address).await?[..]).await
 }
 

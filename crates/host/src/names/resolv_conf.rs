@@ -31,7 +31,7 @@ impl ResolvConf {
     /// Returns the configurations to try in turn. With `nss-resolve`, other programs use systemd-resolved even if
     /// `/etc/resolv.conf` points elsewhere, and only systemd-resolved forwards the cluster's domain to the agent.
     pub(super) fn of_machine() -> Vec<Self> {
-        let host_name = crate::host::name().unwrap_or_default();
+        let host_name = crate::name().unwrap_or_default();
         let overrides: String = [("search", "LOCALDOMAIN"), ("options", "RES_OPTIONS")]
             .iter()
             .filter_map(|(keyword, variable)| Some(format!("\n{keyword} {}", std::env::var(variable).ok()?)))

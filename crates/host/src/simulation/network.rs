@@ -2,6 +2,8 @@
 //! fail. Each direction between two machines can be cut. A machine can disappear with or without closing its
 //! connections.
 
+#![allow(clippy::unwrap_used, reason = "only tests run this code")]
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
@@ -16,8 +18,7 @@ use tokio::time::Instant;
 
 use super::running;
 use super::streams::{End, Pipe};
-
-pub(crate) use super::streams::{Reading, Stream, Writing};
+pub use super::streams::{Reading, Stream, Writing};
 
 /// The first port assigned for port 0.
 const PORT_FIRST: u16 = 40_000;
@@ -26,13 +27,13 @@ const CONNECT_RETRY: Duration = Duration::from_secs(1);
 
 /// The quality of the network.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Weather {
+pub struct Weather {
     /// Longest delay.
-    pub(crate) delay_max: Duration,
+    pub delay_max: Duration,
     /// Percentage of lost datagrams.
-    pub(crate) lost: usize,
+    pub lost: usize,
     /// Percentage of duplicated datagrams.
-    pub(crate) doubled: usize,
+    pub doubled: usize,
 }
 
 impl Default for Weather {
@@ -64,10 +65,11 @@ struct State {
 
 /// The network; clones share it.
 #[derive(Debug, Clone)]
-pub(crate) struct Net(Arc<Mutex<State>>);
+pub struct Net(Arc<Mutex<State>>);
 
 impl Net {
-    pub(crate) fn new(seed: u64) -> Self {
+    /// A network whose delays and losses follow from `seed`.
+    pub fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(State {
             chance: Chance::new(seed),
             weather: Weather::default(),
@@ -82,7 +84,7 @@ impl Net {
     }
 
     /// Starts a process at this address; returns its access to the network.
-    pub(crate) fn start(&self, ip: IpAddr) -> Host {
+    pub fn start(&self, ip: IpAddr) -> Host {
         let mut state = self.0.lock();
         let machine = state.machines.entry(ip).or_default();
         machine.life += 1;
@@ -93,7 +95,7 @@ impl Net {
 
     /// Ends a process. If its machine still runs, the other sides of its connections are notified. Must be called
     /// before the process is dropped.
-    pub(crate) fn stop(&self, ip: IpAddr, machine_lives: bool) {
+    pub fn stop(&self, ip: IpAddr, machine_lives: bool) {
         let mut state = self.0.lock();
         let delay = state.delay();
         let machine = state.machines.entry(ip).or_default();
@@ -116,17 +118,17 @@ impl Net {
     }
 
     /// Sets the quality of the network.
-    pub(crate) fn weather(&self, weather: Weather) {
+    pub fn weather(&self, weather: Weather) {
         self.0.lock().weather = weather;
     }
 
     /// Drops everything that `from` sends to `to`.
-    pub(crate) fn cut(&self, from: IpAddr, to: IpAddr) {
+    pub fn cut(&self, from: IpAddr, to: IpAddr) {
         self.0.lock().cuts.insert((from, to));
     }
 
     /// Repairs all cuts.
-    pub(crate) fn heal(&self) {
+    pub fn heal(&self) {
         let mut state = self.0.lock();
         state.cuts.clear();
         state.pipes.retain(|pipe| pipe.strong_count() > 0);
@@ -137,7 +139,8 @@ impl Net {
         }
     }
 
-    pub(crate) fn is_cut(&self, from: IpAddr, to: IpAddr) -> bool {
+    /// Whether packets from `from` to `to` are dropped.
+    pub fn is_cut(&self, from: IpAddr, to: IpAddr) -> bool {
         self.0.lock().cuts.contains(&(from, to))
     }
 
@@ -183,7 +186,8 @@ impl Host {
         self.net.life(self.ip).life == self.life
     }
 
-    pub(crate) fn listen(&self, at: SocketAddr) -> io::Result<Listener> {
+    /// Listens for connections at `at`.
+    pub fn listen(&self, at: SocketAddr) -> io::Result<Listener> {
         let mut state = self.net.0.lock();
         let at = state.port(at);
         if state.listeners.contains_key(&at) {
@@ -194,7 +198,8 @@ impl Host {
         Ok(Listener { net: self.net.clone(), mailbox, at })
     }
 
-    pub(crate) fn datagrams(&self, at: SocketAddr) -> io::Result<Datagrams> {
+    /// Binds a datagram socket to `at`.
+    pub fn datagrams(&self, at: SocketAddr) -> io::Result<Datagrams> {
         let mut state = self.net.0.lock();
         let at = state.port(at);
         if state.datagrams.contains_key(&at) {
@@ -205,7 +210,8 @@ impl Host {
         Ok(Datagrams { host: self.clone(), mailbox, at })
     }
 
-    pub(crate) async fn connect(&self, to: SocketAddr) -> io::Result<Stream> {
+    /// Connects to the listener at `to`.
+    pub async fn connect(&self, to: SocketAddr) -> io::Result<Stream> {
         loop {
             let (reached, delay) = {
                 let mut state = self.net.0.lock();
@@ -296,7 +302,8 @@ pub struct Listener {
 }
 
 impl Listener {
-    pub(crate) async fn accept(&self) -> (Stream, SocketAddr) {
+    /// Waits for the next connection.
+    pub async fn accept(&self) -> (Stream, SocketAddr) {
         loop {
             self.mailbox.ready().await;
             if let Some(taken) = self.mailbox.take() {
@@ -305,7 +312,8 @@ impl Listener {
         }
     }
 
-    pub(crate) fn address(&self) -> SocketAddr {
+    /// The address that it listens on.
+    pub fn address(&self) -> SocketAddr {
         self.at
     }
 }
@@ -331,18 +339,21 @@ pub struct Datagrams {
 }
 
 impl Datagrams {
-    pub(crate) async fn readable(&self) {
+    /// Waits until a datagram has arrived.
+    pub async fn readable(&self) {
         self.mailbox.ready().await;
     }
 
-    pub(crate) fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+    /// Takes the next datagram without waiting.
+    pub fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         let (bytes, from) = self.mailbox.take().ok_or(ErrorKind::WouldBlock)?;
         let length = bytes.len().min(buffer.len());
         buffer[..length].copy_from_slice(&bytes[..length]);
         Ok((length, from))
     }
 
-    pub(crate) fn send(&self, bytes: &[u8], to: SocketAddr) {
+    /// Sends a datagram, which may be lost.
+    pub fn send(&self, bytes: &[u8], to: SocketAddr) {
         if !self.host.is_alive() {
             return;
         }

@@ -1,13 +1,13 @@
 //! Randomness and clock of a simulated process; it has no other threads.
 
 use super::running;
-use crate::host::platform::Platform;
+use crate::platform::Platform;
 
 /// The platform of a simulated process on this thread.
 #[derive(Debug)]
-pub(crate) struct SimulatedPlatform {
+pub struct SimulatedPlatform {
     /// The number of the process; its clock may be wrong.
-    pub(crate) process: u64,
+    pub process: u64,
 }
 
 impl Platform for SimulatedPlatform {

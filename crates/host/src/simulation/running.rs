@@ -11,49 +11,53 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_model::catalog::Catalog;
+use corediscover_model::names::ClusterId;
 use futures_util::FutureExt as _;
 use histories::chance::Chance;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use crate::model::catalog::Catalog;
-use crate::model::names::ClusterId;
-
 /// A log entry that a process has applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Applied {
+pub struct Applied {
     /// The process that applied it.
-    pub(crate) process: u64,
-    pub(crate) index: u64,
-    pub(crate) term: u64,
+    pub process: u64,
+    /// Its index in the log.
+    pub index: u64,
+    /// The term of the leader that wrote it.
+    pub term: u64,
     /// The cluster of the state machine; `None` before the cluster is founded.
-    pub(crate) cluster: Option<ClusterId>,
+    pub cluster: Option<ClusterId>,
     /// The state machine within the process. A machine that becomes a server again has a new one.
-    pub(crate) machine: u64,
+    pub machine: u64,
     /// The command; `None` for raft's own entries.
-    pub(crate) command: Option<Bytes>,
+    pub command: Option<Bytes>,
     /// The voters, if the entry changes them; two sets during a change.
-    pub(crate) voters: Option<Vec<BTreeSet<u64>>>,
+    pub voters: Option<Vec<BTreeSet<u64>>>,
 }
 
 /// The initial data of a successor, created after a quorum was lost for good.
 #[derive(Debug, Clone)]
-pub(crate) struct Founded {
+pub struct Founded {
     /// The raft id of its first server.
-    pub(crate) founder: u64,
-    pub(crate) catalog: Catalog,
+    pub founder: u64,
+    /// The catalog that it begins with.
+    pub catalog: Catalog,
     /// Index of the last entry in the founder's log.
-    pub(crate) last: u64,
+    pub last: u64,
     /// Index of the founder's last snapshot, which only contains committed entries.
-    pub(crate) from: u64,
+    pub from: u64,
     /// The founder's entries after the snapshot, committed or not: index, term, command.
-    pub(crate) tail: Vec<(u64, u64, Option<Bytes>)>,
+    pub tail: Vec<(u64, u64, Option<Bytes>)>,
 }
 
 /// A recorded event.
 #[derive(Debug, Clone)]
-pub(crate) enum Seen {
+pub enum Seen {
+    /// A state machine applied an entry.
     Applied(Applied),
+    /// A successor cluster was founded.
     Founded(Box<Founded>),
 }
 
@@ -83,7 +87,7 @@ thread_local! {
 }
 
 /// Ends the simulation when dropped.
-pub(crate) struct Guard;
+pub struct Guard;
 
 impl Drop for Guard {
     fn drop(&mut self) {
@@ -92,7 +96,7 @@ impl Drop for Guard {
 }
 
 /// Starts a simulation on this thread.
-pub(crate) fn begin(seed: u64) -> Guard {
+pub fn begin(seed: u64) -> Guard {
     super::log::start();
     let running = Running {
         chance: Chance::new(seed),
@@ -112,22 +116,23 @@ fn with<T>(work: impl FnOnce(&mut Running) -> T) -> Option<T> {
     RUNNING.with_borrow_mut(|running| running.as_mut().map(work))
 }
 
-pub(crate) fn is_on() -> bool {
+/// Whether this thread runs a simulation.
+pub fn is_on() -> bool {
     with(|_| ()).is_some()
 }
 
 /// Random bits of the simulation.
-pub(crate) fn bits() -> Option<u128> {
+pub fn bits() -> Option<u128> {
     with(|running| running.chance.bits())
 }
 
 /// Adds an event to the hash.
-pub(crate) fn note(what: impl Hash) {
+pub fn note(what: impl Hash) {
     with(|running| what.hash(&mut running.hash));
 }
 
 /// Records an applied entry.
-pub(crate) fn applied(
+pub fn applied(
     machine: u64,
     cluster: Option<ClusterId>,
     (index, term): (u64, u64),
@@ -143,12 +148,12 @@ pub(crate) fn applied(
 }
 
 /// Records the initial data of a successor.
-pub(crate) fn founded(founded: Founded) {
+pub fn founded(founded: Founded) {
     with(|running| running.seen.push(Seen::Founded(Box::new(founded))));
 }
 
 /// A unique number for a state machine.
-pub(crate) fn new_machine() -> u64 {
+pub fn new_machine() -> u64 {
     with(|running| {
         running.machines += 1;
         running.machines
@@ -157,7 +162,7 @@ pub(crate) fn new_machine() -> u64 {
 }
 
 /// The time of day by a process's clock.
-pub(crate) fn wall_seconds(process: u64) -> Option<u64> {
+pub fn wall_seconds(process: u64) -> Option<u64> {
     with(|running| {
         let error = running.wall_errors.get(&process).copied().unwrap_or_default();
         (WALL_BEGIN + running.begun.elapsed().as_secs()).saturating_add_signed(error)
@@ -170,27 +175,27 @@ pub(super) fn elapsed() -> Option<Duration> {
 }
 
 /// The entries applied and successors founded since the last call, in order.
-pub(crate) fn take_seen() -> Vec<Seen> {
+pub fn take_seen() -> Vec<Seen> {
     with(|running| std::mem::take(&mut running.seen)).unwrap_or_default()
 }
 
 /// The hash of all events, to compare two runs.
-pub(crate) fn hash() -> u64 {
+pub fn hash() -> u64 {
     with(|running| running.hash.finish()).unwrap_or_default()
 }
 
 /// The current process.
-pub(crate) fn process() -> Option<u64> {
+pub fn process() -> Option<u64> {
     PROCESS.get()
 }
 
 /// Runs a future as a part of a process, together with everything that raft starts in it.
-pub(crate) fn within<F: Future>(process: u64, future: F) -> Within<F> {
+pub fn within<F: Future>(process: u64, future: F) -> Within<F> {
     Within { process, future: Box::pin(future) }
 }
 
 /// See [`within`].
-pub(crate) struct Within<F> {
+pub struct Within<F> {
     process: u64,
     future: Pin<Box<F>>,
 }
@@ -220,41 +225,41 @@ fn waits(process: u64, waker: &Waker) -> bool {
 }
 
 /// Pauses a process as SIGSTOP does: time goes on, and events for it wait.
-pub(crate) fn pause(process: u64) {
+pub fn pause(process: u64) {
     with(|running| {
         running.paused.entry(process).or_default();
     });
 }
 
 /// Continues a paused process.
-pub(crate) fn resume(process: u64) {
+pub fn resume(process: u64) {
     let waiting = with(|running| running.paused.remove(&process)).flatten().unwrap_or_default();
     waiting.into_iter().for_each(Waker::wake);
 }
 
 /// Whether a process is paused.
-pub(crate) fn is_paused(process: u64) -> bool {
+pub fn is_paused(process: u64) -> bool {
     with(|running| running.paused.contains_key(&process)).unwrap_or_default()
 }
 
 /// Sets the error of a process's clock in seconds.
-pub(crate) fn set_wall_error(process: u64, seconds: i64) {
+pub fn set_wall_error(process: u64, seconds: i64) {
     with(|running| running.wall_errors.insert(process, seconds));
 }
 
 /// Starts a task that ends with the current process.
-pub(crate) fn spawn_within(task: impl Future<Output = ()> + Send + 'static) {
+pub fn spawn_within(task: impl Future<Output = ()> + Send + 'static) {
     let process = process().expect("a process");
     own(process, spawn(within(process, task)).abort_handle());
 }
 
 /// Makes a task end with a process.
-pub(crate) fn own(process: u64, task: AbortHandle) {
+pub fn own(process: u64, task: AbortHandle) {
     with(|running| running.tasks.entry(process).or_default().push(task));
 }
 
 /// Ends all tasks that raft started in a process.
-pub(crate) fn kill(process: u64) {
+pub fn kill(process: u64) {
     let tasks = with(|running| running.tasks.remove(&process)).flatten().unwrap_or_default();
     tasks.iter().for_each(AbortHandle::abort);
     resume(process);
@@ -262,7 +267,7 @@ pub(crate) fn kill(process: u64) {
 
 /// Starts a task outside of all simulated processes. It is boxed, so that tokio's code is compiled once for each `T`.
 #[allow(clippy::disallowed_methods, reason = "it ends with the runtime of its history")]
-pub(crate) fn spawn<T: Send + 'static>(
+pub fn spawn<T: Send + 'static>(
     task: impl Future<Output = T> + Send + 'static,
 ) -> tokio::task::JoinHandle<T> {
     tokio::spawn(task.boxed())

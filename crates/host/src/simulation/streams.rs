@@ -15,7 +15,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::network::Net;
 use super::running;
-use crate::host::tls::HANDSHAKE_RECORD;
+use crate::tls::HANDSHAKE_RECORD;
 
 /// Unread bytes in one direction; when there are more, the writer waits.
 const WINDOW_BYTES: usize = 1 << 20;
@@ -77,8 +77,10 @@ impl Pipe {
 /// A connection.
 #[derive(Debug)]
 pub struct Stream {
-    pub(crate) reading: Reading,
-    pub(crate) writing: Writing,
+    /// The half that receives.
+    pub reading: Reading,
+    /// The half that sends.
+    pub writing: Writing,
 }
 
 impl Stream {
@@ -91,13 +93,13 @@ impl Stream {
 
     /// Stands for the client's side of a TLS handshake. Ciphers draw random numbers, and a history with them could not be
     /// played again; nobody listens here.
-    pub(crate) async fn pretend_to_encrypt(mut self) -> io::Result<Self> {
+    pub async fn pretend_to_encrypt(mut self) -> io::Result<Self> {
         self.writing.write_u8(HANDSHAKE_RECORD).await?;
         Ok(self)
     }
 
     /// Stands for the server's side of it.
-    pub(crate) async fn pretend_to_decrypt(mut self) -> io::Result<Self> {
+    pub async fn pretend_to_decrypt(mut self) -> io::Result<Self> {
         match self.reading.read_u8().await? {
             HANDSHAKE_RECORD => Ok(self),
             _ => Err(ErrorKind::InvalidData.into()),
@@ -117,7 +119,7 @@ pub struct Reading {
 
 impl Reading {
     /// The first byte, which stays to be read.
-    pub(crate) async fn first_byte(&mut self) -> io::Result<u8> {
+    pub async fn first_byte(&mut self) -> io::Result<u8> {
         let first = self.read_u8().await?;
         self.returned = Some(first);
         Ok(first)

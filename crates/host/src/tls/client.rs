@@ -16,7 +16,7 @@ use rustls::{
 };
 
 use super::{Authorities, Identity, provider};
-use crate::host::files::read_if_there;
+use crate::files::read_if_there;
 
 /// Places where distributions keep trusted certificates; the first existing file is used.
 const CERTIFICATE_FILES: [&str; 4] = [

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use corediscover_model::text;
 use jiff::Timestamp;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::pem::PemObject;
@@ -15,7 +16,6 @@ use x509_parser::time::ASN1Time;
 
 use super::client::Verifier;
 use crate::hint::{WithHint as _, fault};
-use crate::model::text;
 
 /// Permission of all other users to read a file.
 const OTHERS_READ: u32 = 0o004;

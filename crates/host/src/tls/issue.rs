@@ -184,9 +184,9 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     use super::{Authority, Issued, Wanted, new_authority, pem, private_key};
+    use crate::files::{MODE_PRIVATE, write_atomic};
     use crate::hint::report;
-    use crate::host::files::{MODE_PRIVATE, write_atomic};
-    use crate::host::tls::{Authorities, Identity};
+    use crate::tls::{Authorities, Identity};
 
     /// Length of a P-256 key with its public key, without the name of the curve.
     const SEC1_BYTES: usize = 109;

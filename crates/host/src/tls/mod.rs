@@ -15,11 +15,11 @@ use std::sync::Arc;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::{AlertDescription, InvalidMessage};
 
-pub use client::{Trust, client};
-pub use identity::{Authorities, Identity};
-pub use issue::{Authority, Issued, Wanted, new_authority};
-pub use peers::{connecting, listening};
-pub use server::{Requirements, Served, cipher_suite, server};
+pub use self::client::{Trust, client};
+pub use self::identity::{Authorities, Identity};
+pub use self::issue::{Authority, Issued, Wanted, new_authority};
+pub use self::peers::{connecting, listening};
+pub use self::server::{Requirements, Served, cipher_suite, server};
 
 /// The first byte that a client of TLS sends: the type of a handshake record.
 pub const HANDSHAKE_RECORD: u8 = 22;
@@ -75,11 +75,11 @@ mod tests {
     use tokio_rustls::TlsConnector;
 
     use super::{Authorities, Identity, Requirements, Served, Trust, client, server};
+    use crate::files::{MODE_PRIVATE, write_atomic};
     use crate::hint::causes;
-    use crate::host::files::{MODE_PRIVATE, write_atomic};
 
     fn fixture(name: &str) -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/etcd-tls").join(name)
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/etcd-tls").join(name)
     }
 
     fn identity(name: &str) -> Identity {

@@ -12,10 +12,10 @@ pub mod templates;
 
 use serde::{Deserialize, Serialize};
 
-pub use enforcement::{Announcement, Enforcement, Level, TAG_ACL_POLICY};
-pub use permissions::{DefaultPolicy, Kind, Permissions, Rules};
-pub use secret::{Secret, SecretHash};
-pub use settings::{DownPolicy, Settings, Tokens};
+pub use self::enforcement::{Announcement, Enforcement, Level, TAG_ACL_POLICY};
+pub use self::permissions::{DefaultPolicy, Kind, Permissions, Rules};
+pub use self::secret::{Secret, SecretHash};
+pub use self::settings::{DownPolicy, Settings, Tokens};
 
 /// The accessor id of the anonymous token, which counts for requests without a secret.
 pub const ANONYMOUS: &str = "00000000-0000-0000-0000-000000000002";

@@ -15,10 +15,10 @@ pub mod variables;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-pub use choose::{Choice, Considered, Refusal, Verdict, choose, choose_default, choose_public_v6};
-pub use objection::{Objection, is_container_interface, objection};
-pub use source::{AddressSource, AddressSourceError, interface_name};
-use variables::Variable;
+pub use self::choose::{Choice, Considered, Refusal, Verdict, choose, choose_default, choose_public_v6};
+pub use self::objection::{Objection, is_container_interface, objection};
+pub use self::source::{AddressSource, AddressSourceError, interface_name};
+use self::variables::Variable;
 
 /// The kernel's flags of an interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -292,11 +292,13 @@ fn command(fields: &Fields<'_>) -> Result<Vec<String>, DecodeError> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use serde_json::json;
+
     use super::decode_check;
     use crate::catalog::Status;
     use crate::health::{CheckKind, ProbeTls};
-    use serde_json::json;
-    use std::time::Duration;
 
     #[test]
     fn the_id_defaults_to_the_name_and_numbers_are_nanoseconds() {

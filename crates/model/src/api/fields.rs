@@ -280,8 +280,9 @@ fn kind_of(value: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::Table;
     use serde_json::json;
+
+    use super::Table;
 
     const TABLE: Table = Table {
         type_name: "t",

@@ -26,9 +26,9 @@ pub mod summary;
 pub mod syntax;
 pub mod txn;
 
-pub use check_definition::decode_check;
-pub use fields::DecodeError;
-pub use service_definition::decode_service;
+pub use self::check_definition::decode_check;
+pub use self::fields::DecodeError;
+pub use self::service_definition::decode_service;
 
 /// Why a request body was refused. The texts are Consul's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

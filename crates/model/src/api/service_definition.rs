@@ -196,9 +196,10 @@ fn check_pairs(meta: &BTreeMap<String, String>, refuse_reserved: bool) -> Result
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::decode_service;
     use crate::catalog::{ServiceAddress, Weights};
-    use serde_json::json;
 
     #[test]
     fn a_registration_sent_by_registrator_is_decoded() {

@@ -255,8 +255,9 @@ fn quoted(byte: u8) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{parse_first, parse_whole};
     use serde_json::json;
+
+    use super::{parse_first, parse_whole};
 
     #[test]
     fn text_after_the_first_value_is_ignored() {

@@ -25,24 +25,25 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
+pub use self::change::{Changes, Outcome};
+pub use self::checks::CheckRows;
+pub use self::command::{CatalogError, Command, Deregistration, NodeRegistration, Registration, Reply};
+pub use self::kv::{Condition, KvAnswer, KvDelete, KvEntry, KvQuery, KvRows, KvWrite};
+pub use self::query::Instance;
+pub use self::rows::{Check, Mesh, Node, Service, ServiceAddress, Status, Weights};
+pub use self::server_query::{Awaited, ServerAnswer, ServerQuery, ServerRows};
+pub use self::servers::{
+    Autopilot, Departure, Nomination, Purpose, ServerTable, ServersCommand, Settlement, Swap,
+};
+pub use self::shared_tags::SharedTags;
+pub use self::snapshot::{Depth, SnapshotError};
 use self::tables::Tables;
+pub use self::tables::{Applied, Holder, Indexed, Listed, Table, TableCommand, TableName};
+pub use self::txn::{KvRead, RowVerb, TxnAnswer, TxnError, TxnOp, TxnRow};
+pub use self::txn_result::TXN_RESULT_BYTES_MAX;
+pub use self::visible::{Extent, Visible};
 use crate::names::ClusterId;
 use crate::protocol;
-
-pub use change::{Changes, Outcome};
-pub use checks::CheckRows;
-pub use command::{CatalogError, Command, Deregistration, NodeRegistration, Registration, Reply};
-pub use kv::{Condition, KvAnswer, KvDelete, KvEntry, KvQuery, KvRows, KvWrite};
-pub use query::Instance;
-pub use rows::{Check, Mesh, Node, Service, ServiceAddress, Status, Weights};
-pub use server_query::{Awaited, ServerAnswer, ServerQuery, ServerRows};
-pub use servers::{Autopilot, Departure, Nomination, Purpose, ServerTable, ServersCommand, Settlement, Swap};
-pub use shared_tags::SharedTags;
-pub use snapshot::{Depth, SnapshotError};
-pub use tables::{Applied, Holder, Indexed, Listed, Table, TableCommand, TableName};
-pub use txn::{KvRead, RowVerb, TxnAnswer, TxnError, TxnOp, TxnRow};
-pub use txn_result::TXN_RESULT_BYTES_MAX;
-pub use visible::{Extent, Visible};
 
 /// Id of the check with a member's gossip state, which the leader writes.
 pub const SERF_HEALTH: &str = "serfHealth";

@@ -14,10 +14,10 @@ mod resolve;
 mod tests;
 pub mod wire;
 
-pub use answer::{Answer, Outside, Queries, Rcode, View, answer, is_healthy};
-pub use limit::{Transport, bytes_max, fit};
-pub use name::{Name, NameError};
-pub use policy::{Policy, SoaPolicy};
-pub use prepared_query::depends_on_client;
-pub use question::{Network, Question, Target, Zones};
-pub use record::{Record, RecordData, RecordType, Soa};
+pub use self::answer::{Answer, Outside, Queries, Rcode, View, answer, is_healthy};
+pub use self::limit::{Transport, bytes_max, fit};
+pub use self::name::{Name, NameError};
+pub use self::policy::{Policy, SoaPolicy};
+pub use self::prepared_query::depends_on_client;
+pub use self::question::{Network, Question, Target, Zones};
+pub use self::record::{Record, RecordData, RecordType, Soa};

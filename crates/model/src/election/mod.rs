@@ -18,10 +18,9 @@ pub mod waiting;
 #[cfg(test)]
 mod tests;
 
-pub use birth::{Action, Birth, Event, Machine, Refusal};
-pub use certificate::{Certificate, InitialMember};
-pub use claim::{Claim, ClaimDetails, ClusterTag, INCARNATION_FILE, Incarnation, Revision, View};
-
-pub use gossip_birth::{BirthRecord, BirthReply, BirthRequest, GossipBirth, SeenServer};
-pub use record::{LocalState, Plan, Record, Role};
-pub use waiting::Waiting;
+pub use self::birth::{Action, Birth, Event, Machine, Refusal};
+pub use self::certificate::{Certificate, InitialMember};
+pub use self::claim::{Claim, ClaimDetails, ClusterTag, INCARNATION_FILE, Incarnation, Revision, View};
+pub use self::gossip_birth::{BirthRecord, BirthReply, BirthRequest, GossipBirth, SeenServer};
+pub use self::record::{LocalState, Plan, Record, Role};
+pub use self::waiting::Waiting;

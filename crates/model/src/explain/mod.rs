@@ -20,13 +20,12 @@ use std::time::Duration;
 
 use self::chain::Asked;
 use self::instances::Found;
+pub use self::report::{Chain, Explanation, Kind, Link, Lookup, State, Step, Suggestion};
 use self::subject::{Meaning, Subject};
 use crate::catalog::{Catalog, Check, Service};
 use crate::count::counted;
 use crate::dns::{Name, Question, RecordType, Target, View, answer};
 use crate::membership::MemberList;
-
-pub use report::{Chain, Explanation, Kind, Link, Lookup, State, Step, Suggestion};
 
 /// Most chains in one answer.
 const CHAINS_MAX: usize = 100;

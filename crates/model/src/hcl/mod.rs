@@ -8,8 +8,8 @@ mod lexer;
 
 use serde_json::{Map, Number, Value};
 
+use self::lexer::{Lexer, Token};
 use super::lines::Lines;
-use lexer::{Lexer, Token};
 
 /// Deepest nesting. Configurations have five levels, and each level uses stack.
 const DEPTH_MAX: usize = 64;

@@ -7,15 +7,15 @@ mod output;
 mod threshold;
 mod ttl;
 
-pub use alias::alias_result;
-pub use definition::{CheckDefinition, CheckKind, ProbeTls};
-pub use maintenance::{
+pub use self::alias::alias_result;
+pub use self::definition::{CheckDefinition, CheckKind, ProbeTls};
+pub use self::maintenance::{
     MAINTENANCE_KIND, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX, is_maintenance, maintenance_check,
     maintenance_id,
 };
-pub use output::{
+pub use self::output::{
     ACCEPT, Failure, OUTPUT_BYTES_MAX, Tail, USER_AGENT, cap_head, connected, dial_failure, exit_status,
     http_answer, http_failure, http_status, timed_out,
 };
-pub use threshold::Thresholds;
-pub use ttl::Ttl;
+pub use self::threshold::Thresholds;
+pub use self::ttl::Ttl;

@@ -5,10 +5,10 @@
 mod registration;
 mod response;
 
-pub use registration::{
+pub use self::registration::{
     CHECKS_MAX, check_definition, check_operation, check_registration, check_session, service_definition,
 };
-pub use response::Repeats;
+pub use self::response::Repeats;
 
 /// The cost of a string beyond its content: its header in memory, or its quotes and indentation in JSON.
 const STRING_COST: usize = 24;

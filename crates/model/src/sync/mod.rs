@@ -15,12 +15,12 @@ mod storage;
 #[cfg(test)]
 mod tests;
 
-pub use acl::{management_token, next_expiry, plan_acl};
-pub use full_sync_interval::full_sync_interval;
-pub use gossip_port::{Blocked, GOSSIP_PORT_CHECK, GossipPort, plan_gossip_port};
-pub use members::{LeaderView, UNHEARD_GRACE, dead_nodes, plan_members};
-pub use plan::{BATCH_COMMANDS_MAX, Owned, Scope, overridden_tags, plan};
-pub use registration::{CheckRegistration, ServiceRegistration};
-pub use rows::{agent_node, check_row};
-pub use sessions::{NotCounting, Timekeeper};
-pub use storage::{STORAGE_CHECK, plan_storage};
+pub use self::acl::{management_token, next_expiry, plan_acl};
+pub use self::full_sync_interval::full_sync_interval;
+pub use self::gossip_port::{Blocked, GOSSIP_PORT_CHECK, GossipPort, plan_gossip_port};
+pub use self::members::{LeaderView, UNHEARD_GRACE, dead_nodes, plan_members};
+pub use self::plan::{BATCH_COMMANDS_MAX, Owned, Scope, overridden_tags, plan};
+pub use self::registration::{CheckRegistration, ServiceRegistration};
+pub use self::rows::{agent_node, check_row};
+pub use self::sessions::{NotCounting, Timekeeper};
+pub use self::storage::{STORAGE_CHECK, plan_storage};

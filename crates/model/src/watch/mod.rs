@@ -3,7 +3,7 @@
 mod follower;
 mod rows;
 
-pub use follower::{Answer, AnswerError, Change, Follower};
+pub use self::follower::{Answer, AnswerError, Change, Follower};
 
 /// How a watch is described on the command line and in configuration files. Empty fields were not given.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

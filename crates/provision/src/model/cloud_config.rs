@@ -121,11 +121,11 @@ fn plain(name: &str) -> UnitValues {
 #[cfg(test)]
 mod tests {
     use super::cloud_config;
-    use crate::provision::Spec;
-    use crate::provision::draft::Draft;
-    use crate::provision::etcd::{Etcd, TlsFiles};
-    use crate::provision::format::Format;
-    use crate::provision::spec::AddressSource;
+    use crate::model::Spec;
+    use crate::model::draft::Draft;
+    use crate::model::etcd::{Etcd, TlsFiles};
+    use crate::model::format::Format;
+    use crate::model::spec::AddressSource;
 
     #[test]
     fn the_machines_own_etcd_is_configured_with_the_discovery_url() {

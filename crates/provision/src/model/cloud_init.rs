@@ -2,13 +2,13 @@
 //!
 //! cloud-init writes files and runs commands only at the first boot. Whatever has to happen at every boot is in the units.
 
+use corediscover_resolver::model::{KEEP_SERVERS, PACKAGES as PACKAGES_RESOLVER};
 use serde::Serialize;
 
 use super::binary::{Binary, link_line};
 use super::render::{RenderError, indented, render};
 use super::spec::Spec;
 use super::units::{INSTALL, Manager, RESOLVED, UnitFile, unit_files};
-use crate::resolved::{KEEP_SERVERS, PACKAGES as PACKAGES_RESOLVER};
 
 /// The unit that installs missing packages. Only cloud-init machines have it, because it needs apt.
 pub(super) const PACKAGES: &str = "corediscover-packages.service";
@@ -114,7 +114,7 @@ pub fn cloud_init(spec: &Spec) -> Result<String, RenderError> {
 #[cfg(test)]
 mod tests {
     use super::cloud_init;
-    use crate::provision::Spec;
+    use crate::model::Spec;
 
     #[test]
     fn units_are_written_enabled_and_started_without_waiting() {

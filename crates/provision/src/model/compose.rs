@@ -104,9 +104,9 @@ fn command(spec: &Spec) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::compose;
-    use crate::provision::draft::Draft;
-    use crate::provision::etcd::TlsFiles;
-    use crate::provision::format::Format;
+    use crate::model::draft::Draft;
+    use crate::model::etcd::TlsFiles;
+    use crate::model::format::Format;
 
     fn agent(draft: Draft) -> Vec<String> {
         let text = compose(&draft.into_spec(Format::Compose).unwrap()).unwrap();

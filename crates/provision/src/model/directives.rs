@@ -4,12 +4,12 @@
 //! `StateDirectory` its folder is missing. So old units do without both: they create a user and the folder themselves, and the
 //! program changes to that user.
 
+pub use corediscover_model::installation::USER_VARIABLE;
 use serde::Serialize;
 
 use super::spec::Spec;
 use super::system::Systemd;
 use super::units::Manager;
-pub use crate::installation::USER_VARIABLE;
 
 /// The user of old units.
 const USER: &str = "corediscover";
@@ -71,13 +71,13 @@ impl Directives {
 
 #[cfg(test)]
 mod tests {
-    use crate::provision::Spec;
-    use crate::provision::draft::Draft;
-    use crate::provision::etcd::TlsFiles;
-    use crate::provision::format::Format;
-    use crate::provision::system::Systemd;
-    use crate::provision::units::{Manager, packaged_unit_files, unit_files};
-    use crate::provision::{reboot, template};
+    use crate::model::Spec;
+    use crate::model::draft::Draft;
+    use crate::model::etcd::TlsFiles;
+    use crate::model::format::Format;
+    use crate::model::system::Systemd;
+    use crate::model::units::{Manager, packaged_unit_files, unit_files};
+    use crate::model::{reboot, template};
 
     /// Directives that all supported versions of systemd know.
     const ALWAYS: &[&str] = &[

@@ -2,12 +2,13 @@
 
 use std::net::IpAddr;
 
+use corediscover_model::names::Datacenter;
+
 use super::binary::Binary;
 use super::etcd::{Endpoint, Etcd, MachineFile, Peer, TlsFiles, Url};
 use super::format::Format;
 use super::spec::{AddressSource, DnsPort, Domain, NodeSource, Servers, Spec, SpecError};
 use super::system::{System, Systemd};
-use crate::names::Datacenter;
 
 /// Optional settings, named as the flags and the keys of `corediscover.yaml`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -142,12 +143,13 @@ impl Draft {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_resolver::model::Mode;
+
     use super::Draft;
-    use crate::provision::endpoint::TlsError;
-    use crate::provision::etcd::{Etcd, TlsFiles};
-    use crate::provision::format::Format;
-    use crate::provision::spec::{AddressSource, SpecError};
-    use crate::resolved::Mode;
+    use crate::model::endpoint::TlsError;
+    use crate::model::etcd::{Etcd, TlsFiles};
+    use crate::model::format::Format;
+    use crate::model::spec::{AddressSource, SpecError};
 
     #[test]
     fn flags_override_the_file_and_a_new_etcd_replaces_the_discovery_url() {

@@ -189,7 +189,7 @@ pub(super) fn is_plain_path(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{Endpoint, MachineFile, Tls, TlsError, TlsFiles};
-    use crate::provision::SpecError;
+    use crate::model::SpecError;
 
     #[test]
     fn an_endpoint_has_only_scheme_host_and_port() {

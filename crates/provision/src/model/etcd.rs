@@ -167,7 +167,7 @@ impl Etcd {
 #[cfg(test)]
 mod tests {
     use super::{Endpoint, Etcd, Peer, TlsFiles, Url};
-    use crate::provision::SpecError;
+    use crate::model::SpecError;
 
     #[test]
     fn urls_that_need_escapes_are_refused() {

@@ -182,10 +182,10 @@ pub fn explain(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::{REASONS, explain};
-    use crate::provision::Spec;
-    use crate::provision::etcd::{Etcd, TlsFiles};
-    use crate::provision::format::Format;
-    use crate::provision::units::{Manager, unit_files};
+    use crate::model::Spec;
+    use crate::model::etcd::{Etcd, TlsFiles};
+    use crate::model::format::Format;
+    use crate::model::units::{Manager, unit_files};
 
     #[test]
     fn a_comment_is_shown_once_and_never_inside_a_continued_line() {

@@ -147,7 +147,7 @@ pub fn ignition(spec: &Spec, version: Version) -> Result<String, RenderError> {
 #[cfg(test)]
 mod tests {
     use super::{Version, ignition};
-    use crate::provision::Spec;
+    use crate::model::Spec;
 
     fn read(spec: &Spec, version: Version) -> serde_json::Value {
         serde_json::from_str(&ignition(spec, version).unwrap()).unwrap()

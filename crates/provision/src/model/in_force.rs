@@ -4,6 +4,8 @@
 
 use std::net::IpAddr;
 
+use corediscover_model::unit_file::command_words;
+
 use super::draft::Draft;
 use super::proxy::PROXY;
 use super::reboot::REBOOT;
@@ -36,6 +38,20 @@ pub struct InForce {
 }
 
 impl InForce {
+    /// Reads the settings from the flags in the agent's unit.
+    ///
+    /// # Errors
+    /// With the flag and its value, if it was changed by hand and cannot be parsed.
+    pub fn of(unit: &str) -> Result<Self, String> {
+        let client = flag_in_unit(unit, "client").unwrap_or_default();
+        let addresses: Result<_, _> = client.split_whitespace().map(str::parse).collect();
+        Ok(Self {
+            domain: read(unit, "domain")?,
+            dns_port: read(unit, "dns-port")?,
+            client: addresses.map_err(|_| format!("-client {client}"))?,
+        })
+    }
+
     /// These settings, where `file` says nothing else.
     #[must_use]
     pub fn under(self, file: &Draft) -> Self {
@@ -112,12 +128,36 @@ pub fn only_at_setup(draft: &Draft) -> Vec<&'static str> {
     said.into_iter().filter(|(_, is_said)| *is_said).map(|(name, _)| name).collect()
 }
 
+fn read<T: std::str::FromStr + Default>(unit: &str, flag: &str) -> Result<T, String> {
+    let Some(text) = flag_in_unit(unit, flag) else { return Ok(T::default()) };
+    text.parse().map_err(|_| format!("-{flag} {text}"))
+}
+
+/// The value of an agent's flag in a unit, in any valid form: with one dash or two, and with `=` or a space before the value.
+pub fn flag_in_unit(unit: &str, flag: &str) -> Option<String> {
+    let joined = unit.replace("\\\n", " ");
+    let mut words = joined.lines().flat_map(command_words);
+    loop {
+        let word = words.next()?;
+        let Some(rest) =
+            word.strip_prefix("--").or(word.strip_prefix('-')).and_then(|word| word.strip_prefix(flag))
+        else {
+            continue;
+        };
+        match rest.strip_prefix('=') {
+            Some(value) => return Some(value.to_owned()),
+            None if rest.is_empty() => return Some(words.next().unwrap_or_default()),
+            None => (),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{InForce, only_at_setup};
-    use crate::provision::draft::Draft;
-    use crate::provision::format::Format;
-    use crate::provision::spec_file;
+    use crate::model::draft::Draft;
+    use crate::model::format::Format;
+    use crate::model::spec_file;
 
     #[test]
     fn the_file_is_read_as_the_settings_that_it_was_written_from() {

@@ -36,5 +36,6 @@ pub mod units;
 pub mod vagrant;
 mod yaml;
 
-pub use crate::diff;
-pub use spec::{Spec, SpecError};
+pub use corediscover_model::diff;
+
+pub use self::spec::{Spec, SpecError};

@@ -3,6 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use corediscover_resolver::model::STANDARD_PORT;
 use serde::Serialize;
 
 use super::binary::Binary;
@@ -10,7 +11,6 @@ use super::directives::Directives;
 use super::render::{RenderError, render};
 use super::spec::{DnsPort, Spec};
 use super::units::Manager;
-use crate::resolved::STANDARD_PORT;
 
 #[derive(Serialize)]
 struct Values<'a> {
@@ -103,8 +103,8 @@ pub fn containers_unit(spec: &Spec, manager: Manager) -> Result<Option<String>, 
 #[cfg(test)]
 mod tests {
     use super::{containers_unit, unit};
-    use crate::provision::Spec;
-    use crate::provision::units::Manager;
+    use crate::model::Spec;
+    use crate::model::units::Manager;
 
     #[track_caller]
     fn commands(spec: &Spec) -> Vec<String> {

@@ -173,7 +173,7 @@ pub fn index(base: &str, documents: &[Document], digest: &str, names: NodeSource
 #[cfg(test)]
 mod tests {
     use super::{NodeSource, documents, index};
-    use crate::provision::draft::Draft;
+    use crate::model::draft::Draft;
 
     #[test]
     fn documents_use_the_served_binary_unless_the_settings_name_another() {

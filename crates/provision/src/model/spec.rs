@@ -6,15 +6,16 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
+pub use corediscover_model::address::AddressSource;
+pub use corediscover_model::names::DOMAIN_BYTES_MAX;
+use corediscover_model::names::{DNS_LABEL_BYTES_MAX, Datacenter, NameError};
+use corediscover_model::sync::servers::SERVERS_MAX;
+use corediscover_resolver::model::STANDARD_PORT;
+
 use super::binary::{BINARY_PATH, Binary, IMAGE_BINARY_PATH, SHA512_DIGITS};
 use super::endpoint::{MachineFile, TlsError};
 use super::etcd::{ENDPOINTS_MAX, Etcd, PEERS_MAX};
 use super::system::{System, Systemd};
-pub use crate::address::AddressSource;
-pub use crate::names::DOMAIN_BYTES_MAX;
-use crate::names::{DNS_LABEL_BYTES_MAX, Datacenter, NameError};
-use crate::resolved::STANDARD_PORT;
-use crate::sync::servers::SERVERS_MAX;
 
 /// Default number of servers. With three, one may fail.
 pub const SERVERS_DEFAULT: u8 = 3;

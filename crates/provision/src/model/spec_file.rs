@@ -269,9 +269,9 @@ pub fn print(spec: &Spec, format: Format) -> Result<String, RenderError> {
 #[cfg(test)]
 mod tests {
     use super::{print, read, read_one};
-    use crate::provision::Spec;
-    use crate::provision::draft::Draft;
-    use crate::provision::format::Format;
+    use crate::model::Spec;
+    use crate::model::draft::Draft;
+    use crate::model::format::Format;
 
     #[test]
     fn values_can_be_written_in_every_yaml_style() {

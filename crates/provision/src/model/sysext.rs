@@ -89,7 +89,7 @@ pub fn sysext(spec: &Spec, host: &Host) -> Result<Vec<OutputFile>, RenderError> 
 #[cfg(test)]
 mod tests {
     use super::{Host, sysext};
-    use crate::provision::Spec;
+    use crate::model::Spec;
 
     #[test]
     fn the_image_names_the_system_that_it_is_for() {

@@ -3,9 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+use corediscover_resolver::model::PORTS_SINCE;
+
 use super::binary::BINARY_PATH;
 use super::spec::SpecError;
-use crate::resolved::PORTS_SINCE;
 
 /// First version of systemd that knows all directives of our usual units; the last of them is the group `@system-service` of system
 /// calls. An older one ignores this name but keeps the allow-list, which then refuses almost every call.

@@ -1,5 +1,6 @@
 //! The unit that keeps files from templates up to date. Machines get it only on request: it needs templates.
 
+pub use corediscover_model::installation::TEMPLATES_FOLDER as FOLDER;
 use serde::Serialize;
 
 use super::client_unit::ClientUnit;
@@ -7,7 +8,6 @@ use super::directives::Directives;
 use super::render::{RenderError, render};
 use super::spec::Spec;
 use super::units::{Manager, UnitFile};
-pub use crate::installation::TEMPLATES_FOLDER as FOLDER;
 
 /// The unit's name.
 pub const TEMPLATE: &str = "corediscover-template.service";
@@ -31,8 +31,8 @@ pub fn unit_file(spec: &Spec, manager: Manager) -> Result<UnitFile, RenderError>
 #[cfg(test)]
 mod tests {
     use super::unit_file;
-    use crate::provision::Spec;
-    use crate::provision::units::Manager;
+    use crate::model::Spec;
+    use crate::model::units::Manager;
 
     #[test]
     fn the_unit_asks_the_machines_agent_and_counts_as_started_when_the_files_are_there() {

@@ -52,7 +52,7 @@ fn the_committed_documents_are_what_the_forms_give() {
         for file in files {
             let path = root.join(folder).join(&file.path);
             if std::env::var_os("UPDATE_EXPECT").is_some() {
-                crate::testing::regenerate(&path, &file.text);
+                corediscover_model::testing::regenerate(&path, &file.text);
             }
             let committed = std::fs::read_to_string(&path).unwrap_or_default();
             assert_eq!(committed, file.text, "{} is old: make regenerate", path.display());

@@ -356,9 +356,9 @@ fn install(spec: &Spec, manager: Manager) -> Result<Option<String>, RenderError>
 #[cfg(test)]
 mod tests {
     use super::{Manager, UnitFile, unit_files};
-    use crate::provision::Spec;
-    use crate::provision::etcd::{Etcd, TlsFiles};
-    use crate::provision::spec::{AddressSource, NodeSource};
+    use crate::model::Spec;
+    use crate::model::etcd::{Etcd, TlsFiles};
+    use crate::model::spec::{AddressSource, NodeSource};
 
     fn text(spec: &Spec, manager: Manager, name: &str) -> String {
         let files = unit_files(spec, manager).unwrap();

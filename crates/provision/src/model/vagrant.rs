@@ -6,6 +6,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
+use corediscover_resolver::model::{KEEP_SERVERS, PACKAGES};
 use serde::Serialize;
 
 use super::binary::{Binary, link_line};
@@ -14,7 +15,6 @@ use super::format::OutputFile;
 use super::render::{RenderError, render};
 use super::spec::{SERVERS_DEFAULT, Spec, SpecError};
 use super::units::{INSTALL, Manager, unit_files};
-use crate::resolved::{KEEP_SERVERS, PACKAGES};
 
 /// Address of the first machine: the first one in `VirtualBox`'s default network.
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 28, 128, 3);
@@ -177,8 +177,8 @@ mod tests {
     use std::str::FromStr as _;
 
     use super::{BoxName, MACHINES_MAX, Machines, NETWORK, NETWORK_PREFIX, OwnBox, vagrant, vagrant_with};
-    use crate::provision::Spec;
-    use crate::provision::spec::AddressSource;
+    use crate::model::Spec;
+    use crate::model::spec::AddressSource;
 
     #[test]
     fn machines_without_etcd_join_each_other() {

@@ -238,8 +238,8 @@ fn quoted(word: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::{Process, config, map, quoted};
-    use crate::proxy::tests::{instance, services, settings, tagged};
-    use crate::proxy::{Limits, Settings, Site, groups};
+    use crate::model::tests::{instance, services, settings, tagged};
+    use crate::model::{Limits, Settings, Site, groups};
 
     fn written(settings: &Settings, is_root: bool) -> (String, String) {
         let database = tagged(&["urlprefix-:5432 proto=tcp pxyproto=true", "urlprefix-a.b/x/y strip=/x"]);

@@ -262,8 +262,8 @@ fn grouped(places: BTreeMap<Route, Place>) -> Groups {
 #[cfg(test)]
 mod tests {
     use super::{Kind, Wanted};
-    use crate::proxy::tests::{instance, services, settings, tagged, urls};
-    use crate::proxy::{Instance, Settings, groups};
+    use crate::model::tests::{instance, services, settings, tagged, urls};
+    use crate::model::{Instance, Settings, groups};
 
     #[test]
     fn a_service_is_reached_by_its_name_and_its_port_in_any_domain() {

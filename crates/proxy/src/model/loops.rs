@@ -93,8 +93,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::Listeners;
-    use crate::proxy::tests::{instance, services, settings, tagged};
-    use crate::proxy::{Instance, Settings, groups};
+    use crate::model::tests::{instance, services, settings, tagged};
+    use crate::model::{Instance, Settings, groups};
 
     #[test]
     fn an_instance_at_any_listener_of_the_proxy_is_removed() {

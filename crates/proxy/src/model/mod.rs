@@ -19,16 +19,16 @@ mod tests;
 
 use std::net::{IpAddr, SocketAddr};
 
-pub use config::{Process, config, map};
-pub use groups::{Group, Groups, InstanceId, Kind, Member, Services, Wanted, groups};
-pub use instance::{Instance, instances};
-pub use limits::{LIMIT_KEYS, Limits};
-pub use loops::Listeners;
-pub use runtime::{COMMANDS_MAX, Command, refusal, request};
-pub use site::{Change, Site};
-pub use tags::Wire;
+use corediscover_provision::model::spec::Domain;
 
-use crate::provision::spec::Domain;
+pub use self::config::{Process, config, map};
+pub use self::groups::{Group, Groups, InstanceId, Kind, Member, Services, Wanted, groups};
+pub use self::instance::{Instance, instances};
+pub use self::limits::{LIMIT_KEYS, Limits};
+pub use self::loops::Listeners;
+pub use self::runtime::{COMMANDS_MAX, Command, refusal, request};
+pub use self::site::{Change, Site};
+pub use self::tags::Wire;
 
 /// What the user chose.
 #[derive(Debug, Clone, PartialEq, Eq)]

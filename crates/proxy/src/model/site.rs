@@ -187,8 +187,8 @@ impl Backend {
 #[cfg(test)]
 mod tests {
     use super::{Change, Command, Site};
-    use crate::proxy::tests::{instance, services, settings, tagged};
-    use crate::proxy::{Groups, Instance, groups};
+    use crate::model::tests::{instance, services, settings, tagged};
+    use crate::model::{Groups, Instance, groups};
 
     fn web(instances: Vec<Instance>) -> Groups {
         groups(&services(&[("web", instances)]), &settings()).groups

@@ -1,7 +1,8 @@
 //! What the tags of an instance ask of the proxy: domains as for haproxy-consul, paths and ports as for fabio.
 
+use corediscover_provision::model::spec::Domain;
+
 use super::groups::{Kind, Route};
-use crate::provision::spec::Domain;
 
 /// Instances with this tag are not served.
 pub(super) const HIDDEN: &str = "no-proxy";

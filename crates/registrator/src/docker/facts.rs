@@ -6,10 +6,10 @@ use bollard::models::{
     ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, HealthStatusEnum, ImageInspect,
     NetworkSettings,
 };
+use corediscover_model::registration::facts::HealthStatus;
+use corediscover_model::registration::{Binding, Facts, Health, NetworkMode, Port, State};
 
 use super::CONTAINER_MODE_PREFIX;
-use crate::model::registration::facts::HealthStatus;
-use crate::model::registration::{Binding, Facts, Health, NetworkMode, Port, State};
 
 /// Extracts the facts from Docker's answer.
 pub(super) fn facts_of(container: ContainerInspectResponse) -> Facts {
@@ -118,9 +118,10 @@ fn addresses_of(network: &NetworkSettings) -> BTreeMap<String, String> {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_model::registration::facts::HealthStatus;
+    use corediscover_model::registration::{Binding, Facts, NetworkMode, State};
+
     use super::{ImageInspect, facts_of, is_id_of, names_of};
-    use crate::model::registration::facts::HealthStatus;
-    use crate::model::registration::{Binding, Facts, NetworkMode, State};
 
     fn read(answer: &str) -> Facts {
         facts_of(serde_json::from_slice(answer.as_bytes()).unwrap())
@@ -128,7 +129,7 @@ mod tests {
 
     #[test]
     fn an_answer_of_engine_20_10_is_read() {
-        let facts = read(include_str!("../../../tests/fixtures/docker/inspect-engine-20.10.json"));
+        let facts = read(include_str!("../../../../tests/fixtures/docker/inspect-engine-20.10.json"));
         assert_eq!(
             (&*facts.name, &*facts.image, facts.state),
             ("fixture", "corediscover-test-web:1", State::Running)
@@ -148,7 +149,7 @@ mod tests {
     #[test]
     fn an_answer_of_api_1_52_and_later_has_addresses_only_in_its_networks() {
         let facts =
-            read(include_str!("../../../tests/fixtures/docker/inspect-without-top-level-address.json"));
+            read(include_str!("../../../../tests/fixtures/docker/inspect-without-top-level-address.json"));
         assert_eq!((facts.state, facts.health), (State::Paused, None));
         assert_eq!(facts.network, NetworkMode::Bridge);
         assert_eq!(facts.addresses["bridge"], "172.17.0.2");

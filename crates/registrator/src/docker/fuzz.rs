@@ -1,16 +1,16 @@
-//! For `crate::fuzz`: any bytes as an answer of Docker, and as a unit that offers services.
+//! For `corediscover::fuzz`: any bytes as an answer of Docker, and as a unit that offers services.
 
 use std::hint::black_box;
 
 use bollard::models::{ContainerInspectResponse, EventMessage, ImageInspect, Service};
+use corediscover_model::registration::{Facts, Rules, naming, unit};
 
 use super::facts::{facts_of, names_of};
 use super::stopping::Signals;
 use super::{is_a_change, swarm};
-use crate::model::registration::{Facts, Rules, naming, unit};
 
 /// Reads the bytes as every kind of answer, and derives the services of the container in them.
-pub(crate) fn containers(bytes: &[u8]) {
+pub fn containers(bytes: &[u8]) {
     let mut signals = Signals::default();
     if let Ok(event) = serde_json::from_slice::<EventMessage>(bytes) {
         black_box(is_a_change(event.action.as_deref().unwrap_or_default()));

@@ -4,8 +4,8 @@
 //! unreadable, so that their services are left alone.
 
 mod facts;
-#[cfg(any(test, feature = "fuzz"))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod questions;
 mod stopping;
 mod swarm;
@@ -22,18 +22,18 @@ use bollard::models::{ContainerInspectResponse, EventMessage};
 use bollard::query_parameters::{
     EventsOptionsBuilder, InspectContainerOptions, ListContainersOptionsBuilder,
 };
+use corediscover_host::docker_client;
+use corediscover_host::hint::WithHint as _;
+use corediscover_model::registration::facts::short_id;
+use corediscover_model::registration::{Facts, NetworkMode, State};
 use futures_util::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use self::facts::{facts_of, is_id_of, names_of};
+pub use self::questions::{EngineVersion, a_container, bridge_address, version};
+use self::stopping::Signals;
 use super::engine::{Engine, Identity, Listing};
-use crate::hint::WithHint as _;
-use crate::host::docker_client;
-use crate::model::registration::facts::short_id;
-use crate::model::registration::{Facts, NetworkMode, State};
-use facts::{facts_of, is_id_of, names_of};
-pub use questions::{EngineVersion, a_container, bridge_address, version};
-use stopping::Signals;
 
 /// Default path of the socket in gliderlabs/registrator: `docker run -v /var/run/docker.sock:/tmp/docker.sock`.
 const SOCKET_OF_THE_ORIGINAL: &str = "/tmp/docker.sock";

@@ -4,10 +4,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use anyhow::Context as _;
 use bollard::query_parameters::{InspectContainerOptions, InspectNetworkOptions};
+use corediscover_model::registration::NetworkMode;
 
 use super::facts::facts_of;
 use super::{DockerEngine, open};
-use crate::model::registration::NetworkMode;
 
 /// The engine's versions.
 #[derive(Debug, Clone, PartialEq, Eq)]

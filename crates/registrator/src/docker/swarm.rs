@@ -5,8 +5,7 @@ use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{EndpointPortConfig, EndpointPortConfigPublishModeEnum, Service};
 use bollard::query_parameters::InspectServiceOptions;
-
-use crate::model::registration::{Binding, Facts, Port};
+use corediscover_model::registration::{Binding, Facts, Port};
 
 /// Label of a container with the id of its Swarm service.
 const SERVICE_LABEL: &str = "com.docker.swarm.service.id";

@@ -3,8 +3,9 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use corediscover_model::address::{Facts, is_container_interface};
+
 use super::LINK_ADDRESS;
-use crate::address::{Facts, is_container_interface};
 
 /// Why the resolver must not answer containers on an address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -81,15 +82,16 @@ pub fn check(asked: IpAddr, facts: &Facts) -> Result<(), BridgeError> {
 mod tests {
     use std::net::{IpAddr, Ipv4Addr};
 
+    use corediscover_model::address::{Facts, InterfaceAddress};
+
     use super::{BridgeError, check, highest_hosts};
-    use crate::address::{Facts, InterfaceAddress};
 
     fn facts() -> Facts {
         let entry = |interface: &str, address: &str| InterfaceAddress {
             interface: interface.to_owned(),
             address: address.parse().unwrap(),
             prefix: 24,
-            flags: crate::address::Flags::default(),
+            flags: corediscover_model::address::Flags::default(),
         };
         Facts {
             addresses: vec![

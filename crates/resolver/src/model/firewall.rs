@@ -152,7 +152,7 @@ impl Firewall {
 #[cfg(test)]
 mod tests {
     use super::{BRIDGE_PREFIX, Firewall, IPTABLES, UFW};
-    use crate::resolved::LINK_ADDRESS;
+    use crate::model::LINK_ADDRESS;
 
     /// Output of nft 1.0.6 on a machine with Docker that has its firewall in a separate table.
     const LISTED: &str = r#"{"nftables": [

@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use corediscover_model::health::is_maintenance;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::Value as Json;
@@ -13,7 +14,6 @@ use super::value::records::{
     PEERINGS, SNIPPETS,
 };
 use super::value::{Key, List, Map, Schema, Text, Type, Value};
-use crate::health::is_maintenance;
 
 /// An answer, ready to be used by functions.
 #[derive(Debug, Clone, PartialEq)]

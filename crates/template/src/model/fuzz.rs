@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use corediscover_model::address;
 use jiff::Timestamp;
 
 use super::run::{self, Session};
 use super::{Answer, Body, Facts, Options, Question, Template};
-use crate::address;
 
 /// How many actions a random template may run.
 const ACTIONS: u64 = 500;

@@ -21,14 +21,13 @@ mod value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use corediscover_model::address;
 use jiff::Timestamp;
 
-use crate::address;
-
-pub use answer::{Answer, AnswerError};
-pub use error::{Phase, TemplateError};
-pub use question::{Question, Scope};
-use run::{Session, Source};
+pub use self::answer::{Answer, AnswerError};
+pub use self::error::{Phase, TemplateError};
+pub use self::question::{Question, Scope};
+use self::run::{Session, Source};
 
 /// What is known of the world.
 pub trait Facts {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::watch;
+use corediscover_model::watch;
 
 /// Where the agent looks for the answer. Empty fields were not given: then the agent's own datacenter, namespace and
 /// partition count.

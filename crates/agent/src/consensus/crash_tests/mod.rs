@@ -12,13 +12,13 @@ mod run;
 
 use std::path::Path;
 
+use corediscover_host::disk::Disk as _;
+use corediscover_host::disk::simulated::{Event, SimulatedDisk};
 use histories::panics::first_panic;
 use histories::say;
 
 use self::recovery::{Explored, damage_everything, explore, recover, recover_after_crash};
 use self::run::{Known, LOG, Run, SNAPSHOTS};
-use crate::host::disk::Disk as _;
-use crate::host::disk::simulated::{Event, SimulatedDisk};
 
 /// Seeds that always run. Add the seed of every failure that is found.
 const SEEDS: std::ops::Range<u64> = 1..7;

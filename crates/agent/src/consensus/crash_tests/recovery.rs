@@ -2,16 +2,16 @@
 
 use std::path::Path;
 
+use corediscover_host::disk::Disk as _;
+use corediscover_host::disk::simulated::{SECTOR_BYTES, SimulatedDisk, mix};
 use futures_util::FutureExt as _;
 use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage as _};
 use openraft::type_config::TypeConfigExt as _;
 
 use super::run::{History, Known, LOG, Run, SNAPSHOTS, content_of, settings, store};
-use crate::agent::consensus::log::Log;
-use crate::agent::consensus::types::{Entry, LogId, Proposal, TypeConfig};
-use crate::host::disk::Disk as _;
-use crate::host::disk::simulated::{SECTOR_BYTES, SimulatedDisk, mix};
+use crate::consensus::log::Log;
+use crate::consensus::types::{Entry, LogId, Proposal, TypeConfig};
 
 /// Up to this many unsynced pieces, every subset of them is tried.
 const EXHAUSTIVE_MAX: usize = 8;
@@ -44,7 +44,7 @@ pub(super) fn recover(
     });
     let (snapshot, log) = match opened {
         Ok(opened) => opened,
-        Err(error) => return Ok(Err(crate::hint::report(&error))),
+        Err(error) => return Ok(Err(corediscover_host::hint::report(&error))),
     };
     let found = content_of(&log);
     let saved = known.snapshots_done..=known.snapshots_begun;

@@ -7,15 +7,15 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use corediscover_host::disk::simulated::{SimulatedDisk, mix};
 use futures_util::FutureExt as _;
 use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogReader as _, RaftLogStorage as _};
 use openraft::type_config::TypeConfigExt as _;
 
-use crate::agent::consensus::log::{Log, LogSettings, Pump};
-use crate::agent::consensus::snapshot::SnapshotStore;
-use crate::agent::consensus::types::{Entry, LogId, Proposal, SnapshotMeta, TypeConfig, Vote};
-use crate::host::disk::simulated::{SimulatedDisk, mix};
+use crate::consensus::log::{Log, LogSettings, Pump};
+use crate::consensus::snapshot::SnapshotStore;
+use crate::consensus::types::{Entry, LogId, Proposal, SnapshotMeta, TypeConfig, Vote};
 
 /// Bytes of the first segment.
 const SEGMENT_BYTES: u64 = 4096;

@@ -8,14 +8,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use corediscover_host::disk::{is_full, may_fit};
+
 use super::LogSettings;
 use super::queue::Job;
 use super::record::{self, ALIGNMENT, Marks, Record};
 use super::recovery::Recovered;
 use super::room::{self, Room, Space};
 use super::segment::{self, SECTOR_BYTES, Segment};
-use crate::agent::consensus::types::LogId;
-use crate::host::disk::{is_full, may_fit};
+use crate::consensus::types::LogId;
 
 /// A segment that is no longer written.
 #[derive(Debug)]

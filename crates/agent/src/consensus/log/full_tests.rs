@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::time::Duration;
 
+use corediscover_host::disk::Disk as _;
+use corediscover_host::disk::simulated::{Faults, SimulatedDisk};
 use openraft::storage::{IOFlushed, RaftLogReader as _, RaftLogStorage as _, RaftLogStorageExt as _};
 use tokio::task::JoinSet;
 
 use super::tests::{FOLDER, SMALL, entries, entry, log_id, on};
 use super::{Log, Room};
-use crate::agent::consensus::types::Vote;
-use crate::host::disk::Disk as _;
-use crate::host::disk::simulated::{Faults, SimulatedDisk};
+use crate::consensus::types::Vote;
 
 /// A log on a simulated disk, written by a task.
 fn simulated(disk: &SimulatedDisk) -> (Log, JoinSet<()>) {

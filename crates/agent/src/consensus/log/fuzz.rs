@@ -1,4 +1,6 @@
-//! Fuzz target for `crate::fuzz`: any bytes as a segment of the log.
+//! Fuzz target for `corediscover::fuzz`: any bytes as a segment of the log.
+
+#![allow(clippy::unwrap_used, reason = "only tests run this code")]
 
 use super::record::{FRAME_HEADER_BYTES, begin_frame, decode, encode, finish_frame};
 use super::recovery::Content;
@@ -8,7 +10,7 @@ const SALT: u64 = 7;
 
 /// Reads the bytes as a segment, and as the records of a frame with a correct checksum. Decoded records must not change
 /// when they are encoded again.
-pub(crate) fn segment(bytes: &[u8]) {
+pub fn segment(bytes: &[u8]) {
     read(bytes);
     let mut framed = Vec::new();
     begin_frame(&mut framed);
@@ -43,12 +45,12 @@ fn read(segment: &[u8]) {
 }
 
 /// Encoded records, and a segment that contains them.
-#[cfg(test)]
-pub(crate) fn seeds() -> Vec<Vec<u8>> {
-    use super::record::{Marks, Record};
-    use crate::agent::consensus::types::{Entry, LogId, Proposal, Vote};
+pub fn seeds() -> Vec<Vec<u8>> {
     use openraft::EntryPayload;
     use openraft::impls::leader_id_std::LeaderId;
+
+    use super::record::{Marks, Record};
+    use crate::consensus::types::{Entry, LogId, Proposal, Vote};
 
     let at = |index| LogId::new_term_index(1, index);
     let vote = Vote { leader_id: LeaderId { term: 1, voted_for: 2 }, committed: true };

@@ -7,7 +7,7 @@
 mod files;
 #[cfg(test)]
 mod full_tests;
-#[cfg(any(test, feature = "fuzz"))]
+#[cfg(any(test, feature = "testing"))]
 pub(super) mod fuzz;
 mod queue;
 mod record;
@@ -25,6 +25,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use corediscover_host::disk::Disk;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::RwLock;
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -37,7 +38,6 @@ pub(super) use self::room::{Room, Space};
 pub(super) use self::writer::Pump;
 use self::writer::Writer;
 use super::types::{Entry, LogId, TypeConfig, Vote};
-use crate::host::disk::Disk;
 
 /// Size of the first segment in bytes. Small, so that a cluster that stores little uses little disk.
 pub(super) const SEGMENT_BYTES_FIRST: u64 = 8 << 20;

@@ -10,7 +10,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot, watch};
 
 use super::room::Space;
-use crate::agent::consensus::types::{Entry, LogId, TypeConfig, Vote};
+use crate::consensus::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Bytes after which a group commit takes no further jobs. Writing 1 MiB takes about a millisecond, and no job should
 /// wait much longer than one such write.

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::impls::leader_id_std::LeaderId;
 
-use crate::agent::consensus::types::{Entry, LogId, Proposal, Vote};
-use crate::agent::rpc::decode as decode_value;
+use crate::consensus::types::{Entry, LogId, Proposal, Vote};
+use crate::rpc::decode as decode_value;
 
 /// Frames begin at multiples of this many bytes, which shortens the search for an intact frame after a broken one.
 pub(super) const ALIGNMENT: usize = 8;

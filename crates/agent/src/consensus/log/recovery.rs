@@ -7,14 +7,14 @@ use std::collections::VecDeque;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use corediscover_host::disk::Disk;
+use corediscover_host::hint::WithHint as _;
 
 use super::files::Closed;
 use super::record::{Marks, Record, decode};
 use super::segment::{self, Segment};
 use super::weight;
-use crate::agent::consensus::types::{Entry, LogId};
-use crate::hint::WithHint as _;
-use crate::host::disk::Disk;
+use crate::consensus::types::{Entry, LogId};
 
 const ADVICE: &str = "if other servers live, stop this one, move its data directory away and let it join again as a new machine; never delete single files";
 

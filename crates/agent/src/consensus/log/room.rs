@@ -12,7 +12,7 @@ const RESERVE_PART: u64 = 4;
 
 /// How much can still be written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::agent::consensus) enum Room {
+pub(in crate::consensus) enum Room {
     /// The next segment exists, or is not needed yet.
     #[default]
     Enough,
@@ -26,10 +26,10 @@ pub(in crate::agent::consensus) enum Room {
 
 /// [`Room`] with the reason.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::agent::consensus) struct Space {
-    pub(in crate::agent::consensus) room: Room,
+pub(in crate::consensus) struct Space {
+    pub(in crate::consensus) room: Room,
     /// The error of the disk, when there is not enough space.
-    pub(in crate::agent::consensus) why: Option<Arc<str>>,
+    pub(in crate::consensus) why: Option<Arc<str>>,
 }
 
 /// The room in a segment of `capacity` bytes that is written up to `offset`. `next`: whether another segment can follow.

@@ -7,11 +7,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use corediscover_host::disk::{Disk, DiskFile};
+use corediscover_host::files::MODE_PRIVATE;
+use corediscover_host::hint::WithHint as _;
 
 use super::record::{ALIGNMENT, Frame, frame_at};
-use crate::hint::WithHint as _;
-use crate::host::disk::{Disk, DiskFile};
-use crate::host::files::MODE_PRIVATE;
 
 /// First bytes of every segment.
 const MAGIC: [u8; 8] = *b"CDRAFTLG";
@@ -133,7 +133,7 @@ pub(super) fn open(disk: &dyn Disk, folder: &Path, sequence: u64) -> anyhow::Res
     let checked = crc32fast::hash(&bytes[..60]).to_le_bytes() == bytes[60..HEADER_BYTES];
     if checked && version != FORMAT_VERSION {
         return Err(anyhow::anyhow!("{shown} has log format {version}; this program reads {FORMAT_VERSION}"))
-            .hint(crate::host::files::ADVICE_NEWER);
+            .hint(corediscover_host::files::ADVICE_NEWER);
     }
     let salt = number(24);
     ensure!(

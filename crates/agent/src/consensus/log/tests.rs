@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_host::disk::simulated::SimulatedDisk;
+use corediscover_host::disk::{Disk as _, HostDisk};
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use openraft::storage::{IOFlushed, RaftLogReader as _, RaftLogStorage as _, RaftLogStorageExt as _};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, StorageError};
@@ -13,14 +16,11 @@ use proptest::prelude::*;
 use super::record::{ALIGNMENT, FRAME_HEADER_BYTES};
 use super::segment::{HEADER_BYTES, SECTOR_BYTES, path_of};
 use super::{Log, LogSettings};
-use crate::agent::consensus::feed::Feed;
-use crate::agent::consensus::snapshot::SnapshotStore;
-use crate::agent::consensus::state_machine::StateMachine;
-use crate::agent::consensus::types::{Entry, LogId, Proposal, TypeConfig, Vote};
-use crate::agent::handle::Replica;
-use crate::host::disk::simulated::SimulatedDisk;
-use crate::host::disk::{Disk as _, HostDisk};
-use crate::host::files::{MODE_PRIVATE, write_atomic};
+use crate::consensus::feed::Feed;
+use crate::consensus::snapshot::SnapshotStore;
+use crate::consensus::state_machine::StateMachine;
+use crate::consensus::types::{Entry, LogId, Proposal, TypeConfig, Vote};
+use crate::handle::Replica;
 
 pub(super) const SMALL: u64 = 4096;
 
@@ -188,7 +188,7 @@ async fn damage_before_the_last_frame_is_refused_with_the_file_and_the_offset() 
             (None, false) => assert_eq!(entries(&opened.unwrap()).await.len(), 5, "padding means nothing"),
             (hit, _) => {
                 let Err(error) = opened else { panic!("damage at {at} went unnoticed") };
-                let report = crate::hint::report(&error);
+                let report = corediscover_host::hint::report(&error);
                 assert!(report.contains(&path.display().to_string()), "{report}");
                 if let Some(hit) = hit {
                     assert!(report.contains(&format!("offset {}", frames[hit].0)), "{report}");

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use corediscover_host::disk::is_full;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -16,8 +17,7 @@ use tokio::time::Instant;
 use super::files::Files;
 use super::queue::{Failure, Job, Queue, Wake};
 use super::room::{Room, Space};
-use crate::agent::consensus::types::LogId;
-use crate::host::disk::is_full;
+use crate::consensus::types::LogId;
 
 /// How long a committed position may wait for another write that it can share, and how long the last frame may be
 /// without a seal.
@@ -127,17 +127,17 @@ impl Drop for Writer {
 
 /// The writer as a task of a simulation.
 #[cfg(test)]
-pub(in crate::agent::consensus) struct Pump(Core, tokio_util::sync::CancellationToken);
+pub(in crate::consensus) struct Pump(Core, tokio_util::sync::CancellationToken);
 
 #[cfg(test)]
 impl Pump {
     /// Runs one round; returns whether another may have work now. `idle`: no job came for a while.
-    pub(in crate::agent::consensus) fn step(&mut self, idle: bool) -> bool {
+    pub(in crate::consensus) fn step(&mut self, idle: bool) -> bool {
         self.0.round(if idle { Wake::Pause } else { Wake::Work }) == Then::Again
     }
 
     /// Writes until the log is closed; each write takes as long as `delay` says.
-    pub(in crate::agent::consensus) async fn run(mut self, mut delay: impl FnMut() -> Duration) {
+    pub(in crate::consensus) async fn run(mut self, mut delay: impl FnMut() -> Duration) {
         let mut wake = Wake::Work;
         loop {
             wake = match self.0.round(wake) {

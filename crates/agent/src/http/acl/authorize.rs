@@ -1,17 +1,18 @@
 //! `/v1/internal/acl/authorize`: what the token of the request may do.
 
+use corediscover_model::api::acl::decode_questions;
+
 use super::decoded;
-use crate::agent::http::Api;
-use crate::agent::http::error::HttpError;
-use crate::agent::http::request::Request;
-use crate::agent::http::response::Answer;
-use crate::model::api::acl::decode_questions;
+use crate::http::Api;
+use crate::http::error::HttpError;
+use crate::http::request::Request;
+use crate::http::response::Answer;
 
 /// Most questions in one request (Consul's).
 const QUESTIONS_MAX: usize = 64;
 
 /// Everybody may ask: an attempt would tell him the same.
-pub(in crate::agent::http) fn authorize(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) fn authorize(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let questions = decoded(request, "Failed to decode request body", decode_questions)?;
     if questions.len() > QUESTIONS_MAX {

@@ -3,29 +3,29 @@
 
 use std::path::PathBuf;
 
+use corediscover_host::hint::HINT_PREFIX;
+use corediscover_model::acl::Secret;
+use corediscover_model::api::acl::{ReplicationRow, TokenRow, bootstrap_secret};
+use corediscover_model::api::fields::DecodeError;
+use corediscover_model::catalog::tables::acl::{AclError, AclQuery, AclRow, AclTokenCommand};
+use corediscover_model::catalog::{CatalogError, TableCommand};
+use corediscover_model::names::is_uuid;
+use corediscover_model::sync::management_token;
 use hyper::StatusCode;
 
 use super::{decoded, new_id, now, read, write};
-use crate::agent::acl::Denied;
-use crate::agent::handle::ProposeError;
-use crate::agent::http::Api;
-use crate::agent::http::error::HttpError;
-use crate::agent::http::request::Request;
-use crate::agent::http::response::{Answer, ReadMeta};
-use crate::hint::HINT_PREFIX;
-use crate::model::acl::Secret;
-use crate::model::api::acl::{ReplicationRow, TokenRow, bootstrap_secret};
-use crate::model::api::fields::DecodeError;
-use crate::model::catalog::tables::acl::{AclError, AclQuery, AclRow, AclTokenCommand};
-use crate::model::catalog::{CatalogError, TableCommand};
-use crate::model::names::is_uuid;
-use crate::model::sync::management_token;
+use crate::acl::Denied;
+use crate::handle::ProposeError;
+use crate::http::Api;
+use crate::http::error::HttpError;
+use crate::http::request::Request;
+use crate::http::response::{Answer, ReadMeta};
 
 /// File in the data directory by which an operator confirms that there is to be another first token.
 const RESET_FILE: &str = "acl-bootstrap-reset";
 
 /// Creates the first management token. Whoever comes first may do it.
-pub(in crate::agent::http) async fn bootstrap(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn bootstrap(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let wanted = if request.body.is_empty() {
         Secret::default()
@@ -77,17 +77,17 @@ async fn reset_index(path: Option<PathBuf>) -> Option<u64> {
     tokio::fs::read_to_string(path?).await.ok()?.trim().parse().ok()
 }
 
-pub(in crate::agent::http) fn replication(_api: &Api, _request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) fn replication(_api: &Api, _request: &Request) -> Result<Answer, HttpError> {
     Answer::value(&ReplicationRow::default())
 }
 
 /// The list of auth methods, or of their binding rules: always empty.
-pub(in crate::agent::http) async fn nothing(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn nothing(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let (_, meta) = read(api, request, AclQuery::RoleNamed { name: String::new() }).await?;
     Ok(Answer::json("[]").meta(ReadMeta { index: 1, ..meta }))
 }
 
-pub(in crate::agent::http) fn login(_api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) fn login(_api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let method = decoded(request, "Failed to decode request body", |body| {
         Ok::<_, DecodeError>(body["AuthMethod"].as_str().unwrap_or_default().to_owned())
     })?;
@@ -95,7 +95,7 @@ pub(in crate::agent::http) fn login(_api: &Api, request: &Request) -> Result<Ans
     Ok(Answer::text(StatusCode::FORBIDDEN, text))
 }
 
-pub(in crate::agent::http) fn logout(_api: &Api, request: &Request) -> Answer {
+pub(in crate::http) fn logout(_api: &Api, request: &Request) -> Answer {
     if request.caller.secret().is_empty() {
         return Answer::text(StatusCode::UNAUTHORIZED, "Supplied token does not exist");
     }

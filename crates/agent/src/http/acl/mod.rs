@@ -10,6 +10,12 @@ mod rules;
 mod templates;
 mod tokens;
 
+use corediscover_host::platform::{HostPlatform, Platform as _};
+use corediscover_model::api::fields::DecodeError;
+use corediscover_model::api::syntax;
+use corediscover_model::catalog::tables::acl::{AclError, AclQuery, AclRow};
+use corediscover_model::catalog::{CatalogError, Command, Reply, ServerQuery, TableCommand};
+use corediscover_model::names::uuid_text;
 use hyper::StatusCode;
 use serde_json::Value;
 
@@ -28,14 +34,8 @@ use super::Api;
 use super::error::HttpError;
 use super::request::Request;
 use super::response::{Answer, ReadMeta};
-use crate::agent::acl::Denied;
-use crate::agent::handle::{Blocking, ProposeError, ServerRead};
-use crate::host::platform::{HostPlatform, Platform as _};
-use crate::model::api::fields::DecodeError;
-use crate::model::api::syntax;
-use crate::model::catalog::tables::acl::{AclError, AclQuery, AclRow};
-use crate::model::catalog::{CatalogError, Command, Reply, ServerQuery, TableCommand};
-use crate::model::names::uuid_text;
+use crate::acl::Denied;
+use crate::handle::{Blocking, ProposeError, ServerRead};
 
 /// Reads rows with the options of the request.
 async fn read(api: &Api, request: &Request, query: AclQuery) -> Result<(Vec<AclRow>, ReadMeta), HttpError> {

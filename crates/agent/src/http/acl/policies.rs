@@ -1,31 +1,29 @@
 //! `/v1/acl/policy`.
 
+use corediscover_model::api::acl::{PolicyRow, PolicyStub, check_id, check_policy, decode_policy};
+use corediscover_model::catalog::TableCommand;
+use corediscover_model::catalog::tables::acl::{AclPolicyCommand, AclQuery, AclRow, Policy};
+
 use super::{decoded, missing, new_id, read, remove, same_id, write};
-use crate::agent::http::Api;
-use crate::agent::http::error::HttpError;
-use crate::agent::http::request::Request;
-use crate::agent::http::response::Answer;
-use crate::model::api::acl::{PolicyRow, PolicyStub, check_id, check_policy, decode_policy};
-use crate::model::catalog::TableCommand;
-use crate::model::catalog::tables::acl::{AclPolicyCommand, AclQuery, AclRow, Policy};
+use crate::http::Api;
+use crate::http::error::HttpError;
+use crate::http::request::Request;
+use crate::http::response::Answer;
 
 const NOT_DECODED: &str = "Policy decoding failed";
 
-pub(in crate::agent::http) async fn policies(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn policies(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let (rows, meta) = read(api, request, AclQuery::Policies).await?;
     Ok(Answer::value(&rows.iter().filter_map(found).map(PolicyStub::from).collect::<Vec<_>>())?.meta(meta))
 }
 
-pub(in crate::agent::http) async fn policy(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn policy(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let id = request.name("Missing policy ID")?;
     check_id(id).map_err(|error| HttpError::Internal(format!("failed acl policy lookup: {error}")))?;
     one(api, request, AclQuery::Policy { id: id.to_owned() }).await
 }
 
-pub(in crate::agent::http) async fn policy_by_name(
-    api: &Api,
-    request: &Request,
-) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn policy_by_name(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let name = request.name("Missing policy Name")?.to_owned();
     one(api, request, AclQuery::PolicyNamed { name }).await
 }
@@ -42,7 +40,7 @@ fn found(row: &AclRow) -> Option<&Policy> {
     if let AclRow::Policy(policy) = row { Some(policy) } else { None }
 }
 
-pub(in crate::agent::http) async fn create_policy(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn create_policy(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let policy = decoded(request, NOT_DECODED, decode_policy)?;
     if !policy.id.is_empty() {
@@ -52,7 +50,7 @@ pub(in crate::agent::http) async fn create_policy(api: &Api, request: &Request) 
     set(api, policy, AclPolicyCommand::Create).await
 }
 
-pub(in crate::agent::http) async fn update_policy(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn update_policy(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let policy = decoded(request, NOT_DECODED, decode_policy)?;
     let policy = Policy { id: same_id(request, &policy.id, "Policy")?, ..policy };
@@ -69,7 +67,7 @@ async fn set(
     Answer::value(&found(&written).map(PolicyRow::from))
 }
 
-pub(in crate::agent::http) async fn delete_policy(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn delete_policy(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = request.name("Missing policy ID")?.to_owned();
     remove(api, TableCommand::AclPolicies(AclPolicyCommand::Delete { id })).await

@@ -1,18 +1,19 @@
 //! `/v1/acl/role`.
 
+use corediscover_model::api::acl::{RoleRow, check_id, check_role, decode_role};
+use corediscover_model::catalog::TableCommand;
+use corediscover_model::catalog::tables::acl::{AclQuery, AclRoleCommand, AclRow, Role};
+
 use super::{decoded, missing, new_id, read, remove, same_id, write};
-use crate::agent::http::Api;
-use crate::agent::http::error::HttpError;
-use crate::agent::http::request::Request;
-use crate::agent::http::response::Answer;
-use crate::model::api::acl::{RoleRow, check_id, check_role, decode_role};
-use crate::model::catalog::TableCommand;
-use crate::model::catalog::tables::acl::{AclQuery, AclRoleCommand, AclRow, Role};
+use crate::http::Api;
+use crate::http::error::HttpError;
+use crate::http::request::Request;
+use crate::http::response::Answer;
 
 const NOT_DECODED: &str = "Role decoding failed";
 
 /// `?policy=ID` shows only those with this policy.
-pub(in crate::agent::http) async fn roles(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn roles(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let policy = request.query.text("policy");
     let (rows, meta) = read(api, request, AclQuery::Roles).await?;
     let fits = |role: &&Role| policy.is_empty() || role.grants.policies.iter().any(|link| link.id == policy);
@@ -20,13 +21,13 @@ pub(in crate::agent::http) async fn roles(api: &Api, request: &Request) -> Resul
     Ok(Answer::value(&fitting.map(RoleRow::from).collect::<Vec<_>>())?.meta(meta))
 }
 
-pub(in crate::agent::http) async fn role(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn role(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let id = request.name("Missing role ID")?;
     check_id(id).map_err(|error| HttpError::Internal(format!("failed acl role lookup: {error}")))?;
     one(api, request, AclQuery::Role { id: id.to_owned() }).await
 }
 
-pub(in crate::agent::http) async fn role_by_name(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn role_by_name(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let name = request.name("Missing role Name")?.to_owned();
     one(api, request, AclQuery::RoleNamed { name }).await
 }
@@ -43,7 +44,7 @@ fn found(row: &AclRow) -> Option<&Role> {
     if let AclRow::Role(role) = row { Some(role) } else { None }
 }
 
-pub(in crate::agent::http) async fn create_role(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn create_role(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let role = decoded(request, NOT_DECODED, decode_role)?;
     if !role.id.is_empty() {
@@ -52,7 +53,7 @@ pub(in crate::agent::http) async fn create_role(api: &Api, request: &Request) ->
     set(api, Role { id: new_id(), ..role }, AclRoleCommand::Create).await
 }
 
-pub(in crate::agent::http) async fn update_role(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn update_role(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let role = decoded(request, NOT_DECODED, decode_role)?;
     let role = Role { id: same_id(request, &role.id, "Role")?, ..role };
@@ -69,7 +70,7 @@ async fn set(
     Answer::value(&found(&written).map(RoleRow::from))
 }
 
-pub(in crate::agent::http) async fn delete_role(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn delete_role(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = request.name("Missing role ID")?.to_owned();
     remove(api, TableCommand::AclRoles(AclRoleCommand::Delete { id })).await

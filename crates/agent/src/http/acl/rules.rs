@@ -1,15 +1,15 @@
 //! `/v1/acl/rules/translate`: rules of Consul 0.6 to 1.3 as later ones.
 
+use corediscover_model::acl::rules::translate;
 use hyper::StatusCode;
 
 use super::tokens::{unknown, with_id};
-use crate::agent::http::Api;
-use crate::agent::http::error::HttpError;
-use crate::agent::http::request::Request;
-use crate::agent::http::response::Answer;
-use crate::model::acl::rules::translate;
+use crate::http::Api;
+use crate::http::error::HttpError;
+use crate::http::request::Request;
+use crate::http::response::Answer;
 
-pub(in crate::agent::http) fn translate_rules(_api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) fn translate_rules(_api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let rules = std::str::from_utf8(&request.body)
         .map_err(|error| HttpError::Invalid(format!("The rules are not UTF-8: {error}")))?;
     let translated = translate(rules).map_err(|error| HttpError::Invalid(error.to_string()))?;
@@ -17,10 +17,7 @@ pub(in crate::agent::http) fn translate_rules(_api: &Api, request: &Request) -> 
 }
 
 /// Translates the rules that a token itself has, as before Consul 1.4. No token has any here.
-pub(in crate::agent::http) async fn translate_token(
-    api: &Api,
-    request: &Request,
-) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn translate_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let (rows, meta) = with_id(api, request).await?;
     if rows.is_empty() {
         return Ok(unknown(meta));

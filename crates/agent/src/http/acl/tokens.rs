@@ -1,25 +1,25 @@
 //! `/v1/acl/token`.
 
+use corediscover_model::acl::{Access, Resource};
+use corediscover_model::api::acl::{TokenRow, changed_token, check_id, decode_token, new_token};
+use corediscover_model::catalog::tables::acl::{AclQuery, AclRow, AclTokenCommand, Token};
+use corediscover_model::catalog::{ServerQuery, TableCommand};
+use corediscover_model::names::is_uuid;
 use hyper::StatusCode;
 
 use super::{decoded, new_id, now, read, remove, same_id, write};
-use crate::agent::acl::Denied;
-use crate::agent::handle::{ReadMode, ServerRead};
-use crate::agent::http::Api;
-use crate::agent::http::error::HttpError;
-use crate::agent::http::request::Request;
-use crate::agent::http::response::{Answer, ReadMeta};
-use crate::model::acl::{Access, Resource};
-use crate::model::api::acl::{TokenRow, changed_token, check_id, decode_token, new_token};
-use crate::model::catalog::tables::acl::{AclQuery, AclRow, AclTokenCommand, Token};
-use crate::model::catalog::{ServerQuery, TableCommand};
-use crate::model::names::is_uuid;
+use crate::acl::Denied;
+use crate::handle::{ReadMode, ServerRead};
+use crate::http::Api;
+use crate::http::error::HttpError;
+use crate::http::request::Request;
+use crate::http::response::{Answer, ReadMeta};
 
 const NOT_DECODED: &str = "Token decoding failed";
 const NO_ID: &str = "Missing token ID";
 
 /// `?policy=`, `?role=` and `?servicename=` show only those that have one.
-pub(in crate::agent::http) async fn tokens(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn tokens(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let (rows, meta) = read(api, request, AclQuery::Tokens { now: now() }).await?;
     let given = |name: &str| Some(request.query.text(name)).filter(|text| !text.is_empty());
     let (policy, role, service) = (given("policy"), given("role"), given("servicename"));
@@ -36,7 +36,7 @@ pub(in crate::agent::http) async fn tokens(api: &Api, request: &Request) -> Resu
     Ok(Answer::value(&shown.collect::<Vec<_>>())?.meta(meta))
 }
 
-pub(in crate::agent::http) async fn token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let (rows, meta) = with_id(api, request).await?;
     match rows.iter().find_map(found) {
         Some(token) => Ok(Answer::value(&TokenRow::new(token, sees_secrets(request)))?.meta(meta)),
@@ -53,7 +53,7 @@ pub(super) async fn with_id(api: &Api, request: &Request) -> Result<(Vec<AclRow>
 }
 
 /// The token of the request. Without one there is none, though the anonymous token counts for it.
-pub(in crate::agent::http) async fn own_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn own_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let secret = request.caller.secret();
     let query = AclQuery::TokenWithSecret { secret: secret.hash(), now: now() };
     let (rows, meta) = read(api, request, query).await?;
@@ -77,7 +77,7 @@ fn sees_secrets(request: &Request) -> bool {
     request.caller.allows(Resource::Acl, Access::Write)
 }
 
-pub(in crate::agent::http) async fn create_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn create_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let given = decoded(request, NOT_DECODED, decode_token)?;
     let mut token = new_token(given, now()).map_err(HttpError::Internal)?;
@@ -90,7 +90,7 @@ pub(in crate::agent::http) async fn create_token(api: &Api, request: &Request) -
     set(api, AclTokenCommand::Create(Box::new(token))).await
 }
 
-pub(in crate::agent::http) async fn update_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn update_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let mut given = decoded(request, NOT_DECODED, decode_token)?;
     given.token.accessor_id = same_id(request, &given.token.accessor_id, "Token Accessor")?;
@@ -98,7 +98,7 @@ pub(in crate::agent::http) async fn update_token(api: &Api, request: &Request) -
     set(api, AclTokenCommand::Update(Box::new(token))).await
 }
 
-pub(in crate::agent::http) async fn clone_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn clone_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let given = decoded(request, NOT_DECODED, decode_token)?;
     let token = Token {
@@ -116,7 +116,7 @@ async fn set(api: &Api, command: AclTokenCommand) -> Result<Answer, HttpError> {
     Answer::value(&found(&written).map(|token| TokenRow::new(token, true)))
 }
 
-pub(in crate::agent::http) async fn delete_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn delete_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let accessor_id = request.name(NO_ID)?.to_owned();
     if !is_uuid(&accessor_id) {

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use corediscover_model::acl::{self, ANONYMOUS, DefaultPolicy, Secret};
+use corediscover_model::catalog::Command;
+use corediscover_model::protocol;
+use corediscover_model::sync::plan_acl;
 use serde_json::{Value, json};
 
 use super::{Settings, Subject};
-use crate::model::acl::{self, ANONYMOUS, DefaultPolicy, Secret};
-use crate::model::catalog::Command;
-use crate::model::protocol;
-use crate::model::sync::plan_acl;
 
 /// The secret of a management token.
 const MANAGEMENT: &str = "99999999-9999-4999-8999-999999999999";
@@ -40,10 +40,10 @@ async fn an_operator_confirms_in_a_file_that_there_is_to_be_another_first_token(
     let over = format!("Permission denied: ACL bootstrap no longer allowed (reset index: {index})");
     subject.expect_put("/v1/acl/bootstrap", "", 403, &over).await;
     let file = folder.path().join("acl-bootstrap-reset");
-    crate::host::files::write_atomic(&file, b"reset\n", 0o600).unwrap();
+    corediscover_host::files::write_atomic(&file, b"reset\n", 0o600).unwrap();
     let refused = subject.put("/v1/acl/bootstrap", "").await;
     assert!(refused.text().starts_with(&format!("{over}\nhint: write that index")), "{}", refused.text());
-    crate::host::files::write_atomic(&file, format!("{index}\n").as_bytes(), 0o600).unwrap();
+    corediscover_host::files::write_atomic(&file, format!("{index}\n").as_bytes(), 0o600).unwrap();
     let second = subject.put("/v1/acl/bootstrap", "").await.json();
     assert!(!file.exists(), "it confirms one index once");
     let path = format!("/v1/acl/tokens?token={}", second["SecretID"].as_str().unwrap());

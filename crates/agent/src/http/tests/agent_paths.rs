@@ -1,12 +1,12 @@
 //! `/v1/agent`.
 
-use crate::agent::handle::Local as _;
-use crate::agent::rpc::encode;
-use crate::client::escape;
-use crate::model::catalog::tables::coordinates::vivaldi::Coordinate;
-use crate::model::membership::{Member, MemberStatus, Note};
+use corediscover_client::escape;
+use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
+use corediscover_model::membership::{Member, MemberStatus, Note};
 
 use super::{Settings, Subject};
+use crate::handle::Local as _;
+use crate::rpc::encode;
 
 #[tokio::test]
 async fn a_service_is_registered_shown_and_removed() {
@@ -218,7 +218,7 @@ async fn members_are_listed_joined_and_removed() {
     let keys: Vec<_> = myself.as_object().unwrap().keys().map(String::as_str).collect();
     assert_eq!(keys, ["Config", "Coord", "DebugConfig", "Member", "Meta", "Stats", "xDS"]);
     assert_eq!(myself["Config"]["Datacenter"], "dc1");
-    assert_eq!(myself["Config"]["Version"], crate::model::version::CONSUL_VERSION);
+    assert_eq!(myself["Config"]["Version"], corediscover_model::version::CONSUL_VERSION);
     assert_eq!(myself["Meta"]["consul-network-segment"], "");
     assert_eq!(myself["Member"]["Name"], "n1");
     assert_eq!(myself["Stats"]["raft"]["state"], "Leader");

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Settings, Subject};
-use crate::agent::http::{Limits, Waits};
+use crate::http::{Limits, Waits};
 
 /// Longer than any test may take; a query that waits so long was not woken.
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -103,12 +103,12 @@ async fn a_leader_lost_during_the_wait_is_an_error() {
     let writing = async {
         until("the query waits", || subject.replica.watched_topics() > 0).await;
         subject.consensus.has_leader.store(false, Ordering::Relaxed);
-        let command = crate::model::catalog::Registration {
-            node: crate::model::catalog::NodeRegistration { node: "n1".into(), ..Default::default() },
+        let command = corediscover_model::catalog::Registration {
+            node: corediscover_model::catalog::NodeRegistration { node: "n1".into(), ..Default::default() },
             ..Default::default()
         };
-        subject.consensus.apply(&crate::model::catalog::Command::KvReap { before: 0 }).unwrap();
-        subject.consensus.apply(&crate::model::catalog::Command::Register(command.into())).unwrap();
+        subject.consensus.apply(&corediscover_model::catalog::Command::KvReap { before: 0 }).unwrap();
+        subject.consensus.apply(&corediscover_model::catalog::Command::Register(command.into())).unwrap();
     };
     let (reply, ()) = tokio::join!(reading, writing);
     assert_eq!((reply.status, reply.text()), (500, "No cluster leader"));

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::Subject;
-use crate::agent::http::{Access, ResponseHeaders, Settings};
-use crate::agent::telemetry;
+use crate::http::{Access, ResponseHeaders, Settings};
+use crate::telemetry;
 
 #[tokio::test]
 async fn configuration_entries_are_stored_listed_compared_and_deleted() {

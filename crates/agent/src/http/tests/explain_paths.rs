@@ -2,13 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
+use corediscover_model::acl::{self, DefaultPolicy, Secret};
+use corediscover_model::catalog::Command;
+use corediscover_model::protocol;
+use corediscover_model::sync::plan_acl;
 use serde_json::{Value, json};
 
 use super::{Settings, Subject};
-use crate::model::acl::{self, DefaultPolicy, Secret};
-use crate::model::catalog::Command;
-use crate::model::protocol;
-use crate::model::sync::plan_acl;
 
 async fn explained(subject: &Subject, path: &str) -> Value {
     let reply = subject.get(path).await;

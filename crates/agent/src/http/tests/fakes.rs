@@ -6,22 +6,22 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use corediscover_model::catalog::tables::sessions::Sessions;
+use corediscover_model::catalog::{
+    Catalog, Changes, Check, Command, Reply, ServerAnswer, ServersCommand, Service, Status,
+};
+use corediscover_model::membership::{Member, MemberList, OtherCluster, UserEvent};
+use corediscover_model::names::ClusterId;
+use corediscover_model::sync::servers::{Mode, Report, ServerReport};
+use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::agent::handle::{
+use crate::handle::{
     Consensus, ConsensusState, ConsensusStatus, Freshness, JoinReport, Local, LocalError, Maintenance,
     Members, NoLeader, NoSuchMember, Order, OrderError, OrderReply, Peer, ProposeError, ReadError, ReadMode,
     Replica, RoundTrips, ServerRead, Topic, UserEvents, Which, blocking,
 };
-use crate::model::catalog::tables::sessions::Sessions;
-use crate::model::catalog::{
-    Catalog, Changes, Check, Command, Reply, ServerAnswer, ServersCommand, Service, Status,
-};
-use crate::model::membership::{Member, MemberList, OtherCluster, UserEvent};
-use crate::model::names::ClusterId;
-use crate::model::sync::servers::{Mode, Report, ServerReport};
-use crate::model::sync::{CheckRegistration, ServiceRegistration};
 
 /// A cluster of one server that commits at once.
 pub(super) struct FakeConsensus {

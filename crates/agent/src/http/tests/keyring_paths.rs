@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use corediscover_model::key_ring::{ClusterKey, KeyRing, PlainText};
+use corediscover_model::membership::{Member, MemberStatus, ROLE_SERVER, TAG_KEYS, TAG_ROLE};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::Subject;
-use crate::agent::handle::Keys;
-use crate::model::key_ring::{ClusterKey, KeyRing, PlainText};
-use crate::model::membership::{Member, MemberStatus, ROLE_SERVER, TAG_KEYS, TAG_ROLE};
+use crate::handle::Keys;
 
 const PATH: &str = "/v1/operator/keyring";
 

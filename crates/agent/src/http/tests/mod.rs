@@ -24,17 +24,17 @@ mod ui_paths;
 
 use std::sync::Arc;
 
+use corediscover_host::tasks::Spawner;
+use corediscover_host::tls::{self, Identity, Requirements};
+use corediscover_model::acl;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 use self::fakes::{FakeConsensus, FakeLocal, FakeMembers};
 use super::{Address, Settings, bind, run};
-use crate::agent::acl::{Acl, Setup};
-use crate::agent::handle::{self, AgentHandle, ClusterKeys, History, Leaving, Replica};
-use crate::host::tls::{self, Identity, Requirements};
-use crate::model::acl;
-use crate::tasks::Spawner;
+use crate::acl::{Acl, Setup};
+use crate::handle::{self, AgentHandle, ClusterKeys, History, Leaving, Replica};
 
 /// An HTTP API on its own socket, and the fakes behind it.
 struct Subject {

@@ -2,12 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use corediscover_model::catalog::{Departure, Nomination, Purpose, Swap};
+use corediscover_model::sync::servers::{Proposal, ServerReport};
 use serde_json::{Value, json};
 
 use super::{Reply, Subject};
-use crate::agent::handle::{Order, Which};
-use crate::model::catalog::{Departure, Nomination, Purpose, Swap};
-use crate::model::sync::servers::{Proposal, ServerReport};
+use crate::handle::{Order, Which};
 
 const CLUSTER: &str = "9b2f3c1e-0d5a-4c7b-8e6f-1a2b3c4d5e6f";
 

@@ -3,18 +3,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use corediscover_model::acl::{self, DefaultPolicy, Secret};
+use corediscover_model::catalog::tables::acl::{
+    AclPolicyCommand, AclTokenCommand, Grants, Link, Policy, Token,
+};
+use corediscover_model::catalog::{Catalog, Check, Command, Service, TableCommand};
+use corediscover_model::membership::{Member, MemberStatus};
+use corediscover_model::protocol;
+use corediscover_model::sync::plan_acl;
 use serde_json::Value;
 
 use super::blocking::until;
 use super::{Reply, Settings, Subject};
-use crate::agent::handle::{Consensus as _, Local as _, Members as _};
-use crate::agent::http::{Permission, Route, routes};
-use crate::model::acl::{self, DefaultPolicy, Secret};
-use crate::model::catalog::tables::acl::{AclPolicyCommand, AclTokenCommand, Grants, Link, Policy, Token};
-use crate::model::catalog::{Catalog, Check, Command, Service, TableCommand};
-use crate::model::membership::{Member, MemberStatus};
-use crate::model::protocol;
-use crate::model::sync::plan_acl;
+use crate::handle::{Consensus as _, Local as _, Members as _};
+use crate::http::{Permission, Route, routes};
 
 /// The secret of a token that may do everything.
 pub(super) const MANAGEMENT: &str = "aaaaaaaa-1111-4111-8111-111111111111";

@@ -1,14 +1,14 @@
 //! What a token may not read or change by a detour: during a wait, under another spelling of a name, or by an id.
 
-use super::blocking::until;
-use super::permissions::{FILTERED, MANAGEMENT, READER, policy};
 use std::sync::atomic::Ordering;
 
+use corediscover_model::catalog::tables::acl::{AclPolicyCommand, AclTokenCommand};
+use corediscover_model::catalog::{Command, TableCommand};
 use serde_json::Value;
 
+use super::blocking::until;
+use super::permissions::{FILTERED, MANAGEMENT, READER, policy};
 use super::{Reply, Subject};
-use crate::model::catalog::tables::acl::{AclPolicyCommand, AclTokenCommand};
-use crate::model::catalog::{Command, TableCommand};
 
 const REGISTER: &str = "/v1/catalog/register";
 /// The id of the node `db1`.

@@ -1,10 +1,10 @@
 //! `/v1/query`.
 
+use corediscover_model::catalog::Command;
+use corediscover_model::protocol;
 use serde_json::{Value, json};
 
 use super::{Reply, Subject};
-use crate::model::catalog::Command;
-use crate::model::protocol;
 
 async fn start() -> Subject {
     let subject = Subject::start().await;

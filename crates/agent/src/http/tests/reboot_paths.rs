@@ -1,10 +1,10 @@
 //! The FleetLock protocol with the requests that airlock and Zincati document, and the lock as operators see it.
 
+use corediscover_model::catalog::tables::reboot_lock::{Grant, RebootLock, RebootLockCommand};
+use corediscover_model::catalog::{Command, Reply as Outcome, TableCommand};
 use serde_json::Value;
 
 use super::{Reply, Subject};
-use crate::model::catalog::tables::reboot_lock::{Grant, RebootLock, RebootLockCommand};
-use crate::model::catalog::{Command, Reply as Outcome, TableCommand};
 
 const HEADER: &str = "fleet-lock-protocol: true\r\n";
 /// The id of Zincati on n1, which says nothing about the machine.

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use corediscover_model::catalog::Command;
 use tokio::io::AsyncWriteExt as _;
 
 use super::{Reply, Subject};
-use crate::model::catalog::Command;
 
 async fn restore(subject: &Subject, path: &str, file: &[u8]) -> Reply {
     let mut client = subject.connect().await;

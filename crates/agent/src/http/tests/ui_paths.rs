@@ -1,8 +1,9 @@
 //! `/ui`, and the paths that were made for it.
 
+use corediscover_model::history::Change;
+
 use super::{Settings, Subject};
-use crate::agent::http::UiAccess;
-use crate::model::history::Change;
+use crate::http::UiAccess;
 
 #[tokio::test]
 async fn the_root_leads_to_the_page_which_may_only_talk_to_its_agent() {

@@ -7,14 +7,14 @@
 use std::path::Path;
 
 use anyhow::Context as _;
+use corediscover_host::disk::{Disk, is_full};
+use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::versioned::Format;
+use corediscover_model::election::Incarnation;
 use serde::{Deserialize, Serialize};
 
-use crate::agent::consensus;
-use crate::hint::WithHint as _;
-use crate::host::disk::{Disk, is_full};
-use crate::host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
-use crate::host::versioned::Format;
-use crate::model::election::Incarnation;
+use crate::consensus;
 
 /// File with the number of the current life; absent in the first one.
 const LIFE_FILE: &str = "raft-life.json";
@@ -28,17 +28,17 @@ struct Record {
 
 /// The role of a machine at its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::agent) struct Start {
+pub(crate) struct Start {
     /// The number of the current life; 0 if the machine has never stopped being a server.
-    pub(in crate::agent) life: u32,
+    pub(crate) life: u32,
     /// Whether it starts as a server.
-    pub(in crate::agent) server: bool,
+    pub(crate) server: bool,
     /// Whether it is a server only because its flags say so.
-    pub(in crate::agent) by_flags: bool,
+    pub(crate) by_flags: bool,
 }
 
 /// Determines the machine's role. `flags` says whether the flags ask for a server; they only count in the first life.
-pub(in crate::agent) fn look(
+pub(crate) fn look(
     disk: &dyn Disk,
     data: Option<&Path>,
     flags: bool,
@@ -75,7 +75,7 @@ pub(in crate::agent) fn look(
 }
 
 /// Whether the machine has ever stopped being a server, so that its flags no longer count.
-pub(in crate::agent) fn is_past_first_life(disk: &dyn Disk, data: &Path) -> anyhow::Result<bool> {
+pub(crate) fn is_past_first_life(disk: &dyn Disk, data: &Path) -> anyhow::Result<bool> {
     Ok(load(disk, data)? > 0)
 }
 
@@ -89,7 +89,7 @@ fn load(disk: &dyn Disk, data: &Path) -> anyhow::Result<u32> {
 
 /// Ends a life as a server by archiving the raft folder; returns the number of the next life. The folder must be
 /// closed.
-pub(in crate::agent) fn retire(disk: &dyn Disk, data: Option<&Path>, life: u32) -> anyhow::Result<u32> {
+pub(crate) fn retire(disk: &dyn Disk, data: Option<&Path>, life: u32) -> anyhow::Result<u32> {
     let Some(data) = data else { return following(life) };
     // Before the number is written: otherwise the files of an incomplete recovery would be taken for the next life's
     // log.

@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use corediscover_host::disk::simulated::SimulatedDisk;
+use corediscover_host::disk::{Disk as _, HostDisk};
+use corediscover_host::files::{write_atomic, write_atomic_on};
+use corediscover_model::election::Incarnation;
+
 use super::{MODE_PRIVATE, Start, load, look, retire, succeed};
-use crate::agent::consensus::{FOLDER, NEXT_FOLDER, owner_of};
-use crate::host::disk::simulated::SimulatedDisk;
-use crate::host::disk::{Disk as _, HostDisk};
-use crate::host::files::{write_atomic, write_atomic_on};
-use crate::model::election::Incarnation;
+use crate::consensus::{FOLDER, NEXT_FOLDER, owner_of};
 
 #[test]
 fn the_role_on_disk_takes_precedence_over_the_flags() {

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use corediscover_model::names::ClusterId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::model::names::ClusterId;
 
 /// The time during which a user may rely on a lock, or on a place in a semaphore.
 #[derive(Debug, Clone)]

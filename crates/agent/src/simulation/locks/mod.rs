@@ -5,6 +5,8 @@ mod holds;
 mod recipes;
 mod user;
 
+use corediscover_host::simulation::running;
+use corediscover_model::names::uuid_text;
 use histories::chance::Chance;
 use histories::explore::{Histories, explore, finds, replay};
 use histories::mutants::Mutant;
@@ -15,8 +17,6 @@ use self::user::User;
 use super::machine::Process;
 use super::plan::{Setup, Step};
 use super::{Clusters, World, in_world};
-use crate::model::names::uuid_text;
-use crate::simulation::running;
 
 const USERS: u64 = 3;
 /// Number of random histories in `make test`.

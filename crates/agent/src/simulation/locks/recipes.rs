@@ -4,16 +4,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_host::simulation::running;
+use corediscover_model::catalog::tables::sessions::{Behavior, Session, SessionCommand};
+use corediscover_model::catalog::{
+    Check, Command, Condition, Deregistration, KvQuery, KvWrite, NodeRegistration, Registration, Status,
+};
+use corediscover_model::names::uuid_text;
 use tokio::time::Instant;
 
 use super::holds::{Hold, Holds};
 use super::user::User;
-use crate::model::catalog::tables::sessions::{Behavior, Session, SessionCommand};
-use crate::model::catalog::{
-    Check, Command, Condition, Deregistration, KvQuery, KvWrite, NodeRegistration, Registration, Status,
-};
-use crate::model::names::uuid_text;
-use crate::simulation::running;
 
 /// How long a user may rely on what it holds after it has asked for the last successful renewal. A session that lives for
 /// its TTL lives that long; one that may end at any time has a lock delay as long as that.

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_model::catalog::tables::sessions::SessionCommand;
+use corediscover_model::catalog::{Command, KvEntry, KvQuery, KvRows, Reply, ServerQuery, TableCommand};
+use corediscover_model::names::ClusterId;
 use histories::chance::Chance;
 use tokio::time::{sleep, timeout};
 
-use crate::agent::handle::{Consensus, Order, OrderReply, ProposeError, ReadMode, ServerRead};
-use crate::agent::simulation::workload::{Access, Users};
-use crate::model::catalog::tables::sessions::SessionCommand;
-use crate::model::catalog::{Command, KvEntry, KvQuery, KvRows, Reply, ServerQuery, TableCommand};
-use crate::model::names::ClusterId;
+use crate::handle::{Consensus, Order, OrderReply, ProposeError, ReadMode, ServerRead};
+use crate::simulation::workload::{Access, Users};
 
 /// How long a user waits for an answer.
 const PATIENCE: Duration = Duration::from_millis(700);

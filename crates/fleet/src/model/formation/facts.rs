@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+use corediscover_model::key_ring::KeyId;
+use corediscover_model::names::ClusterId;
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::in_force::InForce;
+use corediscover_provision::model::proxy::PROXY;
+use corediscover_provision::model::spec_file;
+use corediscover_provision::model::units::{self, REGISTRATOR, RESOLVED};
+use corediscover_resolver::model::version;
+
 use super::settings::flag_in_unit;
 use crate::doctor::docker::make_group;
-use crate::fleet::networks::Networks;
-use crate::key_ring::KeyId;
-use crate::names::ClusterId;
-use crate::provision::draft::Draft;
-use crate::provision::in_force::InForce;
-use crate::provision::proxy::PROXY;
-use crate::provision::spec_file;
-use crate::provision::units::{self, REGISTRATOR, RESOLVED};
-use crate::resolved::version;
+use crate::model::networks::Networks;
 
 /// Docker's socket, as in [`SCRIPT`].
 const DOCKER_SOCKET: &str = "/var/run/docker.sock";

@@ -14,19 +14,19 @@ mod tokens;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-pub use facts::{Facts, HEAD, SCRIPT, Seen};
-pub use program::keeps_program;
-pub use refusal::Refusal;
-pub use settings::{Asked, Settings, flag_in_unit};
-pub use tokens::token_warning;
+use corediscover_model::membership::OtherCluster;
+use corediscover_model::names::ClusterId;
+use corediscover_provision::model::binary::BINARY_PATH;
+use corediscover_provision::model::spec::{SERVERS_DEFAULT, Servers};
+use corediscover_provision::model::units::AGENT;
 
+pub use self::facts::{Facts, HEAD, SCRIPT, Seen};
+pub use self::program::keeps_program;
+pub use self::refusal::Refusal;
+pub use self::settings::{Asked, Settings, flag_in_unit};
+pub use self::tokens::token_warning;
 use super::networks::{Networks, common};
 use crate::doctor::other_cluster::{NO_KEY, Place, moving_command};
-use crate::membership::OtherCluster;
-use crate::names::ClusterId;
-use crate::provision::binary::BINARY_PATH;
-use crate::provision::spec::{SERVERS_DEFAULT, Servers};
-use crate::provision::units::AGENT;
 
 /// The agent's data directory, as in the units.
 const DATA_DIR: &str = "/var/lib/corediscover";

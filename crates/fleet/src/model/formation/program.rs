@@ -20,9 +20,10 @@ fn numbers(version: &str) -> Vec<u64> {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_provision::model::spec::Servers;
+
     use super::super::{Part, Plan, Role, Settings};
     use super::{Facts, keeps_program};
-    use crate::provision::spec::Servers;
 
     #[test]
     fn a_members_program_is_replaced_only_when_that_is_asked_for() {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::names::ClusterId;
+use corediscover_model::names::ClusterId;
 
 /// Why no machine is changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

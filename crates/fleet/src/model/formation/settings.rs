@@ -1,11 +1,11 @@
 //! Settings of the cluster: the user's flags, and those of its members, which do not change.
 
+use corediscover_model::names::Datacenter;
+use corediscover_provision::model::draft::Draft;
+pub use corediscover_provision::model::in_force::flag_in_unit;
+use corediscover_provision::model::spec::{DnsPort, Domain, Servers};
+
 use super::{Facts, Refusal};
-use crate::doctor::command_line::words;
-use crate::names::Datacenter;
-use crate::provision::draft::Draft;
-use crate::provision::in_force::InForce;
-use crate::provision::spec::{DnsPort, Domain, Servers};
 
 /// How to change a setting of the members.
 fn apply(setting: &str) -> String {
@@ -91,46 +91,6 @@ impl Asked {
             dns_port: self.dns_port.or_else(|| first(&ports)).unwrap_or_default(),
             notes,
         })
-    }
-}
-
-impl InForce {
-    /// Reads the settings from the flags in the agent's unit.
-    ///
-    /// # Errors
-    /// With the flag and its value, if it was changed by hand and cannot be parsed.
-    pub fn of(unit: &str) -> Result<Self, String> {
-        let client = flag_in_unit(unit, "client").unwrap_or_default();
-        let addresses: Result<_, _> = client.split_whitespace().map(str::parse).collect();
-        Ok(Self {
-            domain: read(unit, "domain")?,
-            dns_port: read(unit, "dns-port")?,
-            client: addresses.map_err(|_| format!("-client {client}"))?,
-        })
-    }
-}
-
-fn read<T: std::str::FromStr + Default>(unit: &str, flag: &str) -> Result<T, String> {
-    let Some(text) = flag_in_unit(unit, flag) else { return Ok(T::default()) };
-    text.parse().map_err(|_| format!("-{flag} {text}"))
-}
-
-/// The value of an agent's flag in a unit, in any valid form: with one dash or two, and with `=` or a space before the value.
-pub fn flag_in_unit(unit: &str, flag: &str) -> Option<String> {
-    let joined = unit.replace("\\\n", " ");
-    let mut words = joined.lines().flat_map(words);
-    loop {
-        let word = words.next()?;
-        let Some(rest) =
-            word.strip_prefix("--").or(word.strip_prefix('-')).and_then(|word| word.strip_prefix(flag))
-        else {
-            continue;
-        };
-        match rest.strip_prefix('=') {
-            Some(value) => return Some(value.to_owned()),
-            None if rest.is_empty() => return Some(words.next().unwrap_or_default()),
-            None => (),
-        }
     }
 }
 

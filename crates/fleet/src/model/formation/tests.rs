@@ -1,8 +1,9 @@
 //! Tests of the plan for typical groups of machines.
 
+use corediscover_model::names::ClusterId;
+use corediscover_provision::model::in_force::InForce;
+
 use super::{Asked, Facts, HEAD, Networks, Plan, Role, outsiders, plan, smaller_first};
-use crate::names::ClusterId;
-use crate::provision::in_force::InForce;
 
 fn blank(number: u8) -> Facts {
     let address = Some([10, 0, 0, number].into());

@@ -9,8 +9,8 @@ mod list;
 mod read;
 mod token;
 
+use self::list::List;
 use super::Facts;
-use list::List;
 
 /// Longest template in bytes; templates in use have up to 200.
 pub const TEMPLATE_BYTES_MAX: usize = 4096;

@@ -7,9 +7,9 @@ mod rows;
 #[cfg(test)]
 mod tests;
 
-pub use check::{changed_token, check_id, check_policy, check_role, new_token, preview};
-pub use question::{AnswerRow, Question, decode_questions};
-pub use request::{
+pub use self::check::{changed_token, check_id, check_policy, check_role, new_token, preview};
+pub use self::question::{AnswerRow, Question, decode_questions};
+pub use self::request::{
     GivenToken, bootstrap_secret, decode_policy, decode_role, decode_token, template_variable,
 };
-pub use rows::{PolicyRow, PolicyStub, ReplicationRow, RoleRow, TemplateRow, TokenRow};
+pub use self::rows::{PolicyRow, PolicyStub, ReplicationRow, RoleRow, TemplateRow, TokenRow};

@@ -11,14 +11,13 @@ mod recorded;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+pub use self::events::{Action, Event, Machine, Patience, Refusal};
 use super::certificate::Certificate;
 use super::claim::{Claim, Incarnation, Revision, View};
 use super::record::{JOIN_ADDRESSES_MAX, LocalState, Plan, Record, RecordedRole, Role};
 use super::waiting::Waiting;
 use crate::key_ring::{KeyRing, PlainText};
 use crate::names::ClusterId;
-
-pub use events::{Action, Event, Machine, Patience, Refusal};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Agent {

@@ -20,11 +20,10 @@ use std::time::Duration;
 #[cfg(any(test, feature = "testing"))]
 use histories::mutants::{self, Mutant};
 
+pub use self::messages::{BirthRecord, BirthReply, BirthRequest, GossipAction, GossipEvent, SeenServer};
 use super::certificate::{Certificate, InitialMember};
 use super::claim::Incarnation;
 use crate::names::ClusterId;
-
-pub use messages::{BirthRecord, BirthReply, BirthRequest, GossipAction, GossipEvent, SeenServer};
 
 /// Time until a proposal without all acceptances is dropped: several round trips of a slow network.
 const PROPOSAL_PATIENCE: Duration = Duration::from_secs(5);

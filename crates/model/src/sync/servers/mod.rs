@@ -22,18 +22,17 @@ use std::time::Duration;
 #[cfg(any(test, feature = "testing"))]
 use histories::mutants::{self, Mutant};
 
+pub use self::change::ServerChange;
+pub use self::health::Health;
+pub use self::holdings::Holdings;
+pub use self::old_versions::usable;
+pub use self::replacement_limit::{COOL_DOWN, REPLACEMENTS_PER_HOUR_MAX, Replacement};
+pub use self::report::{Proposal, Report, ServerReport};
+pub use self::requests::{NotNow, Standing};
+pub use self::steward::{Action, Steward, View};
 use crate::membership::{Member, MemberStatus};
-use crate::names::ClusterId;
-
 pub use crate::membership::{ROLE_SERVER, TAG_CLUSTER, TAG_EPOCH, TAG_NODE_ID, TAG_ROLE};
-pub use change::ServerChange;
-pub use health::Health;
-pub use holdings::Holdings;
-pub use old_versions::usable;
-pub use replacement_limit::{COOL_DOWN, REPLACEMENTS_PER_HOUR_MAX, Replacement};
-pub use report::{Proposal, Report, ServerReport};
-pub use requests::{NotNow, Standing};
-pub use steward::{Action, Steward, View};
+use crate::names::ClusterId;
 
 /// Most servers of one cluster. Each write waits for a majority of them, so more servers make it slower, not safer.
 pub const SERVERS_MAX: u8 = 9;

@@ -101,7 +101,7 @@ fn is_of_another(version: &str, known: &[&str]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::butane;
-    use crate::provision::lint::{Finding, Rule, Severity};
+    use crate::model::lint::{Finding, Rule, Severity};
 
     #[track_caller]
     fn one(found: Vec<Finding>, rule: Rule, place: (usize, usize)) {

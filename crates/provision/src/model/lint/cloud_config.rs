@@ -248,7 +248,7 @@ fn check_indentation(text: &str, findings: &mut Vec<Finding>) {
 #[cfg(test)]
 mod tests {
     use super::cloud_config;
-    use crate::provision::lint::{Finding, Rule, Severity};
+    use crate::model::lint::{Finding, Rule, Severity};
 
     /// Checks that a file with this body has exactly one finding: `rule`, in line `line` of the body.
     #[track_caller]

@@ -300,7 +300,7 @@ fn check_foreign(text: &str, findings: &mut Vec<Finding>) {
 #[cfg(test)]
 mod tests {
     use super::cloud_init;
-    use crate::provision::lint::{Rule, Severity};
+    use crate::model::lint::{Rule, Severity};
 
     /// Checks that a file with this body has exactly one finding: `rule`, at this line and column of the body.
     #[track_caller]

@@ -326,7 +326,7 @@ fn check_resource(contents: &Node, findings: &mut Vec<Finding>) {
 #[cfg(test)]
 mod tests {
     use super::ignition;
-    use crate::provision::lint::{Finding, Rule, Severity};
+    use crate::model::lint::{Finding, Rule, Severity};
 
     #[track_caller]
     fn one(found: Vec<Finding>, rule: Rule, place: (usize, usize)) {

@@ -22,23 +22,23 @@ mod unit_parser;
 
 use std::fmt;
 
-pub use crate::unit_file::{LINE_BYTES_LIMIT, UnitOption, unit_options};
-pub use butane::butane;
-pub use cloud_config::cloud_config;
-use cloud_config::in_original_order;
-pub use cloud_init::cloud_init;
-pub use ignition::ignition;
-use ignition::looks_octal;
-pub use language::Language;
-pub use original::original;
-pub use rule::{Rule, Severity};
-pub use source::Source;
-pub use unit::{unit, unit_file};
-pub use unit_name::fault as unit_name_fault;
+pub use corediscover_model::unit_file::{LINE_BYTES_LIMIT, UnitOption, unit_options};
 
+pub use self::butane::butane;
+pub use self::cloud_config::cloud_config;
+use self::cloud_config::in_original_order;
+pub use self::cloud_init::cloud_init;
+pub use self::ignition::ignition;
+use self::ignition::looks_octal;
+pub use self::language::Language;
+pub use self::original::original;
+pub use self::rule::{Rule, Severity};
+pub use self::source::Source;
+pub use self::unit::{unit, unit_file};
+pub use self::unit_name::fault as unit_name_fault;
+use self::unit_parser::Reader;
 use super::spec_file;
 use super::yaml::{self, Fault, Kind, Node, Style};
-use unit_parser::Reader;
 
 /// The problem with an unencrypted port for Docker's API, and its fix.
 const OPEN_DOCKER: &str = "anyone who can reach port 2375 has root access to this machine";

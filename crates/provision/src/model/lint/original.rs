@@ -56,7 +56,7 @@ fn is_ignition(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::original;
-    use crate::provision::lint::Finding;
+    use crate::model::lint::Finding;
 
     fn lines(text: &str) -> Vec<String> {
         original(text).iter().map(Finding::original).collect()

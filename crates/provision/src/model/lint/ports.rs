@@ -83,7 +83,7 @@ fn excludes(text: &str, other: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::provision::lint::{Rule, cloud_config, cloud_init, ignition};
+    use crate::model::lint::{Rule, cloud_config, cloud_init, ignition};
 
     /// Returns the lines with a port clash, for a cloud-config with two units.
     fn clashes(unit: &str, one: &str, other: &str) -> Vec<usize> {

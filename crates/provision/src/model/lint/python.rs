@@ -122,7 +122,7 @@ fn is_float(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{changed_argument, disguised_number, type_of};
-    use crate::provision::yaml::{Type, parse};
+    use crate::model::yaml::{Type, parse};
 
     #[test]
     fn values_have_the_types_and_numbers_of_pyyaml() {

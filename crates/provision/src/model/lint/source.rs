@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 
+use corediscover_model::text::{NotText, decode};
+
 use super::{Finding, Language, Rule, lint};
-use crate::text::{NotText, decode};
 
 /// The first bytes of UTF-8 with a byte-order mark.
 const MARK: &[u8] = b"\xef\xbb\xbf";
@@ -115,7 +116,7 @@ impl<'a> Source<'a> {
 #[cfg(test)]
 mod tests {
     use super::Source;
-    use crate::provision::lint::{Language, Rule, Severity};
+    use crate::model::lint::{Language, Rule, Severity};
 
     const UNIT: &str =
         "[Unit]\n# größer\nDescription=größer\n[Service]\nExecStart=/a\n[Install]\nWantedBy=a.target\n";

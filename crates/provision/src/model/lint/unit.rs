@@ -302,7 +302,7 @@ fn seconds(text: &str) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::{unit, unit_file};
-    use crate::provision::lint::{Rule, Severity};
+    use crate::model::lint::{Rule, Severity};
 
     /// Checks that `text` has exactly one finding: `rule`, in this line.
     #[track_caller]

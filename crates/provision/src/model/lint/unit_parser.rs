@@ -1,7 +1,8 @@
 //! Finds the lines of a unit file that the machine's parser does not read.
 
+use corediscover_model::unit_file::{self, Position, Remark, UnitOption, lines};
+
 use super::{Finding, LINE_BYTES_LIMIT, Rule};
-use crate::unit_file::{self, Position, Remark, UnitOption, lines};
 
 /// The program that parses a unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -119,7 +120,7 @@ fn is_include(line: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{Reader, parse};
-    use crate::provision::lint::{Rule, Severity};
+    use crate::model::lint::{Rule, Severity};
 
     /// The line, rule and severity of each finding.
     fn found(text: &str, reader: Reader) -> Vec<(usize, Rule, Severity)> {

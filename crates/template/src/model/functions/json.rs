@@ -1,11 +1,11 @@
 //! JSON as Go's `encoding/json` reads and writes it.
 
+use corediscover_model::api::syntax;
 use serde_json::Value as Json;
 
 use super::super::value::numbers::format_float;
 use super::super::value::{Key, Map, Record, Text, Type, Value, characters};
 use super::{Function, Outcome, fixed, layout};
-use crate::api::syntax;
 
 const ANY: Type = Type::Any;
 

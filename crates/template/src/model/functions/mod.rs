@@ -28,8 +28,7 @@ mod yaml_write;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-pub(crate) use pattern::Patterns;
-
+pub(crate) use self::pattern::Patterns;
 use super::run::Session;
 use super::value::{Type, Value};
 

@@ -1,11 +1,12 @@
 //! Functions that reach beyond the catalog: environment, files, programs, and the template's own parts.
 
+use corediscover_model::address::template;
+
 use super::super::address;
 use super::super::value::numbers::signed;
 use super::super::value::{Channel, Type, Value};
 use super::super::{FileToWrite, Question};
 use super::{Function, Outcome, fixed, open};
-use crate::address::template;
 
 const STRING: Type = Type::String;
 

@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
+use corediscover_model::regexp;
 use regex::Regex;
 
 use super::super::value::{Type, Value};
 use super::{Function, fixed};
-use crate::regexp;
 
 const STRING: Type = Type::String;
 

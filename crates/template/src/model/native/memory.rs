@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use corediscover_model::address;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use ring::digest;
 
 use super::super::{Answer, Facts, Question};
-use crate::address;
 
 /// Questions of one kind, with the answers that are known.
 #[derive(Debug)]

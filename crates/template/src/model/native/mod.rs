@@ -14,10 +14,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tera::{Context, Delimiters, ErrorKind, Tera};
 
+use self::memory::Memory;
+use self::values::Seen;
 use super::functions::{self, Patterns};
 use super::{Facts, Options, Phase, Rendered, TemplateError};
-use memory::Memory;
-use values::Seen;
 
 /// A template that was read, with all that its functions need.
 #[derive(Debug)]

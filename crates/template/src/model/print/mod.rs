@@ -3,9 +3,8 @@
 mod format;
 mod value;
 
-pub(crate) use format::sprintf;
-pub(crate) use value::Printer;
-
+pub(crate) use self::format::sprintf;
+pub(crate) use self::value::Printer;
 use super::value::{Kind, Type, Value};
 
 /// What an action writes. Fails with the type of what cannot be written.

@@ -7,15 +7,15 @@ mod session;
 
 use std::sync::Arc;
 
+pub(crate) use self::arguments::fit;
+use self::place::Place;
+pub(crate) use self::session::Session;
 use super::print;
 use super::syntax::Trees;
 use super::syntax::nodes::{Branch, Call, List as Nodes, Node, Range};
 use super::value::numbers::{int, signed};
 use super::value::{Channel, List, Text, Value};
 use super::{Options, Phase, TemplateError};
-pub(crate) use arguments::fit;
-use place::Place;
-pub(crate) use session::Session;
 
 /// Deepest nesting of templates that call each other, as in Go: more comes from a recursion without an end.
 const TEMPLATES_MAX: usize = 100_000;

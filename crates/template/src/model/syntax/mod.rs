@@ -7,5 +7,5 @@ mod number;
 mod parser;
 pub(crate) mod quote;
 
-pub(crate) use number::Number;
-pub(crate) use parser::{Trees, parse};
+pub(crate) use self::number::Number;
+pub(crate) use self::parser::{Trees, parse};

@@ -8,11 +8,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use corediscover_model::address;
 use jiff::Timestamp;
 use serde_json::Value as Json;
 
 use super::{Answer, Facts, Options, Phase, Question, Rendered, Template, TemplateError};
-use crate::address;
 
 /// A catalog that is asked over an API, as the recorded answers of an agent tell it.
 pub(super) struct World {

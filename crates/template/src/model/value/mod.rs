@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use jiff::Zoned;
 
-pub(crate) use map::{Key, Map};
-pub(crate) use text::{Text, characters, decode};
-pub(crate) use types::{Kind, Schema, Type};
-use types::{LIST, TEXTS};
+pub(crate) use self::map::{Key, Map};
+pub(crate) use self::text::{Text, characters, decode};
+pub(crate) use self::types::{Kind, Schema, Type};
+use self::types::{LIST, TEXTS};
 
 /// A value. Clones are cheap; those of maps share their contents, as in Go.
 #[derive(Debug, Clone, Default)]

@@ -13,12 +13,14 @@ mod tokens;
 
 use serde::{Deserialize, Serialize};
 
-pub use enforcement::AclEnforcement;
-pub use grants::{Grants, Link, NodeIdentity, ServiceIdentity, TemplatedPolicy};
-pub use policies::{AclPolicies, AclPolicyCommand, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, Policy, builtin};
-pub use query::{AclQuery, AclRow};
-pub use roles::{AclRoleCommand, AclRoles, Role};
-pub use tokens::{AclTokenCommand, AclTokens, Token};
+pub use self::enforcement::AclEnforcement;
+pub use self::grants::{Grants, Link, NodeIdentity, ServiceIdentity, TemplatedPolicy};
+pub use self::policies::{
+    AclPolicies, AclPolicyCommand, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, Policy, builtin,
+};
+pub use self::query::{AclQuery, AclRow};
+pub use self::roles::{AclRoleCommand, AclRoles, Role};
+pub use self::tokens::{AclTokenCommand, AclTokens, Token};
 
 /// Ids that begin so are Consul's own.
 const RESERVED: &str = "00000000-0000-0000-0000-0000000000";

@@ -19,11 +19,10 @@ use histories::mutants::{self, Mutant};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+pub use self::command::SessionCommand;
 use super::{Applied, Holder, Table, TableName, pairs};
 use crate::acl::{Access, Permissions, Resource};
 use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, Status, key_of};
-
-pub use command::SessionCommand;
 
 /// Longest delay that is applied (Consul's), in nanoseconds.
 const LOCK_DELAY_MAX: u64 = 60_000_000_000;

@@ -1,5 +1,6 @@
 //! Dates. Without a name of a zone they are those of this machine.
 
+use corediscover_model::duration;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
 
@@ -7,7 +8,6 @@ use super::super::super::run::Session;
 use super::super::super::value::{Type, Value};
 use super::super::{Function, Outcome, fixed, layout, time};
 use super::{ANY, STRING, text_of};
-use crate::duration;
 
 const SECOND: i64 = 1_000_000_000;
 const DAY: &str = "2006-01-02";

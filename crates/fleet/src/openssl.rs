@@ -1,0 +1,17 @@
+//! Starts OpenSSL, whose ciphers libssh2 uses.
+
+/// From OpenSSL's `crypto.h`; openssl-sys does not declare it.
+const OPENSSL_INIT_NO_LOAD_CONFIG: u64 = 0x80;
+
+/// Keeps the static binary from reading the machine's `openssl.cnf`. That file can name providers, which are shared
+/// libraries, and loading one crashes a program that has its own glibc. Call this before the first use of libssh2:
+/// OpenSSL decides once whether it reads the file.
+#[expect(unsafe_code, reason = "no safe wrapper has this option")]
+pub(crate) fn init() -> anyhow::Result<()> {
+    if cfg!(target_feature = "crt-static") {
+        // SAFETY: OpenSSL allows a null pointer for the settings, and repeated calls from any thread.
+        let status = unsafe { openssl_sys::OPENSSL_init_ssl(OPENSSL_INIT_NO_LOAD_CONFIG, std::ptr::null()) };
+        anyhow::ensure!(status == 1, "OpenSSL does not start");
+    }
+    Ok(())
+}
