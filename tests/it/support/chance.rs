@@ -3,10 +3,15 @@
 use std::io::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// A new seed, or the one in the environment variable `COREDISCOVER_SEED`; print it with [`tell_seed`].
+/// The seed of `make test`. It is not 1, because some tests also run with that seed.
+const FIXED_SEED: u64 = 2;
+
+/// A new seed under `make soak`, and otherwise a fixed one. The environment variable `COREDISCOVER_SEED` overrides both.
+/// The seed is printed.
 pub(crate) fn fresh_seed() -> u64 {
     let seed = match std::env::var("COREDISCOVER_SEED") {
         Ok(text) => text.parse().expect("COREDISCOVER_SEED is a number"),
+        Err(_) if !super::soak::is_on() => FIXED_SEED,
         // Microseconds are precise enough to differ, and short enough to type.
         Err(_) => u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros()).unwrap(),
     };

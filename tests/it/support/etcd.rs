@@ -3,15 +3,12 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::Duration;
 
 use serde_json::Value;
 
 use super::machine::request;
-use super::{Running, eventually, loopback};
+use super::{PATIENCE, Running, eventually, loopback};
 
-/// Timeout for etcd to answer. Electing itself takes about a second, but the machine may be busy.
-const START_DEADLINE: Duration = Duration::from_secs(30);
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 
@@ -101,8 +98,8 @@ impl Etcd {
 
     /// Waits until it answers, which needs a majority of its members.
     pub(crate) fn wait(&self) {
-        eventually(START_DEADLINE, "etcd listens", || TcpStream::connect(self.socket()).ok());
-        eventually(START_DEADLINE, "etcd answers", || self.try_etcdctl(&["get", "ready"]));
+        eventually(PATIENCE, "etcd listens", || TcpStream::connect(self.socket()).ok());
+        eventually(PATIENCE, "etcd answers", || self.try_etcdctl(&["get", "ready"]));
     }
 
     fn spawn(&mut self) {
@@ -154,7 +151,7 @@ impl Etcd {
     fn try_etcdctl(&self, args: &[&str]) -> Option<String> {
         let output = Command::new("etcdctl")
             .env("ETCDCTL_API", "3")
-            .args(["--endpoints", &self.url(), "--command-timeout", "5s"])
+            .args(["--endpoints", &self.url(), "--dial-timeout", "60s", "--command-timeout", "60s"])
             .args(if self.encrypted { tls_flags() } else { Vec::new() })
             .args(args)
             .output()

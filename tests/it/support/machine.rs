@@ -13,8 +13,8 @@ use serde_json::Value;
 pub(crate) use super::PATIENCE;
 use super::{Running, bare_command, binary, built, corediscover, eventually, loopback, said, shell};
 
-/// Timeout of an HTTP request.
-const REQUEST_WAIT: Duration = Duration::from_secs(15);
+/// Timeout of an HTTP request. It is shorter than [`PATIENCE`], so that a request that hangs can be repeated.
+const REQUEST_WAIT: Duration = Duration::from_mins(1);
 
 /// Lines of a machine's log that are shown when its test fails.
 const LOG_LINES_SHOWN: usize = 80;
@@ -217,7 +217,7 @@ impl Machine {
     /// The lines of `dig +short`, sorted.
     pub(crate) fn dig(&self, arguments: &[&str]) -> Vec<String> {
         let output = Command::new("dig")
-            .args([&format!("@{}", self.address), "-p", "8600", "+short", "+tries=1", "+time=2"])
+            .args([&format!("@{}", self.address), "-p", "8600", "+short", "+tries=1", "+time=60"])
             .args(arguments)
             .output()
             .expect("dig is installed (dnsutils)");

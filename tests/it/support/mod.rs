@@ -10,6 +10,7 @@ pub(crate) mod ignition;
 pub(crate) mod machine;
 pub(crate) mod netns;
 pub(crate) mod resolver;
+pub(crate) mod soak;
 pub(crate) mod target;
 mod wait;
 mod wire;

@@ -2,26 +2,26 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
-use std::time::Duration;
+
+use super::PATIENCE;
 
 /// The port of the server in recorded scenarios.
 pub(crate) const PORT: u16 = 18080;
-/// Longest wait for a request. A TCP check connects and says nothing.
-const REQUEST_WAIT: Duration = Duration::from_secs(1);
 
 /// Serves at this address until the tests end.
 pub(crate) fn serve(address: Ipv4Addr) {
     let listener = TcpListener::bind((address, PORT)).unwrap();
     std::thread::spawn(move || {
         for stream in listener.incoming() {
-            // Who looks may be gone before it has the answer.
-            drop(stream.and_then(answer));
+            // Each connection has a thread, because a TCP check connects and sends nothing. Errors are ignored, because
+            // a client may disconnect before it has the response.
+            std::thread::spawn(move || drop(stream.and_then(answer)));
         }
     });
 }
 
 fn answer(stream: TcpStream) -> std::io::Result<()> {
-    stream.set_read_timeout(Some(REQUEST_WAIT))?;
+    stream.set_read_timeout(Some(PATIENCE))?;
     let mut stream = BufReader::new(stream);
     let mut first = String::new();
     if stream.read_line(&mut first)? == 0 {
