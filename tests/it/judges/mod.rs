@@ -10,9 +10,13 @@ mod traefik;
 
 use std::path::Path;
 
-/// The path of a program from conda-forge.
+/// The path of a program from conda-forge. Tests that call this are marked `#[ignore]`, so that `make test` needs no micromamba.
 fn conda_program(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/clients/bin").join(name);
-    assert!(path.exists(), "{} is missing: `make test-clients` installs it", path.display());
+    assert!(
+        path.exists(),
+        "{} is missing: `make test-matrix` installs it and runs this test",
+        path.display()
+    );
     path.display().to_string()
 }

@@ -79,6 +79,7 @@ fn cluster() -> ([Machine; 2], [Ipv4Addr; 2]) {
 }
 
 #[test]
+#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn traefik_follows_the_catalog_by_blocking_queries() {
     let ([server, client], [one, two]) = cluster();
     let endpoint = format!("--providers.consulCatalog.endpoint.address={}", client.socket(8500));
@@ -114,6 +115,7 @@ fn traefik_follows_the_catalog_by_blocking_queries() {
 }
 
 #[test]
+#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn traefik_follows_its_configuration_in_keys() {
     let ([server, client], [one, two]) = cluster();
     let put = |key: &str, value: &str| assert!(server.put(&format!("/v1/kv/traefik/http/{key}"), value));
