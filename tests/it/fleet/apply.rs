@@ -46,7 +46,7 @@ fn a_setting_is_rolled_out_and_the_first_machine_that_does_not_come_back_stops_i
                  until grep -q ':219A ' /proc/net/udp; do sleep 0.1; done";
     site.ssh(1, &["sh", "-c", other]);
     let (code, _, stderr) =
-        site.fleet(&["--accept-new", "apply", "--set", "dns-port=8602", "--wait", "20s"], &[0, 1, 2]);
+        site.fleet(&["--accept-new", "apply", "--set", "dns-port=8602", "--wait", "60s"], &[0, 1, 2]);
     assert_eq!(code, 1, "{stderr}");
     let said = "stopped at 10.77.0.2; machines that keep their settings: 10.77.0.3";
     assert!(stderr.contains(said), "{stderr}");

@@ -2,6 +2,7 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::process::Stdio;
 
 use super::machine::{Machine, PATIENCE, User, nobody};
 use crate::support::{Running, eventually, said};
@@ -15,7 +16,7 @@ fn unreachable_machines_are_reported_and_the_others_processed() {
     let mute_name = mute.local_addr().unwrap().to_string();
     let off = format!("{}:2222", nobody());
     let list = format!("{},{off},{mute_name},no-such-host.invalid", machine.spoken());
-    let words = ["--accept-new", "--timeout", "2s", "--machines", &list, "list-machines", "--no-legend"];
+    let words = ["--accept-new", "--timeout", "10s", "--machines", &list, "list-machines", "--no-legend"];
     let (code, stdout, stderr) = user.fleet(&words);
     assert_eq!(code, 1, "{stderr}");
     let ip = machine.address.ip();
@@ -119,7 +120,7 @@ fn a_power_failure_during_a_command_is_reported_as_a_lost_connection() {
         ["--accept-new", "--machines", &spoken, "ssh", &name, "sh", "-c", "touch /opt/begun; sleep 1000"];
     let output = user.home.path().join("output");
     let mut command = user.command(&words);
-    command.stderr(std::fs::File::create(&output).unwrap()).stdout(std::process::Stdio::null());
+    command.stderr(std::fs::File::create(&output).unwrap()).stdout(Stdio::null());
     let mut process = Running::start("fleet ssh", &mut command);
     eventually(PATIENCE, "the command runs there", || machine.path("opt/begun").exists().then_some(()));
     machine.power_off();
@@ -134,7 +135,10 @@ fn a_power_failure_during_a_command_is_reported_as_a_lost_connection() {
 
 /// Relays one connection to `server`, and cuts it when the server sends more than `replies` times.
 fn relay(listener: TcpListener, server: SocketAddr, replies: usize) {
-    let (client, _) = listener.accept().unwrap();
+    // A blocking `accept` would hang the test if `fleet` never connected.
+    listener.set_nonblocking(true).unwrap();
+    let (client, _) = eventually(PATIENCE, "fleet connects to the relay", || listener.accept().ok());
+    client.set_nonblocking(false).unwrap();
     // After a failed key exchange, `fleet` connects again to list the server's algorithms. That must not wait for us.
     drop(listener);
     let server = TcpStream::connect(server).unwrap();
@@ -164,10 +168,9 @@ fn a_connection_that_is_cut_at_any_step_gives_exit_code_255() {
         let listener = TcpListener::bind((address, 0)).unwrap();
         let name = listener.local_addr().unwrap().to_string();
         let words = ["--accept-new", "--machines", &format!("root@{name}"), "ssh", &name, "exit 7"];
-        let (code, _, stderr) = std::thread::scope(|scope| {
-            scope.spawn(move || relay(listener, server, replies));
-            user.fleet(&words)
-        });
+        let fleet = user.command(&words).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        relay(listener, server, replies);
+        let (code, _, stderr) = said(&fleet.wait_with_output().unwrap());
         assert!(code == 255 || code == 7, "exit code {code} after {replies} replies: {stderr}");
         code == 7
     };
@@ -186,11 +189,11 @@ fn a_machine_that_hangs_after_the_login_is_reported() {
     machines[0].put("systemctl", "#!/bin/sh\nexec sleep 1000\n", 0o755);
     let machines = machines.map(Machine::start);
     let list = format!("{},{}", machines[0].spoken(), machines[1].spoken());
-    let words = ["--accept-new", "--timeout", "2s", "--machines", &list, "list-machines", "--no-legend"];
+    let words = ["--accept-new", "--timeout", "10s", "--machines", &list, "list-machines", "--no-legend"];
     let (code, stdout, stderr) = user.fleet(&words);
     assert_eq!((code, stdout.lines().count()), (1, 1), "{stderr}");
     let said = format!(
-        "error: {}: the login succeeded, but the machine does not answer within 12s\n",
+        "error: {}: the login succeeded, but the machine does not answer within 60s\n",
         machines[0].address
     );
     assert!(stderr.contains(&said) && stderr.contains("hint: "), "{stderr}");

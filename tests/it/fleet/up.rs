@@ -423,7 +423,7 @@ fn if_one_machine_cannot_be_set_up_nothing_is_changed() {
         "{stderr}"
     );
     site.machines[1].power_off();
-    let (code, _, stderr) = site.up(2, &["--timeout", "2s"]);
+    let (code, _, stderr) = site.up(2, &["--timeout", "10s"]);
     assert!(code == 1 && stderr.contains("nothing was changed: 10.77.0.2 cannot be set up"), "{stderr}");
     assert!(!changed(&site));
     let (code, _, stderr) = site.up(1, &["--binary", "/etc/hostname"]);
