@@ -14,7 +14,8 @@ use crate::support::loopback;
 use crate::support::machine::{Machine, exchange, formed};
 use crate::support::{PATIENCE, eventually, target};
 
-/// Between two registrations: otherwise both may be one entry of the log, and what was recorded has two indexes.
+/// Between two registrations: otherwise both may be one entry of the log, and what was recorded has two indexes. There is
+/// nothing to wait for instead: an agent does not report the end of a sync, and many of these requests write nothing.
 const SYNC_PAUSE: Duration = Duration::from_millis(250);
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/consul-answers");

@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::differences;
 use super::placeholders::{Seen, at};
 use crate::support::machine::exchange;
+use crate::support::{PATIENCE, soak};
 
 /// The header fields that are compared. One of them that was not recorded must be absent.
 const HEADERS: [&str; 16] = [
@@ -34,10 +35,11 @@ const HEADERS: [&str; 16] = [
 ];
 /// Timeout of a request, longer than any recorded blocking query.
 const ANSWER_WAIT: Duration = Duration::from_secs(90);
-/// When the steps in `meanwhile` begin.
+/// When the steps in `meanwhile` begin. An agent does not show that a query has begun to block. A query that arrives after
+/// those steps gets the same response, so a slow machine can only make the test miss a fault.
 const MEANWHILE_AFTER: Duration = Duration::from_secs(1);
-/// A blocking query that took less did not wait.
-const AT_ONCE: Duration = Duration::from_millis(900);
+/// Replaces the `wait` of a query that must not time out. It is longer than [`ANSWER_WAIT`], so any response proves that.
+const LONG_WAIT: &str = "wait=600s";
 /// How long a blocking query waits when it does not say.
 const WAIT_DEFAULT: u64 = 300;
 /// Pause before a step that has to fit in time is asked again.
@@ -133,8 +135,14 @@ struct Got {
 }
 
 impl Got {
-    fn ask(address: SocketAddr, method: &str, path: &str, headers: &str, body: &[u8]) -> Self {
-        let begin = Instant::now();
+    fn ask(
+        begin: Instant,
+        address: SocketAddr,
+        method: &str,
+        path: &str,
+        headers: &str,
+        body: &[u8],
+    ) -> Self {
         let answer = exchange(address, method, path, headers, body, ANSWER_WAIT);
         let (status, head, body) = answer.unwrap_or_default();
         Self { status, head, body, took: begin.elapsed() }
@@ -186,7 +194,10 @@ impl Step {
 
     /// Plays the step, again and again while it has time to fit.
     pub(super) fn play(&self, address: SocketAddr, seen: &mut Seen) -> Played {
-        let end = Instant::now() + Duration::from_secs_f64(self.within_s);
+        // Only `make soak` treats the recorded time as a bound.
+        let margin = if self.within_s > 0.0 && !soak::is_on() { PATIENCE } else { Duration::ZERO };
+        let end = Instant::now() + Duration::from_secs_f64(self.within_s) + margin;
+        // The recording let this time pass, for example for a TTL or a lock delay.
         std::thread::sleep(Duration::from_secs_f64(self.sleep_s));
         loop {
             let mut now = seen.clone();
@@ -201,14 +212,24 @@ impl Step {
         }
     }
 
+    /// The path of the request, with [`LONG_WAIT`] if the recorded query returned before its timeout.
+    fn path(&self, seen: &Seen) -> String {
+        let path = seen.fill(&self.request.path);
+        if !matches!(self.answer.took.as_deref(), Some("at once" | "woken")) {
+            return path;
+        }
+        Regex::new(r"wait=\d+s").unwrap().replace(&path, LONG_WAIT).into_owned()
+    }
+
     fn once(&self, address: SocketAddr, seen: &mut Seen) -> Played {
         let method = &self.request.method;
-        let (path, body) = (seen.fill(&self.request.path), seen.fill_body(&self.request.body));
+        let (path, body) = (self.path(seen), seen.fill_body(&self.request.body));
         let headers = self.request.headers.iter();
         let headers: String =
             headers.map(|(name, value)| format!("{name}: {}\r\n", seen.fill(value))).collect();
+        let begin = Instant::now();
         let (got, mut differences) = std::thread::scope(|scope| {
-            let asking = scope.spawn(|| Got::ask(address, method, &path, &headers, &body));
+            let asking = scope.spawn(|| Got::ask(begin, address, method, &path, &headers, &body));
             if !self.meanwhile.is_empty() {
                 std::thread::sleep(MEANWHILE_AFTER);
             }
@@ -278,12 +299,12 @@ impl Step {
     fn how_long(&self, path: &str, took: Duration) -> &'static str {
         let seconds = |part: &str| part.strip_prefix("wait=")?.strip_suffix('s')?.parse().ok();
         let wait = Duration::from_secs(path.split(['?', '&']).find_map(seconds).unwrap_or(WAIT_DEFAULT));
-        if took < AT_ONCE {
-            "at once"
-        } else if !self.meanwhile.is_empty() && took < wait {
+        if took >= wait {
+            "waited"
+        } else if !self.meanwhile.is_empty() && took >= MEANWHILE_AFTER {
             "woken"
         } else {
-            "waited"
+            "at once"
         }
     }
 }
