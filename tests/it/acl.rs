@@ -139,6 +139,9 @@ fn tokens_count_on_every_agent_also_while_all_servers_are_gone_until_they_are_re
 fn commands_take_their_token_from_a_file() {
     let machine = machine("s1", &["-server", "-bootstrap"]).started();
     manage(&machine, "PUT", "/v1/kv/a", &json!(1));
+    eventually(PATIENCE, "the machine is in the catalog", || {
+        manage(&machine, "GET", "/v1/catalog/nodes", &Value::Null).contains("s1").then_some(())
+    });
     let file = machine.home().join("token");
     fs::write(&file, format!("{MANAGEMENT}\n")).unwrap();
     for (command, right) in [

@@ -2,18 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::support::etcd::Etcd;
-use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::{eventually, soak};
 
 /// How often a cluster of seven machines is founded.
 const BIRTHS: usize = 20;
 /// How many of them are founded at the same time, because most of it is waiting.
 const AT_ONCE: usize = 2;
-/// Time within which a dead machine must disappear from DNS everywhere. This is the design goal; on a busy test
-/// machine, detection may begin slightly late.
+/// Time within which a dead machine must disappear from DNS everywhere under `make soak`.
 const DEATH_NOTICED: Duration = Duration::from_secs(10);
 
 fn machines(etcd: &Etcd, count: usize) -> Vec<Machine> {
@@ -71,12 +70,14 @@ fn a_killed_server_disappears_from_dns_and_catches_up_when_it_returns() {
     let mut dead = machines.remove(position);
     dead.kill();
     let gone = dead.address.to_string();
-    eventually(DEATH_NOTICED, "the dead machine has left DNS everywhere", || {
+    let killed = Instant::now();
+    eventually(PATIENCE, "the dead machine has left DNS everywhere", || {
         let answers: Vec<Vec<String>> =
             machines.iter().map(|machine| machine.dig(&["consul.service.consul"])).collect();
         assert!(answers.iter().all(|answer| !answer.is_empty()), "DNS answered all the time: {answers:?}");
         answers.iter().all(|answer| !answer.contains(&gone)).then_some(())
     });
+    soak::at_most("removing the dead machine from DNS", killed.elapsed(), DEATH_NOTICED);
     eventually(PATIENCE, "writes go on", || machines[0].put_once("/v1/kv/after", "2").then_some(()));
     dead.start();
     machines.push(dead);
@@ -182,6 +183,10 @@ fn one_server_with_expect_and_two_that_join_it_form_a_cluster_without_etcd() {
     formed(&[&first, second, third, &client], 4);
     assert_eq!(client.get("/v1/status/peers").unwrap().as_array().unwrap().len(), 3);
     assert!(client.put("/v1/kv/a", "b"));
+    // The catalog may list a member before gossip has informed the client.
+    eventually(PATIENCE, "gossip shows four members", || {
+        (client.get("/v1/agent/members")?.as_array()?.len() == 4).then_some(())
+    });
     let (code, text, _) = client.command(&["members"]);
     assert_eq!(code, 0);
     let rows: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();

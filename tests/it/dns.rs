@@ -282,6 +282,7 @@ fn nothing_wakes_the_threads_for_dns_while_nobody_asks() {
     let mut machine = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
     assert_eq!(ask(&machine, &["m1.node.consul"]).data(), [machine.address.to_string()]);
+    // No event can show that nothing happens, so the threads are observed. A disturbed observation is repeated.
     eventually(PATIENCE, "they sleep for two seconds", || {
         let before = waits(&machine);
         std::thread::sleep(Duration::from_secs(2));

@@ -15,7 +15,7 @@ use corediscover::model::provision::etcd::Etcd;
 use corediscover::model::provision::units::{AGENT, Place, unit_files_at};
 use serde_json::Value;
 
-use crate::support::corediscover;
+use crate::support::{corediscover, soak};
 
 /// Longest duration of the command: half a minute for the slowest check, doubled for a busy machine.
 const END_MAX: Duration = Duration::from_mins(1);
@@ -82,7 +82,7 @@ fn doctor_ends_even_if_every_service_accepts_connections_but_never_answers() {
         "--docker-host",
         &format!("unix://{}", path.display()),
     ]);
-    assert!(begin.elapsed() < END_MAX, "{:?}", begin.elapsed());
+    soak::at_most("doctor", begin.elapsed(), END_MAX);
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(1), "{report:#}");
     for (name, word) in [("etcd", "no answer within"), ("docker", "does not answer")] {

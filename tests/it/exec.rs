@@ -11,6 +11,8 @@ use crate::support::said;
 
 /// What lets an agent run commands of others.
 const ALLOWS: [&str; 2] = ["-hcl", "disable_remote_exec = false"];
+/// Time for a busy machine to acknowledge a command. `exec` always waits this long after the last response, too.
+const WAIT: &str = "-wait=15s";
 
 #[test]
 fn a_command_runs_on_the_machines_that_allow_it_alone() {
@@ -20,7 +22,7 @@ fn a_command_runs_on_the_machines_that_allow_it_alone() {
     let closed = Machine::agent("m3", &["-retry-join", &join]).started();
     formed(&[&server, &client, &closed], 3);
 
-    let (code, text, errors) = closed.command(&["exec", "-wait=3s", "echo hello; echo bad >&2; exit 3"]);
+    let (code, text, errors) = closed.command(&["exec", WAIT, "echo hello; echo bad >&2; exit 3"]);
     assert_eq!((code, errors.as_str()), (2, ""), "{text}");
     for name in ["m1", "m2"] {
         let written = format!("    {name}: hello\n    {name}: bad\n    {name}:\n");
@@ -45,7 +47,7 @@ fn the_manuals_commands_for_all_machines_run() {
     assert!(machine.put("/v1/agent/service/register", r#"{"Name": "web"}"#));
     let [kernels, disks, script] = lines("Commands on all machines");
     let run = |line: &str, input: &str| {
-        let line = line.replace("exec ", "exec -wait=1s ");
+        let line = line.replace("exec ", &format!("exec {WAIT} "));
         let mut shell = machine.shell(&line);
         shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut typed = shell.spawn().unwrap();

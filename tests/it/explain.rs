@@ -78,6 +78,10 @@ fn the_printed_commands_bring_an_instance_back_into_dns() {
     let site = Site::start();
     let shop = r#"{"Name": "shop", "Port": 80, "Check": {"Name": "beat", "TTL": "10m"}}"#;
     assert!(site.machine.put("/v1/agent/service/register", shop));
+    // The agent writes to the catalog after its response.
+    eventually(PATIENCE, "the check is in the catalog", || {
+        site.machine.get("/v1/health/checks/shop")?.get(0).map(drop)
+    });
     let (code, text, _) = site.explain(&["shop"]);
     assert_eq!(code, 1, "{text}");
     assert!(text.contains("missing  check         `beat` has not passed yet"), "{text}");

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use crate::support::machine::{Machine, PATIENCE, formed, request};
 use crate::support::{eventually, loopback};
 
-/// Timeout of the blocking queries, longer than any change takes.
-const WAIT: &str = "wait=50s";
+/// Timeout of the blocking queries, longer than the test waits for a response. So a response proves that a change woke the query.
+const WAIT: &str = "wait=10m";
 
 /// Two servers and a client.
 fn cluster() -> [Machine; 3] {

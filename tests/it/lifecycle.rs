@@ -62,6 +62,16 @@ fn is_interrupt_pending(machine: &Machine) -> bool {
     u64::from_str_radix(pending.trim(), 16).unwrap() & SIGINT_BIT != 0
 }
 
+/// Waits until each thread was seen blocked once. A thread that was in a signal handler has then returned from it.
+fn until_each_thread_has_blocked(machine: &Machine) {
+    for thread in std::fs::read_dir(format!("/proc/{}/task", machine.id())).unwrap().flatten() {
+        eventually(PATIENCE, "the thread blocks or exits", || {
+            let stat = std::fs::read_to_string(thread.path().join("stat")).ok();
+            stat.is_none_or(|stat| stat.contains(") S ")).then_some(())
+        });
+    }
+}
+
 #[test]
 fn a_server_that_leaves_on_sigterm_has_its_time_under_bootstrap_too() {
     let mut machines = Vec::new();
@@ -73,10 +83,16 @@ fn a_server_that_leaves_on_sigterm_has_its_time_under_bootstrap_too() {
     }
     formed(&machines.iter().collect::<Vec<_>>(), 3);
     // Without this one the others need each other, so the next one waits for somebody to take its place.
-    machines.remove(follower(&machines, 3)).kill();
+    let mut dead = machines.remove(follower(&machines, 3));
+    dead.kill();
     formed(&machines.iter().collect::<Vec<_>>(), 2);
-    // The leader takes a server that has answered within 2 s for alive.
-    std::thread::sleep(std::time::Duration::from_secs(2));
+    // Whatever gossip reports, the leader considers a server alive for 2 s after its last response.
+    eventually(PATIENCE, "the leader considers the killed server dead", || {
+        let (_, _, body) = machines[0].request("GET", "/v1/operator/autopilot/health", b"")?;
+        let health: serde_json::Value = serde_json::from_slice(&body).ok()?;
+        let server = health["Servers"].as_array()?.iter().find(|server| server["Name"] == dead.name)?;
+        (server["SerfStatus"] == "failed").then_some(())
+    });
     let mut leaving = machines.remove(follower(&machines, 2));
     leaving.signal(Signal::SIGTERM);
     assert_eq!(leaving.ended(), Some(0), "{}", leaving.log());
@@ -99,7 +115,7 @@ fn a_second_interrupt_ends_a_leaving_server_at_once() {
     server.signal(Signal::SIGINT);
     // Two signals of a kind are one until the first is handled.
     eventually(PATIENCE, "the first interrupt is taken", || (!is_interrupt_pending(&server)).then_some(()));
-    std::thread::sleep(std::time::Duration::from_millis(200));
+    until_each_thread_has_blocked(&server);
     server.signal(Signal::SIGINT);
     assert_eq!(server.ended(), Some(1), "{}", server.log());
     assert_eq!(leaving.join().unwrap().map(|(status, ..)| status), None, "it had not left");

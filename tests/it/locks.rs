@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use crate::support::etcd::Etcd;
-use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::{eventually, soak};
 
 /// The shortest TTL that Consul allows.
 const TTL: Duration = Duration::from_secs(10);
-/// Twice the TTL, and time for a busy test machine.
+/// Bound of `make soak` for the end of a session: twice the TTL, and a margin.
 const OVER: Duration = Duration::from_secs(40);
 
 /// Sends a PUT; returns its answer if it succeeded.
@@ -40,17 +40,18 @@ fn a_lock_outlives_its_leader_and_ends_when_its_session_is_not_renewed() {
     assert_eq!(acquire(&machines[0], &one).as_deref(), Some("true"));
     assert_eq!(acquire(&machines[1], &two).as_deref(), Some("false"));
     leader.kill();
-    for id in [&one, &two] {
-        let renew = || put(&machines[2], &format!("/v1/session/renew/{id}"), "");
-        eventually(PATIENCE, "the new leader renews the sessions", renew);
-    }
-    let renewed = Instant::now();
-    eventually(OVER, "the lock is free", || {
+    let [renewed, _] = [&one, &two].map(|id| {
+        eventually(PATIENCE, "the new leader renews the sessions", || {
+            let sent = Instant::now();
+            put(&machines[2], &format!("/v1/session/renew/{id}"), "").map(|_| sent)
+        })
+    });
+    eventually(PATIENCE, "the lock is free", || {
         put(&machines[1], &format!("/v1/session/renew/{two}"), "")?;
-        std::thread::sleep(Duration::from_millis(200));
         (acquire(&machines[1], &two)? == "true").then_some(())
     });
     assert!(renewed.elapsed() > TTL, "the session had its full time: {:?}", renewed.elapsed());
+    soak::at_most("the end of the session", renewed.elapsed(), OVER);
     let held = machines[2].get("/v1/kv/lock").unwrap();
     assert_eq!(held[0]["Session"], two);
     assert_eq!(held[0]["LockIndex"], 2);

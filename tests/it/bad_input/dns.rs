@@ -10,6 +10,10 @@ use crate::support::{eventually, loopback};
 
 /// Number of random datagrams.
 const NOISE: usize = 2000;
+/// Interval after which a query that may have been dropped is sent again.
+const RESEND_INTERVAL: Duration = Duration::from_secs(1);
+/// Time to wait for an answer that need not come. If it comes later, the test can only miss a fault.
+const OPTIONAL_ANSWER_WAIT: Duration = Duration::from_millis(500);
 
 /// Deterministic pseudo-random numbers.
 struct Noise(u64);
@@ -36,7 +40,7 @@ fn malformed_dns_queries_do_not_affect_valid_ones() {
     let machine = server();
     let socket = UdpSocket::bind((loopback(), 0)).unwrap();
     socket.connect(machine.socket(8600)).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(RESEND_INTERVAL)).unwrap();
     let good = question(b"\x06before\x07service\x06consul\0");
 
     // Each must get FORMERR or no answer; a valid query after it must be answered.
@@ -84,18 +88,18 @@ fn malformed_dns_queries_do_not_affect_valid_ones() {
     let answered = eventually(PATIENCE, "the good question behind the noise is answered", || {
         // Some datagrams may have got FORMERR, and a full queue may have dropped the query.
         socket.send(&marked).unwrap();
-        let length = socket.recv(&mut reply).unwrap();
+        let length = socket.recv(&mut reply).ok()?;
         (reply[..2] == [0xbe, 0xef] && length > 12).then_some(length)
     });
     assert_eq!((reply[3] & 15, reply[7], answered > marked.len()), (0, 1, true), "{:?}", &reply[..answered]);
     for name in [&b"\xc0\x0c"[..], b"\x01a\xc0\x0c", b"\xc0\xff"] {
-        let answer = alone(&machine, &question(name));
+        let answer = alone(&machine, &question(name), OPTIONAL_ANSWER_WAIT);
         assert!(answer.is_none_or(|code| code == 1), "{name:?}: {answer:?}");
     }
     let (updates, notify) =
         ([&good[..2], &[0x28, 0], &good[4..]].concat(), [&good[..2], &[0x20, 0], &good[4..]].concat());
     for other in [updates, notify] {
-        assert!(matches!(alone(&machine, &other), Some(4 | 5)), "NOTIMP or REFUSED");
+        assert!(matches!(alone(&machine, &other, PATIENCE), Some(4 | 5)), "NOTIMP or REFUSED");
     }
 
     // Over TCP: wrong lengths, incomplete lengths, nothing, random data, and early closing.
@@ -142,9 +146,9 @@ fn malformed_dns_queries_do_not_affect_valid_ones() {
     assert!(!machine.log().contains("panicked"), "{}", machine.log());
 }
 
-/// The response code for one datagram, or `None` if it is ignored, which is known once the valid query after it is
+/// The response code for one datagram, or `None` if it has no answer `grace` after the valid query behind it was
 /// answered.
-fn alone(machine: &Machine, datagram: &[u8]) -> Option<u8> {
+fn alone(machine: &Machine, datagram: &[u8], grace: Duration) -> Option<u8> {
     let socket = UdpSocket::bind((loopback(), 0)).unwrap();
     socket.connect(machine.socket(8600)).unwrap();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -155,7 +159,7 @@ fn alone(machine: &Machine, datagram: &[u8]) -> Option<u8> {
     // All datagrams of one socket go to the same worker, which may answer the unusual one later.
     socket.send(&marked).unwrap();
     let mut code = None;
-    for wait in [PATIENCE, Duration::from_millis(500)] {
+    for wait in [PATIENCE, grace] {
         socket.set_read_timeout(Some(wait)).unwrap();
         let Ok(length) = socket.recv(&mut reply) else { break };
         if length > 4 && reply[..2] != [0xbe, 0xef] {

@@ -9,6 +9,7 @@ use corediscover::hint;
 use super::machines::Machine;
 use super::{PREFIX, details};
 use crate::support::etcd::Etcd;
+use crate::support::soak;
 
 /// What a birth may take while one member is dead. With all of them alive it takes a quarter of a second.
 const BIRTH_MAX: Duration = Duration::from_secs(2);
@@ -32,8 +33,8 @@ async fn a_dead_member_hardly_delays_the_birth() {
             for machine in &mut machines {
                 machine.plan().await;
             }
-            let took = began.elapsed();
-            assert!(took <= BIRTH_MAX, "member {dead} is dead, {space}: {took:?}");
+            let what = format!("the bootstrap through {space} without member {dead}");
+            soak::at_most(&what, began.elapsed(), BIRTH_MAX);
             for machine in machines {
                 machine.stop().await;
             }

@@ -223,7 +223,8 @@ fn created(world: &World) -> Option<i64> {
 
 async fn a_claim_whose_lease_expired_is_made_again(mut world: World) {
     let folder = tempfile::tempdir().unwrap();
-    let store = world.store(Duration::from_secs(1));
+    // The lease must not expire by itself before the test ends it, and a renewal must be due long before the deadline.
+    let store = world.store(DEADLINE / 2);
     let machine = Machine::start(1, folder.path(), store, true);
     let claimed = |pairs: &[(String, String)]| pairs.iter().any(|(key, _)| key.ends_with("/machines/m1"));
     until(&world, "m1 claims", claimed).await;

@@ -1,7 +1,5 @@
 //! An etcd with both APIs has two separate key spaces. A cluster must never be founded in both.
 
-use std::time::Duration;
-
 use corediscover::bootstrap::version::Space;
 use corediscover::bootstrap::{self, Api, CLAIM_TTL, ClaimStore as _, EtcdV2, EtcdV3};
 use corediscover::hint;
@@ -10,7 +8,7 @@ use corediscover::model::election::certificate::{Certificate, bind, form, freeze
 use corediscover::model::election::{Claim, Incarnation};
 use corediscover::model::names::ClusterId;
 
-use super::{Machine, PREFIX, details};
+use super::{DEADLINE, Machine, PREFIX, details};
 use crate::support::etcd::Etcd;
 use crate::support::eventually;
 
@@ -158,7 +156,7 @@ fn a_machine_with_the_wrong_api_logs_a_hint() {
     let value = serde_json::to_string(&foreign_certificate()).unwrap().replace('"', "%22");
     assert_eq!(etcd.put_v2("/consul.io/bootstrap/cluster", &format!("value={value}")).0, 201);
     let machine = Machine::bootstrap("lost", &etcd.url(), 1).started();
-    eventually(Duration::from_secs(30), "it says what to do", || {
+    eventually(DEADLINE, "it says what to do", || {
         let log = machine.log();
         (log.contains("--etcd-api v2") && log.contains("etcdctl rm /consul.io/bootstrap/cluster"))
             .then_some(())

@@ -1,7 +1,5 @@
 //! An etcd with users switched on.
 
-use std::time::Duration;
-
 use corediscover::bootstrap::version::Space;
 use corediscover::bootstrap::{self, Api, CLAIM_TTL, ClaimStore as _, User};
 use corediscover::hint;
@@ -40,7 +38,7 @@ async fn a_user_with_a_role_for_our_keys_can_do_everything() {
     let store = open(&etcd, Some(("cd", "a:b")));
     let mut changes = store.watch().await.unwrap();
     assert!(store.put_claim(&"m1".parse().unwrap(), "10.0.0.1", &details(1), None).await.unwrap());
-    tokio::time::timeout(Duration::from_secs(10), changes.next()).await.expect("the watch tells").unwrap();
+    tokio::time::timeout(PATIENCE, changes.next()).await.expect("the watch tells").unwrap();
     assert!(store.renew().await.unwrap());
     assert_eq!(store.snapshot().await.unwrap().claims.len(), 1);
     store.release().await.unwrap();

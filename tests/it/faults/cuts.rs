@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::support::Link;
 use crate::support::client::Client;
@@ -11,8 +11,9 @@ use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::netns::{Network, beside};
 use crate::support::resolver::Resolver;
+use crate::support::soak;
 
-/// Timeout for DNS, which answers from local data.
+/// Longest time for a DNS query under `make soak`: the agent answers from local data.
 const DNS_WAIT: Duration = Duration::from_secs(2);
 /// Pause between two queries of a client. There are twelve clients at once, and the queries should leave the processors to the
 /// agents.
@@ -65,9 +66,11 @@ fn cut_off(not_heard: bool, deaf: bool) {
                 let least = if number == victim { 1 } else { 2 };
                 scope.spawn(move || {
                     let _inside = network.enter();
-                    let mut resolver = Resolver::new(machine.socket(8600), DNS_WAIT);
+                    let mut resolver = Resolver::new(machine.socket(8600), PATIENCE);
                     while !stop.load(Ordering::Relaxed) {
+                        let sent = Instant::now();
                         let found = resolver.addresses("web.service.consul");
+                        soak::at_most("a DNS query during the cut", sent.elapsed(), DNS_WAIT);
                         let found = found.unwrap_or_else(|| panic!("{} answers: {what}", machine.name));
                         assert!(found.len() >= least, "{}: {found:?} while {what}", machine.name);
                         answers.fetch_add(1, Ordering::Relaxed);
@@ -129,7 +132,7 @@ fn cut(network: &Network, victim: usize, not_heard: bool, deaf: bool) {
 fn whole(all: &[&Machine], every: &BTreeSet<Ipv4Addr>) -> usize {
     let leader = formed(all, all.len());
     for machine in all {
-        let mut resolver = Resolver::new(machine.socket(8600), DNS_WAIT);
+        let mut resolver = Resolver::new(machine.socket(8600), PATIENCE);
         eventually(PATIENCE, "everybody finds everybody", || {
             (resolver.addresses("web.service.consul")? == *every).then_some(())
         });

@@ -108,7 +108,9 @@ fn a_read_only_disk_stops_one_server_and_loses_no_confirmed_write() {
         done
     };
     for number in 0..20 {
-        assert!(write(&machines, number % 3, &format!("before{number}")));
+        eventually(PATIENCE, "each server accepts writes", || {
+            write(&machines, number % 3, &format!("before{number}")).then_some(())
+        });
     }
     disk.fail();
     for number in 0..20 {

@@ -9,6 +9,7 @@ use crate::support::eventually;
 use crate::support::machine::PATIENCE;
 use crate::support::netns::beside;
 use crate::support::resolver::addresses_over_tcp;
+use crate::support::soak;
 
 /// Most connections of one client address.
 const PER_CLIENT: usize = 128;
@@ -16,7 +17,7 @@ const PER_CLIENT: usize = 128;
 const EXCESS: usize = 40;
 /// Number of queries by others meanwhile, each on its own connection.
 const ASKED: usize = 20;
-/// Timeout of each.
+/// Longest time for each of them under `make soak`.
 const ANSWERED: Duration = Duration::from_secs(2);
 /// A name that every server answers.
 const NAME: &str = "consul.service.consul";
@@ -47,7 +48,7 @@ fn one_client_cannot_occupy_all_dns_connections() {
         let began = Instant::now();
         let (_, found) = asked(server).expect("another client is answered");
         assert_eq!(found, all);
-        assert!(began.elapsed() < ANSWERED, "{:?}", began.elapsed());
+        soak::at_most("the query of another client", began.elapsed(), ANSWERED);
         // Connections in use stay open.
         for stream in &mut held {
             assert_eq!(addresses_over_tcp(stream, NAME).as_ref(), Some(&all));

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -14,8 +13,6 @@ use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::netns::{Network, beside};
 use crate::support::{Running, bare_command, binary, eventually};
 
-/// Timeout for the engine to stop.
-const END_WAIT: Duration = Duration::from_secs(30);
 const IMAGE: &str = "engine-test:1";
 /// The registrator's name for the image's service.
 const SERVICE: &str = "engine-test";
@@ -112,7 +109,7 @@ impl Engine {
     fn stop(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.signal(Signal::SIGTERM);
-            process.exit_code(END_WAIT);
+            process.exit_code(PATIENCE);
         }
     }
 

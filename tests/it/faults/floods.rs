@@ -1,17 +1,17 @@
 //! One client sends requests as fast as it can, and the others must still be served.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use super::{HTTP_PER_CLIENT, leader_of, three_servers, three_servers_on};
 use crate::support::client::Client;
-use crate::support::loopback;
-use crate::support::machine::{Machine, deaths};
+use crate::support::machine::{Machine, PATIENCE, deaths};
 use crate::support::netns::{Network, turn};
 use crate::support::resolver::{Resolver, question};
+use crate::support::{eventually, loopback, soak};
 
-/// Duration of the flood.
+/// Shortest duration of the flood.
 const FLOOD: Duration = Duration::from_secs(5);
 /// Number of sockets of the flooding client, so that it reaches every DNS worker.
 const SOCKETS: usize = 8;
@@ -21,8 +21,17 @@ const LOCAL_CONNECTIONS: usize = 100;
 const REMOTE_CONNECTIONS: usize = HTTP_PER_CLIENT + 100;
 /// Answers that count as a flood.
 const ANSWERS_MIN: u64 = 2000;
+/// DNS queries that count as a flood.
+const QUERIES_MIN: u64 = 20_000;
+/// DNS queries of another client that must be answered during the flood.
+const OTHERS_MIN: usize = 100;
 /// Timeout after which others repeat a query, as resolvers do.
 const WAIT: Duration = Duration::from_secs(1);
+
+/// Whether the flood continues. A busy machine gets more time to reach the counts of a test, except under `make soak`.
+fn continues(began: Instant, has_reached_counts: bool) -> bool {
+    began.elapsed() < if has_reached_counts || soak::is_on() { FLOOD } else { PATIENCE }
+}
 
 /// Stops the flood even after a panic.
 struct Ending<'a>(&'a AtomicBool);
@@ -55,11 +64,11 @@ fn flood_dns(from: Ipv4Addr, to: SocketAddr, name: &str, end: &AtomicBool, sent:
 
 /// Sends one query after the other during the flood; returns the number of queries, of unanswered ones, and the
 /// longest time.
-fn ask_meanwhile(machine: &Machine) -> (usize, usize, Duration) {
+fn ask_meanwhile(machine: &Machine, sent: &AtomicU64) -> (usize, usize, Duration) {
     let mut resolver = Resolver::new(machine.socket(8600), WAIT);
     let (mut asked, mut unanswered, mut slowest) = (0, 0, Duration::ZERO);
     let began = Instant::now();
-    while began.elapsed() < FLOOD {
+    while continues(began, asked - unanswered >= OTHERS_MIN && sent.load(Ordering::Relaxed) > QUERIES_MIN) {
         let before = Instant::now();
         asked += 1;
         let mut ask = || resolver.addresses("web.service.consul");
@@ -82,9 +91,7 @@ fn others_are_answered_while_one_client_floods_dns() {
     let machines = three_servers();
     let flooded = &machines[leader_of(&machines)];
     assert!(flooded.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80}"#));
-    crate::support::eventually(crate::support::machine::PATIENCE, "web is found", || {
-        (flooded.dig(&["web.service.consul"]).len() == 1).then_some(())
-    });
+    eventually(PATIENCE, "web is found", || (flooded.dig(&["web.service.consul"]).len() == 1).then_some(()));
     // A name that workers answer from their cache, and one for the slow path.
     for name in ["web.service.consul", "no-such-name.of.nobody.consul"] {
         let (end, sent) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -92,15 +99,17 @@ fn others_are_answered_while_one_client_floods_dns() {
         let (asked, unanswered, slowest) = std::thread::scope(|scope| {
             scope.spawn(|| flood_dns(from, to, name, &end, &sent));
             let _ending = Ending(&end);
-            ask_meanwhile(flooded)
+            ask_meanwhile(flooded, &sent)
         });
         let sent = sent.load(Ordering::Relaxed);
         let text = format!(
-            "{sent} questions for {name} in {FLOOD:?}; of {asked} others {unanswered} had no answer, slowest {slowest:?}"
+            "{sent} questions for {name}; of {asked} others {unanswered} had no answer, slowest {slowest:?}"
         );
         super::tell(&text);
-        assert!(sent > 20_000, "it was a flood: {text}");
-        assert!(asked >= 100 && unanswered * 50 <= asked, "{text}");
+        assert!(sent > QUERIES_MIN, "it was a flood: {text}");
+        assert!(asked - unanswered >= OTHERS_MIN, "{text}");
+        // An answer that is only late counts as missing, so this is a bound on time.
+        assert!(!soak::is_on() || unanswered * 50 <= asked, "{text}");
     }
     assert_eq!(deaths(&machines), Vec::<String>::new(), "no machine may be declared dead during the flood");
 }
@@ -114,10 +123,25 @@ struct Flooded {
     refused: usize,
 }
 
+/// Progress of the flooding HTTP client while it runs.
+#[derive(Default)]
+struct Progress {
+    answers: AtomicU64,
+    /// Connections that were served or refused at least once.
+    connections: AtomicUsize,
+}
+
+impl Progress {
+    fn has_reached_counts(&self, connections: usize) -> bool {
+        self.answers.load(Ordering::Relaxed) > ANSWERS_MIN
+            && self.connections.load(Ordering::Relaxed) == connections
+    }
+}
+
 /// Sends requests without a pause until `end` is set, opening new connections as needed; returns the numbers of
 /// answers and refusals.
-fn flood_http(number: usize, server: SocketAddr, end: &AtomicBool) -> (u64, u64) {
-    let mut client = Client::new(server, WAIT * 10);
+fn flood_http(number: usize, server: SocketAddr, end: &AtomicBool, progress: &Progress) -> (u64, u64) {
+    let mut client = Client::new(server, PATIENCE);
     let path = ["/v1/kv/k?stale", "/v1/catalog/services?stale", "/v1/kv/k"][number % 3];
     let (mut answers, mut refusals) = (0, 0);
     loop {
@@ -127,31 +151,37 @@ fn flood_http(number: usize, server: SocketAddr, end: &AtomicBool) -> (u64, u64)
             return (answers, refusals);
         }
         match answer {
-            Ok(200) => answers += 1,
+            Ok(200) => {
+                answers += 1;
+                progress.answers.fetch_add(1, Ordering::Relaxed);
+            }
             Ok(429) => refusals += 1,
             // The request was refused while it was sent, or the cluster could not answer it.
-            Ok(_) | Err(_) => {}
+            Ok(_) | Err(_) => continue,
+        }
+        if answers + refusals == 1 {
+            progress.connections.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
 
 /// Floods a server with connections opened in `place`, and meanwhile writes through it from the caller's place.
 fn write_while_flooded<P>(server: SocketAddr, connections: usize, place: impl Fn() -> P + Sync) -> Flooded {
-    let end = AtomicBool::new(false);
+    let (end, progress) = (AtomicBool::new(false), Progress::default());
     let (slowest, flooded) = std::thread::scope(|scope| {
-        let (end, place) = (&end, &place);
+        let (end, place, progress) = (&end, &place, &progress);
         let flood = |number| {
             scope.spawn(move || {
                 let _place = place();
-                flood_http(number, server, end)
+                flood_http(number, server, end, progress)
             })
         };
         let flooders: Vec<_> = (0..connections).map(flood).collect();
         let ending = Ending(end);
-        let mut other = Client::new(server, WAIT * 10);
+        let mut other = Client::new(server, PATIENCE);
         let began = Instant::now();
         let mut slowest = Duration::ZERO;
-        while began.elapsed() < FLOOD {
+        while continues(began, progress.has_reached_counts(connections)) {
             let before = Instant::now();
             let answer = other.call("PUT", "/v1/kv/other", b"x").unwrap();
             assert_eq!((answer.status, answer.body.as_slice()), (200, b"true".as_slice()));
@@ -169,12 +199,12 @@ fn write_while_flooded<P>(server: SocketAddr, connections: usize, place: impl Fn
     });
     let Flooded { answers, served, refused } = flooded;
     let text = format!(
-        "{answers} answers in {FLOOD:?} on {served} of {connections} connections, {refused} were refused; the slowest \
+        "{answers} answers on {served} of {connections} connections, {refused} were refused; the slowest \
          write beside them took {slowest:?}"
     );
     super::tell(&text);
     assert!(answers > ANSWERS_MIN, "it was a flood: {text}");
-    assert!(slowest < WAIT * 2, "writes go on: {text}");
+    soak::at_most("the slowest write during the flood", slowest, WAIT * 2);
     flooded
 }
 

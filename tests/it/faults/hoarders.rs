@@ -13,6 +13,7 @@ use crate::support::client::Client;
 use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::netns::{Network, beside, turn};
+use crate::support::soak;
 
 /// Number of idle connections.
 const IDLE: usize = 10_000;
@@ -26,9 +27,9 @@ const IDLE_DEADLINE: Duration = Duration::from_mins(2);
 const OTHERS: u64 = 500;
 /// Memory limit of the agent: 10 KiB of buffers per connection, plus its own needs.
 const MEMORY_MAX_KIB: u64 = 400 * 1024;
-/// Timeout of an ordinary request meanwhile.
+/// Longest time for an ordinary request meanwhile under `make soak`.
 const SERVED: Duration = Duration::from_secs(2);
-/// Request-header timeout, and the tolerance for a busy machine.
+/// Request-header timeout, and the time by which it must have taken effect under `make soak`.
 const HEAD_DEADLINE: Duration = Duration::from_secs(10);
 const HEAD_GIVEN_UP: Duration = Duration::from_secs(20);
 
@@ -85,7 +86,7 @@ fn ten_thousand_idle_connections_do_not_block_other_clients() {
                 "with {} connections",
                 idle.len()
             );
-            assert!(began.elapsed() < SERVED, "with {} connections: {:?}", idle.len(), began.elapsed());
+            soak::at_most(&format!("a request beside {} connections", idle.len()), began.elapsed(), SERVED);
             assert_eq!(machine.dig(&["consul.service.consul"]), [machine.address.to_string()]);
         }
     }
@@ -126,7 +127,8 @@ fn one_client_is_limited_and_slow_requests_time_out() {
     let _good = network.enter();
     let mut other = Client::new(server, PATIENCE);
     while !slow.is_empty() {
-        assert!(began.elapsed() < HEAD_GIVEN_UP, "{} slow heads are still waited for", slow.len());
+        assert!(began.elapsed() < PATIENCE, "{} slow heads are still waited for", slow.len());
+        soak::at_most("closing the slow connections", began.elapsed(), HEAD_GIVEN_UP);
         slow.retain_mut(|stream| {
             // Send one more byte of the header, much slower than real clients; fails if the server has closed the
             // connection.
@@ -137,7 +139,7 @@ fn one_client_is_limited_and_slow_requests_time_out() {
         let asked = Instant::now();
         let answer = other.call("PUT", "/v1/kv/k", b"v").unwrap();
         assert_eq!(answer.status, 200);
-        assert!(asked.elapsed() < SERVED, "others are served: {:?}", asked.elapsed());
+        soak::at_most("the request of another client", asked.elapsed(), SERVED);
         std::thread::park_timeout(Duration::from_millis(100));
     }
     // The slots are free again.

@@ -16,7 +16,8 @@ const FILES: usize = 192;
 const WAITING: usize = 70;
 /// Timeout for opening a connection; with a full queue, the kernel's own timeout is minutes.
 const CONNECT_WAIT: Duration = Duration::from_millis(50);
-/// Time in which an agent tries several times to accept a connection.
+/// Time in which an agent tries several times to accept a connection. The attempts leave no trace to wait for. A slow agent
+/// makes fewer of them, so the test can only miss a repeated message.
 const SEVERAL_ATTEMPTS: Duration = Duration::from_secs(1);
 /// Memory in bytes that the process may still allocate.
 const MEMORY_LEFT: u64 = 4 << 20;

@@ -31,7 +31,9 @@ const OPERATIONS_MIN: u64 = 50_000;
 /// Fewest holders of the lock, and of the semaphore, in any run.
 const HOLDERS_MIN: usize = 5;
 
-/// A run fails if it has not reached those numbers after this many times the requested time.
+/// A run of the short form fails if it has not reached those numbers after this time, which only stops a cluster that hangs.
+const SHORT_DEADLINE: Duration = Duration::from_mins(10);
+/// A run of the long form fails if it has not reached them after this many times the requested time.
 const PATIENCE_FACTOR: u32 = 3;
 /// Shorter times than `make soak`'s default are too short for the operations of the long form on any machine.
 const SOAK_LEAST: Duration = Duration::from_mins(10);
@@ -138,12 +140,7 @@ impl Drop for Stopping<'_> {
 /// The short form runs one cluster; the long form repeats that with new seeds.
 fn runs(servers: usize, first: u64) {
     let Some(time) = soak() else {
-        run(
-            servers,
-            first,
-            SHORT,
-            Goal { operations: SHORT_OPERATIONS_MIN, within: SHORT * PATIENCE_FACTOR },
-        );
+        run(servers, first, SHORT, Goal { operations: SHORT_OPERATIONS_MIN, within: SHORT_DEADLINE });
         return;
     };
     let goal = Goal { operations: OPERATIONS_MIN, within: time.max(SOAK_LEAST) * PATIENCE_FACTOR };
@@ -165,6 +162,7 @@ fn three_servers_are_linearizable_under_faults_with_a_fixed_seed() {
     runs(3, 1);
 }
 
+/// The seed is fresh only under `make soak`; otherwise it is a second fixed seed.
 #[test]
 fn three_servers_are_linearizable_under_faults_with_a_fresh_seed() {
     runs(3, fresh_seed());

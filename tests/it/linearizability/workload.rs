@@ -12,6 +12,7 @@ use base64::prelude::BASE64_STANDARD;
 use super::history::{Action, History, Operation, StaleRead, Value, Version};
 use crate::support::chance::Chance;
 use crate::support::client::{Answer, Client, Lost};
+use crate::support::{PATIENCE, eventually};
 
 /// Number of keys in use; few, so that clients conflict.
 const KEYS: usize = 5;
@@ -70,12 +71,15 @@ impl Load {
 
     /// Reads every key of the last round after all faults have ended, to check that confirmed writes exist.
     pub(super) fn read_all(&self, server: usize) {
-        let mut client = Client::new(self.servers[server], WAIT * 4);
+        let mut client = Client::new(self.servers[server], PATIENCE);
         let keys: Vec<String> = self.histories.lock().unwrap().keys().cloned().collect();
         for key in keys {
-            let invoked = self.time();
-            let answer = client.call("GET", &format!("/v1/kv/{key}?consistent"), b"").unwrap();
-            let found = found(&answer).unwrap_or_else(|_| panic!("{key}: {}", answer.text()));
+            // A busy machine can cause another election even without faults.
+            let (invoked, found) = eventually(PATIENCE, &format!("{key} is read"), || {
+                let invoked = self.time();
+                let answer = client.call("GET", &format!("/v1/kv/{key}?consistent"), b"").ok()?;
+                Some((invoked, found(&answer).ok()?))
+            });
             self.record(&key, usize::MAX, Action::Get(found), invoked, Some(self.time()));
         }
     }
