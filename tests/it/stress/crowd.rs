@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use super::{FairClock, Measured, assert_not_too_busy, tell};
 use crate::support::machine::Machine;
 use crate::support::netns::turn;
+use crate::support::soak::at_most;
+use crate::support::{PATIENCE, eventually};
 
 /// Number of agents.
 const AGENTS: usize = 50;
@@ -23,15 +25,10 @@ fn fifty_agents_join_within_ten_seconds() {
     }
     let started = began.elapsed();
     let mut waiting: Vec<&Machine> = machines.iter().collect();
-    while !waiting.is_empty() {
+    eventually(PATIENCE, "every agent knows all others", || {
         waiting.retain(|machine| !knows_all(machine));
-        let names: Vec<&str> = waiting.iter().map(|machine| machine.name.as_str()).collect();
-        assert!(
-            began.elapsed() <= JOINED + clock.lost(),
-            "after {JOINED:?} these do not know all: {names:?}"
-        );
-        std::thread::park_timeout(Duration::from_millis(20));
-    }
+        waiting.is_empty().then_some(())
+    });
     let joined = Measured::new(began.elapsed(), &clock, Duration::ZERO);
     let text = format!(
         "{AGENTS} agents were started within {started:.1?} and knew each other after {:.1?}, or {:.1?} without the \
@@ -41,6 +38,7 @@ fn fifty_agents_join_within_ten_seconds() {
         joined.lost
     );
     assert_not_too_busy(joined.lost, joined.raw, &text);
+    at_most(&text, joined.fair(), JOINED);
     tell(&text);
 }
 

@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use super::{FairClock, Measured, assert_99_of_100_within};
 use crate::support::Link;
-use crate::support::chance::{Chance, fresh_seed, soak};
+use crate::support::chance::{Chance, fresh_seed};
 use crate::support::client::Client;
 use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::netns::{Network, turn};
 use crate::support::resolver::Resolver;
+use crate::support::soak::is_on;
 
 /// Number of kills in the short and in the long form.
 const KILLS_SHORT: usize = 8;
@@ -24,6 +25,10 @@ const NEXT_WRITE: Duration = Duration::from_millis(1200);
 const DNS_WAIT: Duration = Duration::from_millis(200);
 /// A service that runs on every machine.
 const SERVICE: &str = "web.service.consul";
+
+fn kills() -> usize {
+    if is_on() { KILLS_LONG } else { KILLS_SHORT }
+}
 
 /// Three servers and two clients, each with the service.
 struct Cluster {
@@ -120,7 +125,7 @@ fn a_killed_machine_disappears_from_dns_within_three_seconds() {
     let mut chance = Chance::new(seed);
     let mut cluster = Cluster::formed(3, 2, chance.next());
     let (clock, mut times) = (FairClock::start(), Vec::new());
-    for kill in 0..soak().map_or(KILLS_SHORT, |_| KILLS_LONG) {
+    for kill in 0..kills() {
         let victim = chance.below(cluster.machines.len());
         let (began, lost) = (Instant::now(), clock.lost());
         if kill % 2 == 0 {
@@ -163,7 +168,7 @@ fn after_a_leaders_death_writes_work_within_1200_milliseconds() {
     let seed = fresh_seed();
     let mut cluster = Cluster::formed(3, 0, seed);
     let (clock, mut times) = (FairClock::start(), Vec::new());
-    for kill in 0..soak().map_or(KILLS_SHORT, |_| KILLS_LONG) {
+    for kill in 0..kills() {
         let leader = cluster.wait_until_whole();
         let (began, lost) = (Instant::now(), clock.lost());
         if kill % 2 == 0 {

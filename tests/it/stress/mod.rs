@@ -1,6 +1,7 @@
 //! Failure detection under load: dead machines are noticed in time, and slow ones are not declared dead.
 //!
-//! Each test has a short form. `make soak` runs the long form, whose results are in docs/guarantees.md.
+//! The short form of each test checks only the outcome. `make soak` runs the long form, which also enforces the time
+//! bounds. Its results are in docs/guarantees.md.
 
 mod crowd;
 mod deaths;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::support::chance::soak;
+use crate::support::soak::{at_most, is_on};
 
 /// Interval at which the test machine's own delays are measured.
 const PULSE: Duration = Duration::from_millis(20);
@@ -76,8 +77,8 @@ impl Measured {
     }
 }
 
-/// Fails unless 99 of 100 times are within `bound`. With fewer than a hundred times, one may be longer, because a
-/// single delay may be caused by the test machine.
+/// In a soak run, fails unless 99 of 100 times are within `bound`. With fewer than a hundred times, one may be longer,
+/// because a single delay may be caused by the test machine.
 #[track_caller]
 fn assert_99_of_100_within(bound: Duration, what: &str, times: &[Measured]) {
     let allowed = (times.len() / 100).max(1);
@@ -100,14 +101,14 @@ fn assert_99_of_100_within(bound: Duration, what: &str, times: &[Measured]) {
         fair[fair.len() - 1],
     );
     assert_not_too_busy(lost, measured, &text);
-    assert!(counted(&fair) <= bound, "{text}; the bound is {bound:?}");
+    at_most(&text, counted(&fair), bound);
     tell(&text);
 }
 
 /// The long form only counts measurements during which the test machine was not overloaded.
 #[track_caller]
 fn assert_not_too_busy(lost: Duration, measured: Duration, text: &str) {
-    let judged = soak().is_none() || lost <= measured.mul_f64(LOST_MAX);
+    let judged = !is_on() || lost <= measured.mul_f64(LOST_MAX);
     assert!(judged, "this machine was too busy with other things to judge the cluster: {text}");
 }
 

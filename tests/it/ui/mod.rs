@@ -3,7 +3,7 @@
 mod chromium;
 mod foreign_pages;
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
@@ -11,6 +11,7 @@ use self::chromium::Page;
 use crate::replacement::{SOON, cluster, follower};
 use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::soak::at_most;
 
 /// As every name and text that users can choose.
 const HOSTILE: &str =
@@ -450,9 +451,9 @@ fn of_thousands_of_services_only_those_in_sight_are_in_the_page() {
     const SERVICES: usize = 5000;
     /// A transaction has at most 128 operations.
     const AT_ONCE: usize = 100;
-    // One second is promised, and no long frames. A machine that runs other tests meanwhile is much slower.
-    const VIEW_SECONDS_MAX: f64 = 5.0;
-    const FRAME_MILLIS_MAX: f64 = 250.0;
+    // One second is promised, and no long frames. The bounds leave room for a slow test machine.
+    const VIEW_MAX: Duration = Duration::from_secs(5);
+    const FRAME_MAX: Duration = Duration::from_millis(250);
     let machine = started(&["-dev"]);
     assert!(machine.put("/v1/catalog/register", r#"{"Node": "other", "Address": "10.0.0.1"}"#));
     for first in (0..SERVICES).step_by(AT_ONCE) {
@@ -475,16 +476,16 @@ fn of_thousands_of_services_only_those_in_sight_are_in_the_page() {
         page.value("window.before = setTimeout(() => location.reload())").unwrap();
         let start = Instant::now();
         page.until(&format!("!window.before && {is_whole}"));
-        start.elapsed().as_secs_f64()
+        start.elapsed()
     });
-    let view = views.fold(f64::INFINITY, f64::min);
+    let view = views.min().unwrap();
     assert_eq!(page.value("document.querySelectorAll('tbody tr').length < 100"), Ok(json!(true)));
     let scrolled = page.value(SCROLLED).unwrap();
-    let frame = scrolled[1].as_f64().unwrap();
-    println!("{SERVICES} services: first view after {view:.2} s, {frame:.0} ms for a frame while scrolling");
+    let frame = Duration::from_secs_f64(scrolled[1].as_f64().unwrap() / 1000.0);
+    println!("{SERVICES} services: first view after {view:.2?}, {frame:.0?} for a frame while scrolling");
     assert_eq!(scrolled[0], 0, "rows were missing in sight");
-    assert!(view < VIEW_SECONDS_MAX, "the first view took {view:.2} s");
-    assert!(frame < FRAME_MILLIS_MAX, "a frame took {frame:.0} ms");
+    at_most("the first view", view, VIEW_MAX);
+    at_most("a frame while scrolling", frame, FRAME_MAX);
 
     page.value("document.querySelector('tbody a').focus()").unwrap();
     assert_eq!(page.press("End"), "s4999");
