@@ -40,6 +40,8 @@ fn commands_under_one_lock_run_one_after_the_other_with_growing_tokens() {
     let machine = machine(&[]);
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("log");
+    // A contender that waits for a plain lock leaves no trace, so the sleep gives a faulty lock time to admit it. A slow
+    // machine can hide such a fault, but cannot make the test fail.
     let script = format!(
         "echo begin $COREDISCOVER_FENCING_TOKEN $CONSUL_LOCK_HELD >> '{0}'; sleep 0.3; echo end >> '{0}'",
         log.display()
@@ -151,9 +153,26 @@ fn as_many_as_the_limit_allows_run_at_the_same_time() {
     let machine = machine(&[]);
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("log");
-    let script = format!("echo begin >> '{0}'; sleep 0.5; echo end >> '{0}'", log.display());
+    // Each time the test creates this file, exactly one command removes it and exits.
+    let permit = folder.path().join("permit");
+    let script = format!(
+        "echo begin >> '{0}'; until rm '{1}' 2>/dev/null; do sleep 0.05; done; echo end >> '{0}'",
+        log.display(),
+        permit.display()
+    );
     let mut all: Vec<Running> =
         (0..5).map(|_| Running::start("lock", &mut lock(&machine, &["-n=2", "job", &script]))).collect();
+    eventually(PATIENCE, "all five contend for the lock", || {
+        let keys = machine.get("/v1/kv/job/?recurse")?;
+        (keys.as_array()?.iter().filter(|key| key["Session"].is_string()).count() == 5).then_some(())
+    });
+    let count = |word: &str| lines(&log).iter().filter(|line| *line == word).count();
+    for ended in 0..5_usize {
+        eventually(PATIENCE, "every free place is taken", || {
+            (count("end") == ended && count("begin") >= (ended + 2).min(5)).then_some(())
+        });
+        fs::File::create(&permit).unwrap();
+    }
     for one in &mut all {
         assert_eq!(one.exit_code(PATIENCE), Some(0));
     }
@@ -215,8 +234,8 @@ fn a_machine_that_only_seems_dead_keeps_its_lock_until_its_command_has_ended() {
             sessions.as_array()?.iter().find(|session| session["Behavior"] == behavior).cloned()
         })
     };
-    let _several = Running::start("lock", &mut lock(&machine, &["-n=2", "several", "sleep 60"]));
-    let _alone = Running::start("lock", &mut lock(&machine, &["alone", "sleep 60"]));
+    let _several = Running::start("lock", &mut lock(&machine, &["-n=2", "several", "sleep 1000"]));
+    let _alone = Running::start("lock", &mut lock(&machine, &["alone", "sleep 1000"]));
     let (several, alone) = (session("delete"), session("release"));
     let dead = serde_json::json!({
         "Node": several["Node"], "Address": machine.socket(8500).ip(), "SkipNodeUpdate": true,

@@ -1,7 +1,8 @@
 //! Templates that run for long: they follow services, survive the loss of the leader, and tell the program beside them.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::process::Stdio;
+use std::time::Instant;
 
 use nix::sys::signal::Signal;
 
@@ -95,9 +96,12 @@ fn a_reload_can_choose_another_signal_to_stop() {
 fn a_reload_lets_running_commands_come_to_their_end() {
     let desk = Desk::new();
     desk.write("in.ctmpl", "text");
-    let running = desk.start(&["-template", "in.ctmpl:out:echo begin >> seen; sleep 1; echo end >> seen"]);
+    let template = "in.ctmpl:out:echo begin >> seen; until test -e go; do sleep 0.05; done; echo end >> seen";
+    let running = desk.start(&["-template", template]);
     desk.becomes("seen", "begin\n");
     running.signal(Signal::SIGHUP);
+    desk.has("log", "reading the configuration again");
+    desk.write("go", "");
     desk.becomes("seen", "begin\nend\n");
 }
 
@@ -141,11 +145,16 @@ fn changes_are_collected_before_a_file_is_written() {
     let _running =
         desk.start(&["-wait", "1s:20s", "-template", "in.ctmpl:out:cat out >> seen; echo >> seen"]);
     desk.becomes("seen", "0\n");
+    let began = Instant::now();
     for number in 1..=5 {
         desk.put("number", &number.to_string());
     }
     desk.becomes("out", "5");
-    desk.becomes("seen", "0\n5\n");
+    desk.has("seen", "5\n");
+    // Each write follows a full second without changes. That allows one write, unless the test itself was slow.
+    let seconds = usize::try_from(began.elapsed().as_secs()).unwrap();
+    let seen = desk.read("seen").unwrap();
+    assert!(seen.lines().skip(1).count() <= seconds, "too many writes in {seconds} s: {seen:?}");
 }
 
 #[test]
@@ -194,7 +203,7 @@ fn the_program_beside_it_is_started_anew_or_hears_a_signal() {
     assert_eq!(running.exit_code(PATIENCE), Some(7), "its exit code is that of the program");
     desk.has("log", "child process exited with code 7");
 
-    std::fs::remove_file(desk.path("told")).unwrap();
+    fs::remove_file(desk.path("told")).unwrap();
     let mut running = supervised(&desk, &["-exec-reload-signal", "SIGHUP", "-exec-kill-signal", "SIGTERM"]);
     desk.put("mode", "three");
     desk.becomes("told", "begin one\nhup\n");
@@ -203,13 +212,25 @@ fn the_program_beside_it_is_started_anew_or_hears_a_signal() {
     assert_eq!(desk.read("told").as_deref(), Some("begin one\nhup\nterm\n"));
 }
 
+/// Waits until the process has handled the signals sent so far: none is pending, and all of its threads sleep again.
+#[track_caller]
+fn until_signals_are_handled(running: &Running) {
+    eventually(PATIENCE, "the process has handled its signals", || {
+        let is_idle = |thread: fs::DirEntry| {
+            let status = fs::read_to_string(thread.path().join("status")).unwrap_or_default();
+            status.contains("State:\tS") && status.contains("ShdPnd:\t0000000000000000")
+        };
+        fs::read_dir(format!("/proc/{}/task", running.id())).ok()?.flatten().all(is_idle).then_some(())
+    });
+}
+
 #[test]
 fn a_signal_to_stop_counts_while_the_program_is_started_anew() {
     let desk = Desk::new();
     desk.write("in.ctmpl", "{{ key \"mode\" }}");
-    // It takes its time to end.
-    let program =
-        "trap 'echo asked >> told; sleep 2; exit 0' INT; echo begin >> told; while true; do sleep 0.05; done";
+    // After SIGINT, the program does not exit until the file `go` exists.
+    let program = "trap 'echo asked >> told; until test -e go; do sleep 0.05; done; exit 0' INT; \
+                   echo begin >> told; while true; do sleep 0.05; done";
     for (signal, code) in [(Signal::SIGINT, 12), (Signal::SIGTERM, 0)] {
         desk.write("told", "");
         desk.put("mode", "one");
@@ -218,8 +239,11 @@ fn a_signal_to_stop_counts_while_the_program_is_started_anew() {
         desk.put("mode", "two");
         desk.becomes("told", "begin\nasked\n");
         running.signal(signal);
+        until_signals_are_handled(&running);
+        desk.write("go", "");
         assert_eq!(running.exit_code(PATIENCE), Some(code), "{signal}");
         assert_eq!(desk.read("told").as_deref(), Some("begin\nasked\n"), "{signal}: it does not begin again");
+        fs::remove_file(desk.path("go")).unwrap();
     }
 }
 
