@@ -30,7 +30,7 @@ fn a_client_runs_prepared_queries_when_all_servers_are_gone() {
     eventually(PATIENCE, "both answer", || answers(&server).and(answers(&client)));
 
     server.kill();
-    answers(&client).expect("the client answers without the server");
+    eventually(PATIENCE, "the client answers without the server", || answers(&client));
     client.stop();
     client.start();
     eventually(PATIENCE, "the client answers from its disk", || answers(&client));

@@ -59,10 +59,16 @@ fn status_raises_an_alarm_about_a_machine_that_never_comes_back_from_its_reboot(
     });
     lost.kill();
 
-    let alarm = "lost went to reboot 20 minutes ago and is not back in order; no other machine may reboot";
+    // The age in the alarm grows while the test runs.
+    let is_alarm = |warning: &str| {
+        let rest = " minutes ago and is not back in order; no other machine may reboot";
+        (20..30).any(|minutes| warning == format!("lost went to reboot {minutes}{rest}"))
+    };
     let (code, text, errors) = server.command(&["status"]);
-    assert!(code == 0 && text.contains(&format!("\nwarning: {alarm}\n")), "{text}{errors}");
+    let has_alarm = text.lines().filter_map(|line| line.strip_prefix("warning: ")).any(is_alarm);
+    assert!(code == 0 && has_alarm, "{text}{errors}");
     let (_, text, errors) = server.command(&["status", "--json"]);
     let status: Value = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}{errors}"));
-    assert!(status["warnings"].as_array().unwrap().iter().any(|warning| warning == alarm), "{status}");
+    let warnings = status["warnings"].as_array().unwrap();
+    assert!(warnings.iter().filter_map(Value::as_str).any(is_alarm), "{status}");
 }

@@ -91,6 +91,19 @@ fn role(machine: &Machine, of: &Machine) -> Option<String> {
     member["Tags"]["role"].as_str().map(str::to_owned)
 }
 
+/// Waits until one of `machines` has logged that `old` was replaced, and returns that line.
+#[track_caller]
+fn until_replacement_is_logged<'a>(machines: impl IntoIterator<Item = &'a Machine>, old: &Machine) -> String {
+    let machines: Vec<&Machine> = machines.into_iter().collect();
+    let field = format!("old=\"{}\"", old.name);
+    eventually(PATIENCE, &format!("the replacement of {} is logged", old.name), || {
+        let logs = machines.iter().copied().map(Machine::log).collect::<String>();
+        let line =
+            logs.lines().find(|line| line.contains("audit: a server was replaced") && line.contains(&field));
+        line.map(str::to_owned)
+    })
+}
+
 #[test]
 fn a_dead_server_is_replaced_and_returns_as_a_client() {
     let mut machines = cluster(3, 1, &SOON);
@@ -102,8 +115,7 @@ fn a_dead_server_is_replaced_and_returns_as_a_client() {
         writes_go_on(machine, &format!("by-{}", machine.name));
         assert!(reads(machine, "before"));
     }
-    let audit = machines.iter().map(Machine::log).collect::<String>();
-    assert!(audit.contains("audit: a server was replaced"), "{audit}");
+    until_replacement_is_logged(&machines, &dead);
     dead.start();
     eventually(PATIENCE, "the old server is a client", || {
         (role(&machines[0], &dead).as_deref() == Some("node")).then_some(())
@@ -113,7 +125,7 @@ fn a_dead_server_is_replaced_and_returns_as_a_client() {
     });
     assert!(!dead.data().join("raft").exists());
     writes_go_on(&dead, "by-the-returned");
-    assert!(!dead.dig(&["consul.service.consul"]).is_empty());
+    eventually(PATIENCE, "its DNS finds the servers", || dead.dig(&["consul.service.consul"]).pop());
     assert!(dead.is_alive());
     until_voters(&dead, &addresses(&machines));
     // It stays a client after another restart, although its flags say server.
@@ -162,13 +174,9 @@ fn is_replaced_while_it_leaves(leaving: &Machine, others: &[Machine]) {
     let log = leaving.log();
     assert!(log.contains("another machine is taking the place"), "{log}");
     assert!(!log.contains("no other machine replaced this server"), "{log}");
+    let line = until_replacement_is_logged(others.iter().chain([leaving]), leaving);
+    assert!(line.contains("why=it leaves"), "{line}");
     let said = others.iter().chain([leaving]).map(Machine::log).collect::<String>();
-    let swapped = |line: &&str| {
-        line.contains("audit: a server was replaced")
-            && line.contains(&format!("old=\"{}\"", leaving.name))
-            && line.contains("why=it leaves")
-    };
-    assert!(said.lines().any(|line| swapped(&line)), "{said}");
     assert!(!said.contains("audit: a server was added"), "{said}");
 }
 
@@ -197,19 +205,16 @@ fn two_servers_of_five_that_die_at_once_are_replaced_one_after_the_other() {
     }
     until_voters(&machines[0], &addresses(&machines));
     writes_go_on(machines.last().unwrap(), "after");
-    assert_eq!(voters(&machines[1]).unwrap().len(), 5);
+    until_voters(&machines[1], &addresses(&machines));
     // The first word of each log line is its time.
-    let logs = machines.iter().map(Machine::log).collect::<String>();
     let replaced = |old: &Machine| -> jiff::Timestamp {
-        let old = format!("old=\"{}\"", old.name);
-        let swap = |line: &&str| line.contains("audit: a server was replaced") && line.contains(&old);
-        let line = logs.lines().find(swap).unwrap_or_else(|| panic!("{old}: {logs}"));
+        let line = until_replacement_is_logged(&machines, old);
         line.split_whitespace().next().unwrap().parse().unwrap()
     };
     let mut times = [replaced(&dead[0]), replaced(&dead[1])];
     times.sort_unstable();
     let [first, second] = times;
-    assert!(second.duration_since(first).as_secs() >= 10, "{logs}");
+    assert!(second.duration_since(first).as_secs() >= 10, "the replacements were at {first} and {second}");
 }
 
 #[test]
@@ -432,8 +437,10 @@ fn if_two_servers_are_told_to_recover_only_one_founds_a_successor() {
         writes_go_on(machine, &format!("by-{}", machine.name));
         assert!(reads(machine, "before"));
     }
-    let leaders: BTreeSet<String> = machines.iter().map(leader_of).collect();
-    assert_eq!(leaders.len(), 1, "{leaders:?}");
+    eventually(PATIENCE, "all machines report the same leader", || {
+        let leaders: BTreeSet<String> = machines.iter().map(leader_of).collect();
+        (leaders.len() == 1).then_some(())
+    });
 }
 
 #[test]

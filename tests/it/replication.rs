@@ -21,9 +21,7 @@ use corediscover::tasks::Tasks;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::support::loopback;
-
-const WAIT: Duration = Duration::from_secs(20);
+use crate::support::{PATIENCE, loopback};
 
 struct Member {
     tasks: Tasks,
@@ -90,10 +88,19 @@ fn names(replica: &Replica) -> Vec<String> {
 }
 
 async fn until(what: &str, mut look: impl FnMut() -> bool) {
-    let deadline = Instant::now() + WAIT;
+    let deadline = Instant::now() + PATIENCE;
     while !look() {
-        assert!(Instant::now() < deadline, "not within {WAIT:?}: {what}");
+        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Registers a node. The write is repeated if it fails, as it may when the leader changes.
+async fn register(consensus: &impl Consensus, name: String) {
+    let deadline = Instant::now() + PATIENCE;
+    while let Err(error) = consensus.propose(node(&name)).await {
+        assert!(Instant::now() < deadline, "{name} was not registered within {PATIENCE:?}: {error:?}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
@@ -136,12 +143,7 @@ async fn a_client_writes_through_any_server_and_keeps_its_data_without_them() {
     let position = members.iter().position(|member| member.peer.address == followed).unwrap();
     members.remove(position).tasks.run_until(async {}).await.unwrap();
     until("another server is followed", || client.followed().is_some_and(|now| now != followed)).await;
-    let mut written = client.propose(node("c")).await;
-    let deadline = Instant::now() + WAIT;
-    while written.is_err() && Instant::now() < deadline {
-        written = client.propose(node("c")).await;
-    }
-    written.unwrap();
+    register(&client, "c".to_owned()).await;
     client.barrier(ReadMode::Default).await.unwrap();
     assert_eq!(names(&replica), ["a", "b", "c"]);
 
@@ -156,10 +158,8 @@ async fn a_client_writes_through_any_server_and_keeps_its_data_without_them() {
 async fn a_client_that_starts_later_gets_all_data() {
     let members = servers().await;
     let many = 3000;
-    let writes = (0..many).map(|number| members[number % 3].server.propose(node(&format!("n{number}"))));
-    for written in futures_util::future::join_all(writes).await {
-        written.unwrap();
-    }
+    let writes = (0..many).map(|number| register(&members[number % 3].server, format!("n{number}")));
+    futures_util::future::join_all(writes).await;
     let tasks = Tasks::default();
     let (_known, known) = watch::channel(vec![members[0].peer.address]);
     let (client, replica) = client(&tasks, &known);

@@ -157,7 +157,9 @@ fn a_failed_check_names_the_problem_and_cleans_up() {
 #[test]
 fn a_check_that_is_interrupted_has_failed() {
     let up = Up::new();
-    let mut process = up.start(&["--check", "--no-docker"]);
+    // No etcd listens there, so the check cannot succeed before the signal arrives.
+    let nobody = format!("http://{}:1", up.base);
+    let mut process = up.start(&["--check", "--no-docker", "--etcd", &nobody]);
     eventually(PATIENCE, "the machines start", || (up.processes().len() == 4).then_some(()));
     process.signal(Signal::SIGINT);
     assert_eq!(process.exit_code(PATIENCE), Some(1), "{}", up.said());

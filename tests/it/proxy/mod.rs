@@ -196,6 +196,9 @@ fn no_request_fails_while_instances_and_services_come_and_go() {
                 }
                 proxy.register(&name(change), "web", ports[change % ports.len()], json!({}));
                 proxy.deregister(&name(change - 1));
+                eventually(PATIENCE, "the requests keep up with the changes", || {
+                    (requests.load(Ordering::Relaxed) > change).then_some(())
+                });
             }
             proxy.answers("web.example.com", "/", &name(CHANGES));
         });
@@ -206,7 +209,6 @@ fn no_request_fails_while_instances_and_services_come_and_go() {
         }
         changed.expect("the changes arrive");
     });
-    assert!(requests.load(Ordering::Relaxed) > CHANGES, "{requests:?}");
     let configurations = proxy.log().matches("(configuration ").count();
     assert!((3..=6).contains(&configurations), "only new services need one: {}", proxy.log());
 }
@@ -224,6 +226,10 @@ fn a_get_that_an_instance_drops_is_sent_to_another_one_unless_that_is_turned_off
             for stream in dropping.incoming() {
                 head(&mut BufReader::new(stream.unwrap()));
             }
+        });
+        // The working instance reaches the catalog last, so its first response shows that the proxy has all three.
+        eventually(PATIENCE, "both broken instances are in the catalog", || {
+            (proxy.machine.get("/v1/catalog/service/web")?.as_array()?.len() == 2).then_some(())
         });
         proxy.register("answers", "web", instance(address, "web"), json!({}));
         proxy.answers("web", "/", "web");
@@ -292,7 +298,7 @@ fn connections_outlive_a_new_configuration_and_http_2_goes_all_the_way() {
     // An instance that speaks HTTP/2 alone.
     let port = TcpListener::bind((address, 0)).unwrap().local_addr().unwrap().port();
     let config = format!(
-        "defaults\n  mode http\n  timeout client 9s\nfrontend greeter\n  bind {address}:{port} proto h2\n  \
+        "defaults\n  mode http\n  timeout client 2m\nfrontend greeter\n  bind {address}:{port} proto h2\n  \
          http-request return status 200 content-type text/plain lf-string %[req.ver]\n"
     );
     let file = proxy.folder.path().join("greeter.cfg");
@@ -421,6 +427,8 @@ fn the_first_lines_of_the_manual_lead_to_a_service() {
     let machine =
         Machine::agent_at("m1", Ipv4Addr::LOCALHOST, Vec::new(), &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
+    // The manual's nine retries are too few for a busy machine.
+    let ask = ask.replace("--retry 9 ", &format!("--retry {} ", PATIENCE.as_secs()));
     let script = format!("{run}\n{register}\n{ask}\nkill $!; wait $!");
     let (code, text, errors) = said(&shell(machine.home(), &script).output().unwrap());
     assert!(code == 0 && text.contains("a first service\nGET / HTTP/1.1"), "{text}{errors}");

@@ -6,15 +6,11 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::support::{eventually, loopback};
-
-/// Timeout for operations that should take milliseconds, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+use crate::support::{PATIENCE, eventually, loopback};
 
 #[derive(Default)]
 struct State {

@@ -1,8 +1,6 @@
 //! Real containers start, stop, pause and fail, and agents, engines and registrators fail too. The registrations must
 //! always become correct again.
 
-use std::time::Duration;
-
 use corediscover::client::Client;
 use corediscover::model::acl::Secret;
 use nix::sys::signal::Signal;
@@ -12,7 +10,7 @@ use super::agent::Agent;
 use super::proxy::SocketProxy;
 use super::{hostname, registrator, registrator_with};
 use crate::support::docker::{Container, IMAGE_NAME, docker, unique_name};
-use crate::support::{Running, corediscover, eventually};
+use crate::support::{PATIENCE, Running, corediscover, eventually};
 
 /// The id of the container's service on port 80.
 fn id_of(container: &Container) -> String {
@@ -48,7 +46,7 @@ fn a_plain_container_is_registered_while_it_runs() {
         let port = web.published_port("80/tcp");
         (agent.service(&id)?["Port"] == port).then_some(())
     };
-    eventually(Duration::from_secs(30), "the port after a restart is registered", port_is_right);
+    eventually(PATIENCE, "the port after a restart is registered", port_is_right);
     web.tell(&["rm", "-f"]);
     agent.wait_for_end_of(&id);
     assert_eq!(agent.ids_with(&web.name), [""; 0]);
@@ -143,7 +141,9 @@ fn a_service_is_hidden_while_its_healthcheck_does_not_pass() {
     web.execute(&["rm", "/well"]);
     agent.wait_for_passing(&id, false);
     let check = format!("docker-health:{id}");
-    assert_eq!(agent.check_output(&check).as_deref(), Some("no /well"));
+    eventually(PATIENCE, "the check has the probe's output", || {
+        agent.check_output(&check).filter(|output| output == "no /well")
+    });
 }
 
 #[test]
@@ -175,9 +175,7 @@ fn failed_requests_to_the_agent_are_retried() {
     goes.tell(&["rm", "-f"]);
     let comes = Container::run("comes", &["-P"]);
     let requests = agent.requests_with("").len();
-    eventually(Duration::from_secs(30), "more attempts", || {
-        (agent.requests_with("").len() > requests + 3).then_some(())
-    });
+    eventually(PATIENCE, "more attempts", || (agent.requests_with("").len() > requests + 3).then_some(()));
     assert!(agent.service(&id_of(&comes)).is_none());
     agent.set_failing(false);
     agent.wait_for(&id_of(&comes));
@@ -201,9 +199,7 @@ fn one_refused_service_does_not_block_the_others() {
     // Only a failed read counts as such a change. The registrator also sends commands, for the containers of other tests.
     let reads = || agent.requests_with("GET /v1/agent/services").len();
     let before = reads();
-    eventually(Duration::from_secs(30), "the registrator sees the failure", || {
-        (reads() > before).then_some(())
-    });
+    eventually(PATIENCE, "the registrator sees the failure", || (reads() > before).then_some(()));
     agent.set_failing(false);
     let body = agent.wait_for(&refused);
     assert_eq!(body["Meta"]["corediscover-container"], bad.id[..12]);
@@ -257,16 +253,23 @@ fn after_a_lost_docker_connection_missed_changes_are_found() {
 fn on_success_keeps_the_services_of_a_container_that_failed_by_itself() {
     let agent = Agent::start();
     let _registrator = registrator(&agent, &["-deregister", "on-success"]);
-    let wait = |code: u8| format!("while ! test -f /end; do sleep 0.1; done; exit {code}");
+    // The container outlives the process that ends it. Otherwise that process could be killed, and `docker exec` would fail.
+    let end = ["/bin/sh", "-c", "echo $$ >/end"];
+    let wait = |code: u8| {
+        format!(
+            "until test -s /end; do sleep 0.1; done; read pid </end; \
+             while test -d /proc/$pid; do sleep 0.1; done; exit {code}"
+        )
+    };
     let fails = Container::run_command("fails", &["-P"], &["/bin/sh", "-c", &wait(1)]);
     let succeeds = Container::run_command("succeeds", &["-P"], &["/bin/sh", "-c", &wait(0)]);
     let killed = Container::run("killed", &["-P"]);
     for container in [&fails, &succeeds, &killed] {
         agent.wait_for(&id_of(container));
     }
-    fails.execute(&["touch", "/end"]);
+    fails.execute(&end);
     docker(&["wait", &fails.name]);
-    succeeds.execute(&["touch", "/end"]);
+    succeeds.execute(&end);
     killed.tell(&["kill"]);
     agent.wait_for_end_of(&id_of(&succeeds));
     agent.wait_for_end_of(&id_of(&killed));
@@ -331,9 +334,7 @@ fn an_operators_maintenance_survives_a_new_registrator() {
     let registrations = || agent.requests_with("/service/register").len();
     let before = registrations();
     let _second = registrator(&agent, &[]);
-    eventually(Duration::from_secs(30), "it is registered again", || {
-        (registrations() > before).then_some(())
-    });
+    eventually(PATIENCE, "it is registered again", || (registrations() > before).then_some(()));
     assert!(!agent.is_passing(&id));
 }
 
@@ -357,7 +358,7 @@ fn a_stopped_registrator_exits_with_zero_and_keeps_its_services() {
     let web = Container::run("left", &["-P"]);
     agent.wait_for(&id_of(&web));
     registrator.signal(Signal::SIGTERM);
-    assert_eq!(registrator.exit_code(Duration::from_secs(10)), Some(0));
+    assert_eq!(registrator.exit_code(PATIENCE), Some(0));
     assert!(agent.service(&id_of(&web)).is_some());
 }
 

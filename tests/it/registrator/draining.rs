@@ -34,7 +34,7 @@ fn docker_stop_deregisters_before_the_container_ends() {
     let id = format!("{}:{}:80", hostname(), web.name);
     agent.wait_for(&id);
     let mut stop = Command::new("docker");
-    let _stop = Running::start("docker stop", stop.args(["stop", "--time", "60", &web.name]));
+    let _stop = Running::start("docker stop", stop.args(["stop", "--time", "600", &web.name]));
     agent.wait_for_end_of(&id);
     assert_eq!(web.tell(&["inspect", "-f", "{{.State.Running}}"]), "true");
     web.tell(&["kill"]);

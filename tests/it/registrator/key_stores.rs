@@ -65,6 +65,7 @@ fn with_a_lifetime_keys_expire_after_the_end_of_their_registrator() {
     let pairs = [(format!("/services/web/{id}"), address)];
     wait_for(&pairs, || etcd.pairs("/services/"));
     wait_for(&pairs, || etcd.pairs_v2("/services"));
+    // The keys expire on etcd's clock, so real time must pass. This is a lower bound, which a slow machine cannot break.
     let later = Instant::now() + Duration::from_secs(4);
     eventually(PATIENCE, "the keys are there after their first lifetime", || {
         let are_there = etcd.pairs("/services/") == pairs && etcd.pairs_v2("/services") == pairs;

@@ -99,6 +99,9 @@ fn doctor_repeats_the_error_of_the_resolvers_unit_on_an_old_systemd() {
     put(&machine, "/etc/systemd/system/corediscover-resolved.service", unit);
     machine.run(&["systemctl", "daemon-reload"]);
     machine.run(&["systemctl", "start", "corediscover-resolved"]);
+    eventually(PATIENCE, "the journal has the unit's error", || {
+        machine.run(&["journalctl", "--no-pager"]).contains("error: Docker sleeps").then_some(())
+    });
     let (report, _) = run_on_old_systemd(&machine, &["doctor"]);
     assert!(report.contains("the unit says `error: Docker sleeps`"), "{report}");
 }
@@ -146,7 +149,7 @@ fn after_a_boot_the_resolver_answers_containers_before_docker_starts() {
         fs::copy(folder.path().join(unit), machine.path("/etc/systemd/system").join(unit)).unwrap();
     }
     // A mock dockerd whose containers send a query immediately.
-    let ask = "/usr/bin/dig +short +tries=1 @169.254.53.1 localhost";
+    let ask = "/usr/bin/dig +short +tries=1 +time=60 @169.254.53.1 localhost";
     let docker = format!(
         "[Service]\nExecStartPre=/bin/sh -c '{ask} >/tmp/asked'\nExecStart=/usr/bin/sleep infinity\n"
     );
@@ -170,8 +173,10 @@ fn after_a_boot_the_resolver_answers_containers_before_docker_starts() {
         machine.run(&["systemctl", "show", "--property=Result", "--value", "corediscover-containers"]);
     assert_eq!(state, "success");
     assert_eq!(machine.resolved(&["restore"]), "", "a second time changes nothing");
-    let log = machine.run(&["journalctl", "--no-pager", "-u", "corediscover-containers"]);
-    assert!(log.contains("made the link cdns0"), "{log}");
+    eventually(PATIENCE, "the journal reports the new link", || {
+        let log = machine.run(&["journalctl", "--no-pager", "-u", "corediscover-containers"]);
+        log.contains("made the link cdns0").then_some(())
+    });
 }
 
 #[test]

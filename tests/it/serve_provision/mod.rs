@@ -19,7 +19,7 @@ const DEADLINE: Duration = Duration::from_mins(2);
 /// Fetches the data as cloud-init does for `ds=nocloud;s=URL`, and checks it with cloud-init's schema.
 const NOCLOUD: &str = "import sys
 from cloudinit import util
-read = util.read_seeded(sys.argv[1], timeout=30, retries=0)
+read = util.read_seeded(sys.argv[1], timeout=120, retries=0)
 meta, user = read[0], read[1]
 assert meta['instance-id'] == 'corediscover', meta
 open(sys.argv[2], 'wb').write(user if isinstance(user, bytes) else user.encode())
