@@ -20,6 +20,9 @@ mod package;
 mod reboots;
 mod released;
 mod shell;
+#[allow(dead_code, reason = "the other tests use the rest of it")]
+#[path = "../it/support/soak.rs"]
+mod soak;
 mod story;
 mod vagrant;
 mod wait;

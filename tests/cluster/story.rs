@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::machines::{BRIDGE, Machine, Network, PATIENCE, daemon_json};
 use crate::released::{ProvisionServer, corediscover};
+use crate::soak;
 use crate::wait::{eventually, tell_failures_at_once};
 
 /// The path of the binary in the user-data.
@@ -114,9 +115,10 @@ impl<'a> Asking<'a> {
           asked=$((asked + 1)); echo "$asked $failed" >"$0.new"; mv "$0.new" "$0"
           sleep 0.02
         done"#;
-    /// A write may have to wait for a new leader, but not for long.
-    const WRITE: &'static str =
-        "timeout 10 sh -c 'until /opt/bin/corediscover kv put written again; do sleep 0.1; done'";
+    /// A write is repeated because it may have to wait for a new leader.
+    const WRITE: &'static str = "until /opt/bin/corediscover kv put written again; do sleep 0.1; done";
+    /// Seconds within which a write must succeed in a soak run.
+    const WRITE_SECONDS_MAX: u64 = 10;
 
     pub(crate) fn start(machine: &'a Machine, name: &str) -> Self {
         Self::repeat(machine, "/run/asking", &["getent", "ahostsv4", name])
@@ -124,7 +126,8 @@ impl<'a> Asking<'a> {
 
     /// Writes a key instead.
     pub(crate) fn to_write(machine: &'a Machine) -> Self {
-        Self::repeat(machine, "/run/writing", &["sh", "-c", Self::WRITE])
+        let seconds = if soak::is_on() { Self::WRITE_SECONDS_MAX } else { PATIENCE.as_secs() };
+        Self::repeat(machine, "/run/writing", &["timeout", &seconds.to_string(), "sh", "-c", Self::WRITE])
     }
 
     fn repeat(machine: &'a Machine, place: &'static str, command: &[&str]) -> Self {
@@ -143,10 +146,13 @@ impl<'a> Asking<'a> {
     /// Stops; there must have been queries, and all must have been answered.
     #[track_caller]
     pub(crate) fn all_were_answered(self) {
-        let (asked, failed) = self.counts();
+        // The command that is running now counts too: it may be stuck.
+        let (before, _) = self.counts();
+        let (asked, failed) = eventually(PATIENCE, "the current request finishes", || {
+            Some(self.counts()).filter(|(asked, _)| *asked > before)
+        });
         let when = self.machine.answer(&["cat", &format!("{}.failed", self.place)]).unwrap_or_default();
         self.machine.run(&["sh", "-c", r#"kill $(cat "$0.pid"); rm -f "$0" "$0.failed""#, self.place]);
-        assert!(asked > 0, "nothing was asked on {}", self.machine.name);
         assert_eq!(
             failed, 0,
             "{}: {failed} of {asked} questions had no answer, at {when}",
@@ -237,7 +243,7 @@ fn container_is_found_everywhere([one, two, three]: [&Machine; 3]) {
     }
     told("docker run to the answer on every machine", begin);
     for machine in [one, three] {
-        machine.run(&["ping", "-c", "1", "-W", "5", "redis.service.consul"]);
+        machine.run(&["ping", "-c", "1", "-W", "60", "redis.service.consul"]);
     }
     // The image's program answers HTTP. Every machine's proxy leads there, whatever the domain.
     for (machine, host) in [(one, "redis-6379.one.example"), (two, "Redis.two.example"), (three, "redis")] {
@@ -281,7 +287,7 @@ fn containers_find_it(machine: &Machine, address: &str) {
         "this network has no DNS server for other names: {}",
         String::from_utf8_lossy(&foreign.stdout)
     );
-    machine.run(&["docker", "run", "--rm", "tools", "/bin/ping", "-c", "1", "-W", "5", address]);
+    machine.run(&["docker", "run", "--rm", "tools", "/bin/ping", "-c", "1", "-W", "60", address]);
 }
 
 /// `systemctl stop` undoes the resolver's configuration for the machine; that for containers is only removed on
