@@ -149,7 +149,8 @@ impl<'a> Asking<'a> {
         // The command that is running now counts too: it may be stuck.
         let (before, _) = self.counts();
         let (asked, failed) = eventually(PATIENCE, "the current request finishes", || {
-            Some(self.counts()).filter(|(asked, _)| *asked > before)
+            let (asked, failed) = self.counts();
+            (asked > before).then_some((asked, failed))
         });
         let when = self.machine.answer(&["cat", &format!("{}.failed", self.place)]).unwrap_or_default();
         self.machine.run(&["sh", "-c", r#"kill $(cat "$0.pid"); rm -f "$0" "$0.failed""#, self.place]);

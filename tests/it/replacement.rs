@@ -211,10 +211,8 @@ fn two_servers_of_five_that_die_at_once_are_replaced_one_after_the_other() {
         let line = until_replacement_is_logged(&machines, old);
         line.split_whitespace().next().unwrap().parse().unwrap()
     };
-    let mut times = [replaced(&dead[0]), replaced(&dead[1])];
-    times.sort_unstable();
-    let [first, second] = times;
-    assert!(second.duration_since(first).as_secs() >= 10, "the replacements were at {first} and {second}");
+    let gap = replaced(&dead[0]).duration_since(replaced(&dead[1])).abs();
+    assert!(gap.as_secs() >= 10, "the replacements were only {gap:?} apart");
 }
 
 #[test]
