@@ -5,6 +5,9 @@
 
 mod by_ignition;
 mod by_manual;
+#[allow(dead_code, reason = "only `soak` uses it here")]
+#[path = "../it/support/chance.rs"]
+mod chance;
 mod debian_13;
 #[allow(dead_code, reason = "the other tests use the rest of it")]
 #[path = "../it/support/docker.rs"]
