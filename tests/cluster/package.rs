@@ -12,6 +12,7 @@ const FOLDER: &str = "target/debian";
 /// The same package with a later version, as `/root/later.deb`.
 const MAKE_LATER: &str = "cd /root && dpkg-deb -R corediscover.deb later && \
     sed -i 's/^Version: .*/&+later/' later/DEBIAN/control && dpkg-deb -Znone -b later later.deb";
+const UNPACKED_DOCS: &str = "/root/unpacked/usr/share/doc/corediscover";
 const AGENT: &str = "corediscover-agent.service";
 const REGISTRATOR: &str = "corediscover-registrator.service";
 /// Installs a unit that names a service.
@@ -37,6 +38,42 @@ fn registers_units(machine: &Machine) {
     machine.run(&["systemctl", "stop", REGISTRATOR]);
 }
 
+/// The package names the libraries that are linked into the binary, with their licences and source packages.
+#[track_caller]
+fn names_linked_libraries(machine: &Machine) {
+    // The machine's dpkg is configured not to install documentation.
+    machine.run(&["dpkg-deb", "--extract", "/root/corediscover.deb", "/root/unpacked"]);
+    let copyright = machine.run(&["cat", &format!("{UNPACKED_DOCS}/copyright")]);
+    assert!(copyright.starts_with("Format: "), "{copyright}");
+    for (library, licence) in [
+        ("glibc", "LGPL-2.1+"),
+        ("libgcc", "GPL-3+ with GCC-Runtime-Library exception"),
+        ("openssl", "Apache-2.0"),
+        ("libssh2", "BSD-3-Clause"),
+        ("zlib", "Zlib"),
+    ] {
+        let files = format!("Files: {library}/*\n");
+        let field = format!("License: {licence}\n");
+        let stanzas = || copyright.split("\n\n");
+        assert!(stanzas().any(|stanza| stanza.starts_with(&files) && stanza.contains(&field)), "{library}");
+        assert!(stanzas().any(|stanza| stanza.starts_with(&field)), "the text of {licence} is missing");
+    }
+    for word in copyright.split_whitespace().filter(|word| word.starts_with("/usr/share/common-licenses/")) {
+        machine.run(&["test", "-f", word.trim_end_matches('.')]);
+    }
+
+    let notices = format!("{UNPACKED_DOCS}/third-party-notices.gz");
+    for line in ["^imbl [0-9.]*: MPL-2.0", "^==> libssh2-sys .*/COPYING", "^==> .*libc6-dev"] {
+        machine.run(&["zgrep", "-c", line, &notices]);
+    }
+
+    let field = |name: &str| machine.run(&["dpkg-deb", "--field", "/root/corediscover.deb", name]);
+    let built_using = field("Built-Using");
+    assert!(built_using.starts_with("glibc (= "), "{built_using}");
+    let linked = field("Static-Built-Using");
+    assert!(linked.contains(&built_using) && linked.contains("openssl (= "), "{linked}");
+}
+
 #[track_caller]
 fn until_key_is_kept(machine: &Machine) {
     machine.until(&["corediscover", "kv", "get", "kept"], |value| value == "yes");
@@ -55,6 +92,7 @@ fn the_debian_package_keeps_the_cluster_through_upgrade_and_removal() {
     machine.bring(root.path());
     machine.power_on();
     machine.until_running();
+    names_linked_libraries(&machine);
 
     let told = machine.run(&["dpkg", "-i", "/root/corediscover.deb"]);
     assert!(told.contains("/etc/corediscover/agent.hcl"), "it says what comes next: {told}");
