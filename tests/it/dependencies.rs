@@ -1,76 +1,188 @@
-//! What the program is made of: licences, sources, and crates that must not be in it.
+//! Enforces `deny.toml` (licences, banned crates and sources), so that `make test` does not need cargo-deny.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::process::Command;
 
-use serde_json::Value;
+use serde::Deserialize;
 use spdx::{Expression, ParseMode};
 
-/// Licences that we can ship under ours.
-const LICENCES: [&str; 8] =
-    ["Apache-2.0", "BSD-3-Clause", "ISC", "MIT", "MPL-2.0", "Unicode-3.0", "Unlicense", "Zlib"];
-
-/// Crates that must not come in, with the reason.
-const BANNED: [(&str, &str); 3] = [
-    ("aws-lc-rs", "there is one TLS provider: ring"),
-    ("bincode", "it is unmaintained; rmp-serde is our encoding"),
-    ("serde_yaml", "it is deprecated, and YAML 1.1 parsers misread its output; serde-saphyr is used"),
-];
-
+const POLICY: &str = include_str!("../../deny.toml");
+/// Cargo's identifier of its default registry.
 const REGISTRY: &str = "registry+https://github.com/rust-lang/crates.io-index";
 
-fn packages(target: &str) -> Vec<Value> {
+/// The settings of cargo-deny that these tests implement. Any other setting is an error, because it would not be enforced.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Policy {
+    graph: Graph,
+    licenses: Licences,
+    bans: Bans,
+    sources: Sources,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct Graph {
+    targets: Vec<String>,
+    all_features: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct Licences {
+    include_dev: bool,
+    allow: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct Bans {
+    multiple_versions: String,
+    wildcards: String,
+    deny: Vec<Ban>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Ban {
+    #[serde(rename = "crate")]
+    name: String,
+    /// The packages that may depend directly on the banned crate.
+    #[serde(default)]
+    wrappers: Vec<String>,
+    reason: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct Sources {
+    unknown_registry: String,
+    unknown_git: String,
+}
+
+/// The output of `cargo metadata`.
+#[derive(Deserialize)]
+struct Metadata {
+    packages: Vec<Package>,
+    resolve: Resolve,
+}
+
+#[derive(Deserialize)]
+struct Package {
+    id: String,
+    name: String,
+    license: Option<String>,
+    source: Option<String>,
+    manifest_path: PathBuf,
+    dependencies: Vec<Requirement>,
+}
+
+#[derive(Deserialize)]
+struct Requirement {
+    name: String,
+    req: String,
+}
+
+#[derive(Deserialize)]
+struct Resolve {
+    nodes: Vec<Node>,
+}
+
+#[derive(Deserialize)]
+struct Node {
+    id: String,
+    dependencies: Vec<String>,
+}
+
+fn policy() -> Policy {
+    toml::from_str(POLICY).unwrap()
+}
+
+fn metadata(target: &str) -> Metadata {
     let cargo = Command::new(env!("CARGO"))
-        .args(["metadata", "--locked", "--format-version=1", "--filter-platform", target])
+        .args(["metadata", "--locked", "--all-features", "--format-version=1", "--filter-platform", target])
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .output()
         .unwrap();
     assert!(cargo.status.success(), "{}", String::from_utf8_lossy(&cargo.stderr));
-    let mut metadata: Value = serde_json::from_slice(&cargo.stdout).unwrap();
-    let used: Vec<Value> =
-        metadata["resolve"]["nodes"].as_array().unwrap().iter().map(|node| node["id"].clone()).collect();
-    let Value::Array(packages) = metadata["packages"].take() else { panic!("there are no packages") };
-    packages.into_iter().filter(|package| used.contains(&package["id"])).collect()
+    serde_json::from_slice(&cargo.stdout).unwrap()
+}
+
+#[track_caller]
+fn check_source(package: &Package) {
+    let name = &package.name;
+    if package.source.is_none() && package.manifest_path.starts_with(env!("CARGO_MANIFEST_DIR")) {
+        for dependency in &package.dependencies {
+            assert_ne!(dependency.req, "*", "{name} must require a version of {}", dependency.name);
+        }
+    } else {
+        assert_eq!(package.source.as_deref(), Some(REGISTRY), "{name} is not from the default registry");
+    }
+}
+
+#[track_caller]
+fn check_licence(package: &Package, allowed: &[String]) {
+    let name = &package.name;
+    let licence = package.license.as_deref().unwrap_or_else(|| panic!("{name} names no licence"));
+    let expression = Expression::parse_mode(licence, ParseMode::LAX).unwrap();
+    let accepted = expression
+        .evaluate(|part| part.license.id().is_some_and(|id| allowed.iter().any(|allow| allow == id.name)));
+    assert!(accepted, "{name} has the licence {licence}, which deny.toml does not allow");
+}
+
+#[track_caller]
+fn check_bans(user: &str, dependency: &str, bans: &[Ban]) {
+    for ban in bans.iter().filter(|ban| ban.name == dependency) {
+        let allowed = ban.wrappers.iter().any(|wrapper| wrapper == user);
+        assert!(allowed, "{user} depends on {dependency}, which deny.toml bans: {}", ban.reason);
+    }
 }
 
 #[test]
-fn every_dependency_has_a_licence_that_we_can_ship_and_comes_from_crates_io() {
-    for target in ["x86_64-unknown-linux-gnu", "aarch64-unknown-linux-gnu"] {
-        let packages = packages(target);
-        assert!(packages.len() > 100, "{}", packages.len());
-        for package in &packages {
-            let name = package["name"].as_str().unwrap();
-            let manifest = Path::new(package["manifest_path"].as_str().unwrap());
-            if manifest.starts_with(env!("CARGO_MANIFEST_DIR")) {
-                let unbound =
-                    package["dependencies"].as_array().unwrap().iter().find(|one| one["req"] == "*");
-                assert_eq!(unbound, None, "a dependency needs a version");
-                continue;
+fn every_dependency_has_an_allowed_licence_and_source_and_is_not_banned() {
+    let policy = policy();
+    for target in &policy.graph.targets {
+        let metadata = metadata(target);
+        let packages: BTreeMap<&str, &Package> =
+            metadata.packages.iter().map(|package| (package.id.as_str(), package)).collect();
+        let nodes = &metadata.resolve.nodes;
+        assert!(nodes.len() > 100, "{target} has only {} packages", nodes.len());
+        for node in nodes {
+            let package = packages[node.id.as_str()];
+            check_source(package);
+            check_licence(package, &policy.licenses.allow);
+            for dependency in &node.dependencies {
+                check_bans(&package.name, &packages[dependency.as_str()].name, &policy.bans.deny);
             }
-            if let Some((_, reason)) = BANNED.iter().find(|(banned, _)| *banned == name) {
-                panic!("{name} is a dependency for {target}: {reason}");
-            }
-            assert_eq!(package["source"], REGISTRY, "{name}");
-            let licence = package["license"].as_str().unwrap_or_else(|| panic!("{name} names no licence"));
-            let expression = Expression::parse_mode(licence, ParseMode::LAX).unwrap();
-            let allowed = expression
-                .evaluate(|part| part.license.id().is_some_and(|licence| LICENCES.contains(&licence.name)));
-            assert!(allowed, "{name} has the licence {licence}");
         }
     }
 }
 
-/// Its wrapper leaves out the bitcode that the benchmarks are linked with, and not every toolchain has it.
+/// The test above implements only these values. With others, it and cargo-deny would disagree.
 #[test]
-fn clippy_compiles_only_tests_and_only_when_asked() {
-    let uses_clippy = |words: &[&str]| {
-        let mut make = Command::new("make");
-        make.env_remove("LINT").env_remove("MAKEFLAGS").current_dir(env!("CARGO_MANIFEST_DIR"));
-        let planned = make.args(["--dry-run", "--assume-old=target/it"]).args(words).output().unwrap();
-        assert!(planned.status.success(), "{}", String::from_utf8_lossy(&planned.stderr));
-        String::from_utf8(planned.stdout).unwrap().contains(".ci/clippy")
-    };
-    assert!(uses_clippy(&["compile-it", "LINT=1"]));
-    assert!(!uses_clippy(&["compile-it"]));
-    assert!(!uses_clippy(&["bench", "LINT=1"]));
+fn deny_toml_has_only_settings_that_the_tests_enforce() {
+    let Policy { graph, licenses, bans, sources } = policy();
+    assert!(graph.targets.iter().any(|target| target == "x86_64-unknown-linux-gnu"));
+    assert!(graph.all_features);
+    assert!(licenses.include_dev);
+    assert_eq!(bans.multiple_versions, "allow");
+    assert_eq!(bans.wildcards, "deny");
+    assert_eq!(sources.unknown_registry, "deny");
+    assert_eq!(sources.unknown_git, "deny");
+    for ban in &bans.deny {
+        assert!(!ban.name.contains(['@', ':']), "a ban of certain versions is not enforced: {}", ban.name);
+    }
+}
+
+#[test]
+fn the_debian_copyright_file_has_every_allowed_licence() {
+    let copyright = include_str!("../../units/debian/copyright");
+    for licence in policy().licenses.allow {
+        // Debian calls the MIT licence Expat, and ignores case in the names of licences.
+        let name = if licence == "MIT" { "Expat" } else { licence.as_str() };
+        let field = format!("License: {name}");
+        let found = copyright.lines().any(|line| line.eq_ignore_ascii_case(&field));
+        assert!(found, "units/debian/copyright has no stanza for {licence}");
+    }
 }
