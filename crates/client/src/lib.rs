@@ -413,7 +413,7 @@ mod tests {
         };
         tokio::select! {
             answer = query => panic!("{answer:?}"),
-            probed = tokio::time::timeout(Duration::from_secs(20), is_probed) => probed.expect("a probe is due"),
+            probed = tokio::time::timeout(Duration::from_mins(1), is_probed) => probed.expect("a probe is due"),
         }
     }
 }

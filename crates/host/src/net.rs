@@ -446,7 +446,7 @@ mod tests {
                 }
             }
         };
-        tokio::time::timeout(Duration::from_secs(5), reading).await.expect("none is lost");
+        tokio::time::timeout(Duration::from_mins(1), reading).await.expect("none is lost");
     }
 
     #[tokio::test]

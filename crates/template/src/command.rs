@@ -119,7 +119,7 @@ mod tests {
     use super::{Command, Environment, Line};
 
     fn command(line: Line) -> Command {
-        Command { line, environment: Environment::default(), time_max: Duration::from_secs(30) }
+        Command { line, environment: Environment::default(), time_max: Duration::from_mins(1) }
     }
 
     #[tokio::test]

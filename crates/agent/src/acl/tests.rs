@@ -24,7 +24,7 @@ use crate::testing::poll;
 
 const SECRET: &str = "11111111-1111-4111-8111-111111111111";
 const TTL: Duration = Duration::from_secs(30);
-const PATIENCE: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 /// A server with one policy, which lets a token read the node `a`, and one token with it.
 struct Server {

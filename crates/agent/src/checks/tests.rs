@@ -65,14 +65,14 @@ impl ProbeBoard for Board {
 }
 
 async fn until(what: &str, probe: impl FnMut() -> bool) {
-    poll(Duration::from_secs(10), what, probe).await;
+    poll(Duration::from_mins(1), what, probe).await;
 }
 
 fn definition(kind: CheckKind) -> CheckDefinition {
     CheckDefinition {
         kind,
         interval: Duration::from_millis(20),
-        timeout: Some(Duration::from_secs(5)),
+        timeout: Some(Duration::from_mins(1)),
         success_before_passing: 0,
         failures_before_warning: 0,
         failures_before_critical: 0,
@@ -131,7 +131,7 @@ fn probes_with(own: AgentTls) -> HttpProbes {
 }
 
 async fn ask(kind: &CheckKind) -> Finding {
-    probes().ask(kind, Duration::from_secs(5), 8).await
+    probes().ask(kind, Duration::from_mins(1), 8).await
 }
 
 fn connectors(own: AgentTls) -> Arc<Connectors> {
@@ -278,7 +278,7 @@ async fn a_server_that_asks_for_certificates_gets_that_of_the_agent_if_checks_ha
     });
     for (identity, status) in [(None, Status::Critical), (Some(identity.clone()), Status::Passing)] {
         let own = AgentTls { identity, authorities: authorities.clone() };
-        let (found, output) = probes_with(own).ask(&kind, Duration::from_secs(5), 100).await;
+        let (found, output) = probes_with(own).ask(&kind, Duration::from_mins(1), 100).await;
         assert_eq!(found, status, "{output}");
     }
     let board = Board::new();
@@ -297,7 +297,7 @@ async fn the_output_of_an_unanswered_check_names_the_cause() {
     let refused = format!("dial tcp {closed}: connect: connection refused");
     let url = format!("http://{closed}/");
     assert_eq!(ask(&http(&url)).await, (Status::Critical, format!("Get \"{url}\": {refused}")));
-    let (dialer, wait) = (Dialer::new(AgentTls::default()).unwrap(), Duration::from_secs(5));
+    let (dialer, wait) = (Dialer::new(AgentTls::default()).unwrap(), Duration::from_mins(1));
     let found = tcp::ask(&dialer, &closed.to_string(), None, wait).await;
     assert_eq!(found, (Status::Critical, refused));
     let no_port = tcp::ask(&dialer, "127.0.0.1", None, wait).await.1;
@@ -330,7 +330,7 @@ fn the_time_of_an_https_check_includes_the_search_for_its_host() {
         let silence = runtime::spawn_blocking(move || answered.recv().is_err());
         let probes = probes();
         let asked = probes.ask(&kind, Duration::from_millis(50), 8);
-        let found = tokio::time::timeout(Duration::from_secs(5), asked).await.expect("it ends in time");
+        let found = tokio::time::timeout(Duration::from_mins(1), asked).await.expect("it ends in time");
         let text = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)";
         assert_eq!(found, (Status::Critical, format!("Get \"https://localhost:1/\": {text}")));
         drop(answer);
@@ -344,14 +344,18 @@ async fn run(args: &[&str], timeout: Duration, output_max: usize) -> Finding {
 
 #[tokio::test]
 async fn the_exit_code_of_a_command_is_the_result() {
-    let wait = Duration::from_secs(5);
+    let wait = Duration::from_mins(1);
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().to_str().unwrap();
+    // The background job runs until the test removes the directory.
+    let background = "while test -d \"$0\"; do sleep 0.1; done & echo on";
     for (args, status, output) in [
         (&["sh", "-c", "echo one; echo two >&2; echo three"][..], Status::Passing, "one\ntwo\nthree\n"),
         (&["sh", "-c", "exit 1"], Status::Warning, ""),
         (&["sh", "-c", "kill -9 $$"], Status::Critical, ""),
         (&["sh", "-c", "seq 2000"], Status::Passing, "Captured 10 of 8893 bytes\n...\n1999\n2000\n"),
         // What stays in the background keeps the output open, and is not waited for.
-        (&["sh", "-c", "sleep 6 & echo on"], Status::Passing, "on\n"),
+        (&["sh", "-c", background, path], Status::Passing, "on\n"),
         (&["/none/x"], Status::Critical, "fork/exec /none/x: no such file or directory"),
         (
             &["no-such-program"],

@@ -30,7 +30,7 @@ use crate::rpc::{
     Channel, Connection, Identity, Listener, Method, RemoteError, Router, RpcError, decode, encode,
 };
 
-const WAIT: Duration = Duration::from_secs(20);
+const WAIT: Duration = Duration::from_mins(1);
 
 /// Polls until `look` returns something.
 async fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {

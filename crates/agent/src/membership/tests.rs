@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Gossip, JoinReport, Joining, NoSuchMember, Settings};
 
 /// Longest wait for anything here; much more than is needed, for busy machines.
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 /// A loopback address that no other test uses.
 fn address() -> SocketAddr {

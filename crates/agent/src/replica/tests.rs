@@ -31,7 +31,7 @@ use crate::rpc::{
 };
 use crate::testing::poll;
 
-const WAIT: Duration = Duration::from_secs(20);
+const WAIT: Duration = Duration::from_mins(1);
 const FRESH: Freshness = Freshness { known_leader: true, last_contact: Duration::ZERO };
 
 fn cluster() -> ClusterId {

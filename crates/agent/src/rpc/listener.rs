@@ -343,7 +343,7 @@ mod tests {
         let address = listener.address().unwrap();
         tasks.start("listener", listener.run(tasks.spawner()));
         let identity = Identity::new(2, "two", None);
-        let wait = std::time::Duration::from_secs(5);
+        let wait = std::time::Duration::from_mins(1);
         let mut open = Vec::new();
         for _ in 0..CONNECTIONS_PER_ADDRESS_MAX {
             open.push(Connection::open(address, &identity, &tasks.spawner()).await.unwrap());

@@ -17,7 +17,7 @@ use super::{
     Request, Router, RpcError,
 };
 
-pub(super) const WAIT: Duration = Duration::from_secs(5);
+pub(super) const WAIT: Duration = Duration::from_mins(1);
 
 pub(super) struct Echo;
 

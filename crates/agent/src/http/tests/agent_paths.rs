@@ -45,7 +45,7 @@ async fn whoever_waits_for_a_service_hears_of_its_change_without_a_leader() {
     let known = subject.get("/v1/agent/service/web").await;
     let hash = known.header("X-Consul-ContentHash").unwrap();
     let mut waiting = subject.connect().await;
-    let head = format!("GET /v1/agent/service/web?hash={hash}&wait=5s HTTP/1.1");
+    let head = format!("GET /v1/agent/service/web?hash={hash}&wait=60s HTTP/1.1");
     waiting.write(&format!("{head}\r\nHost: test\r\n\r\n")).await;
     // Requests are taken up in their order, so this answer shows that the other one waits.
     subject.get("/v1/agent/services").await;

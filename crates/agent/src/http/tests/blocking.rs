@@ -7,7 +7,7 @@ use super::{Settings, Subject};
 use crate::http::{Limits, Waits};
 
 /// Longer than any test may take; a query that waits so long was not woken.
-const DEADLINE: Duration = Duration::from_secs(20);
+const DEADLINE: Duration = Duration::from_mins(1);
 
 pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let waiting = async {

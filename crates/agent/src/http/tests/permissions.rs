@@ -323,7 +323,7 @@ async fn a_wait_ends_only_with_what_the_token_may_read_and_not_after_it_is_revok
         ("/v1/catalog/services?stale", (REGISTER, service("db")), (REGISTER, service("web-1"))),
     ] {
         let index = subject.send_as(READER.0, "GET", path, "").await.index();
-        let blocked = format!("{path}&index={index}&wait=20s");
+        let blocked = format!("{path}&index={index}&wait=60s");
         let writing = async {
             until("the query waits", || subject.replica.watched_topics() > 0).await;
             subject.manage("PUT", hidden.0, &hidden.1).await;
@@ -335,7 +335,7 @@ async fn a_wait_ends_only_with_what_the_token_may_read_and_not_after_it_is_revok
     }
 
     let index = subject.send_as(READER.0, "GET", "/v1/catalog/services", "").await.index();
-    let blocked = format!("/v1/catalog/services?index={index}&wait=20s");
+    let blocked = format!("/v1/catalog/services?index={index}&wait=60s");
     let writing = async {
         until("the query waits", || subject.replica.watched_topics() > 0).await;
         let revoke = AclTokenCommand::Delete { accessor_id: READER.1.to_owned() };

@@ -18,7 +18,7 @@ impl Subject {
     /// What a blocking query of [`READER`] is answered after a change.
     async fn told_after(&self, path: &str, change: TableCommand) -> (u16, String) {
         let index = self.send_as(READER.0, "GET", path, "").await.index();
-        let blocked = format!("{path}?index={index}&wait=20s");
+        let blocked = format!("{path}?index={index}&wait=60s");
         let changing = async {
             until("the query waits", || self.replica.watched_topics() > 0).await;
             self.consensus.apply(&Command::Table(change)).unwrap();

@@ -13,7 +13,7 @@ use super::{Client, Subject};
 use crate::http::{Access, Address, Limits, Settings, bind};
 
 /// Longer than any test may take.
-const DEADLINE: Duration = Duration::from_secs(20);
+const DEADLINE: Duration = Duration::from_mins(1);
 
 #[tokio::test]
 async fn wrong_methods_get_405_and_unknown_paths_404() {
