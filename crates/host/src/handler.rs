@@ -389,17 +389,20 @@ mod tests {
     #[tokio::test]
     async fn what_a_shell_has_started_ends_with_it() {
         let folder = tempfile::tempdir().unwrap();
-        let marks = ["asked", "dropped"].map(|name| folder.path().join(name));
-        let start = |mark: &std::path::Path| {
-            let script = format!("trap '' TERM; (sleep 1; echo late > '{}') & wait", mark.display());
+        let files = ["asked", "dropped"].map(|name| folder.path().join(name));
+        let start = |file: &std::path::Path| {
+            let script = format!("trap '' TERM; sleep 600 & echo $! > '{}'; wait", file.display());
             Handler::start(Line::script(script).command()).unwrap()
         };
-        let [mut handler, dropped] = [start(&marks[0]), start(&marks[1])];
+        let read_pid = |file: &std::path::Path| std::fs::read_to_string(file).unwrap_or_default();
+        let [mut handler, dropped] = [start(&files[0]), start(&files[1])];
+        until(|| files.iter().all(|file| read_pid(file).ends_with('\n'))).await;
         drop(dropped);
-        let begin = Instant::now();
-        handler.end(Signal::TERM, Duration::from_millis(100)).await;
-        assert!(begin.elapsed() < Duration::from_millis(900));
-        tokio::time::sleep(Duration::from_millis(1300)).await;
-        assert!(!marks.iter().any(|mark| mark.exists()), "the part in the background goes on");
+        let ending = handler.end(Signal::TERM, Duration::from_millis(100));
+        tokio::time::timeout(Duration::from_mins(1), ending).await.expect("SIGKILL follows the grace period");
+        for file in &files {
+            let link = format!("/proc/{}/exe", read_pid(file).trim());
+            until(|| std::fs::read_link(&link).is_err()).await;
+        }
     }
 }

@@ -114,7 +114,7 @@ impl Environment {
 #[cfg(test)]
 mod tests {
     use std::path::Path;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use super::{Command, Environment, Line};
 
@@ -130,10 +130,10 @@ mod tests {
         assert_eq!(failed.to_string(), "exit status 3");
         let missing = Line::Program(vec!["/no/such/program".to_owned()]);
         assert_eq!(command(missing).run(&own).await.unwrap_err().to_string(), "it cannot be started");
-        let begin = Instant::now();
-        let slow = Command { time_max: Duration::from_millis(50), ..command(Line::script("sleep 30")) };
-        let told = slow.run(&own).await.unwrap_err().to_string();
-        assert!(told.contains("longer than 50ms") && begin.elapsed() < Duration::from_secs(5), "{told}");
+        let slow = Command { time_max: Duration::from_millis(50), ..command(Line::script("sleep 600")) };
+        let result = tokio::time::timeout(Duration::from_mins(1), slow.run(&own)).await;
+        let told = result.expect("the command is killed").unwrap_err().to_string();
+        assert!(told.contains("longer than 50ms"), "{told}");
     }
 
     #[tokio::test]

@@ -372,12 +372,23 @@ async fn the_exit_code_of_a_command_is_the_result() {
 async fn a_command_that_takes_too_long_ends_with_all_that_it_has_started() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().to_str().unwrap();
-    let script = "echo begun; (sleep 1; touch \"$0/late\") & wait";
-    let found = run(&["sh", "-c", script, path], Duration::from_millis(300), 4096).await;
+    let script = "echo begun; sleep 600 & echo $! > \"$0/pid\"; wait";
+    let read_pid = || std::fs::read_to_string(folder.path().join("pid")).unwrap_or_default();
+    // On a busy machine the timeout can expire before the shell has started its background job.
+    let started = async {
+        loop {
+            let found = run(&["sh", "-c", script, path], Duration::from_millis(300), 4096).await;
+            if read_pid().ends_with('\n') {
+                return found;
+            }
+        }
+    };
+    let found = tokio::time::timeout(Duration::from_mins(1), started).await.expect("the shell starts");
     let text = "Timed out (300ms) running check\n\nbegun\n".to_owned();
     assert_eq!(found, (Status::Critical, text));
-    tokio::time::sleep(Duration::from_millis(1200)).await;
-    assert!(!folder.path().join("late").exists(), "the part in the background goes on");
+    // The link cannot be read for a zombie either.
+    let link = format!("/proc/{}/exe", read_pid().trim());
+    until("the background job is killed", || std::fs::read_link(&link).is_err()).await;
 }
 
 #[tokio::test]

@@ -488,10 +488,10 @@ async fn a_session_is_renewed_by_the_next_leader_when_the_first_one_is_silent() 
         // On a slow machine the next leader may come later than this waits for it.
         let _late = cluster.all[leader].server().transfer_leadership(None).await.is_err();
     };
-    let begin = Instant::now();
     let (renewed, ()) = tokio::join!(renewing, replacing);
+    // A request that waited out its timeout at the silent leader would fail, because it is then too late for a retry.
+    const { assert!(super::to_leader::ORDER_WAIT.as_millis() >= super::write::HOLD.as_millis()) };
     assert_eq!(renewed, Ok(OrderReply::Done));
-    assert!(begin.elapsed() < super::to_leader::ORDER_WAIT, "{:?}", begin.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -568,24 +568,25 @@ async fn a_client_hears_how_fresh_its_server_is_while_the_catalog_changes_all_th
     let question = encode(&FollowQuestion { have: None }).unwrap();
     let mut events = connection.follow(Method::Follow, question).await.unwrap();
     let changes = async {
-        for number in 0..60 {
+        // These changes take a minute or more, and each follows the last well before the stream counts as idle.
+        for number in 0..1200 {
             let node = NodeRegistration { node: format!("n{number}"), ..NodeRegistration::default() };
             let registration = Registration { node, ..Registration::default() };
             server.propose(Command::Register(Box::new(registration))).await.unwrap();
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    let mut heard = 0;
     let hearing = async {
-        while let Some(event) = events.recv().await {
+        let mut heard = 0;
+        while heard < 3 {
+            let event = events.recv().await.expect("the stream stays open");
             heard += usize::from(matches!(decode::<FollowEvent>(&event).unwrap(), FollowEvent::Alive { .. }));
         }
     };
     tokio::select! {
-        () = changes => {}
-        () = hearing => panic!("the stream has ended"),
+        () = changes => panic!("the server does not report its freshness while the catalog changes"),
+        () = hearing => {}
     }
-    assert!(heard >= 3, "{heard} times in three seconds");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -263,7 +263,7 @@ impl Output {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use corediscover_model::remote_exec::Job;
 
@@ -300,9 +300,12 @@ mod tests {
 
     #[tokio::test]
     async fn what_goes_on_in_the_background_does_not_hold_up_the_answer() {
-        let begin = Instant::now();
-        let job = Job { command: "echo done; sleep 5 &".to_owned(), ..Job::default() };
-        assert_eq!(run(job).await, ("done\n".into(), Some(0)));
-        assert!(begin.elapsed() < Duration::from_secs(4));
+        let directory = tempfile::tempdir().unwrap();
+        // The background job keeps the output open until the test removes the directory.
+        let background = "while test -d \"$0\"; do sleep 0.1; done";
+        let command = format!("echo done; sh -c '{background}' '{}' &", directory.path().display());
+        let running = run(Job { command, ..Job::default() });
+        let result = tokio::time::timeout(Duration::from_mins(1), running).await;
+        assert_eq!(result.expect("the background job is not awaited"), ("done\n".into(), Some(0)));
     }
 }

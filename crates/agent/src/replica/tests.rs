@@ -32,6 +32,8 @@ use crate::rpc::{
 use crate::testing::poll;
 
 const WAIT: Duration = Duration::from_mins(1);
+/// The wait time of a blocking read. The fake server responds at once to a read with a shorter one.
+const BLOCKING_WAIT: Duration = Duration::from_mins(5);
 const FRESH: Freshness = Freshness { known_leader: true, last_contact: Duration::ZERO };
 
 fn cluster() -> ClusterId {
@@ -54,6 +56,8 @@ struct State {
     proposed: usize,
     /// Number of requests to read what only servers hold.
     read: usize,
+    /// The wait time of the latest blocking read.
+    last_wait: Option<Duration>,
     /// Number of requests to the leader; the first one is never answered.
     ordered: usize,
     followers: Vec<mpsc::Sender<Bytes>>,
@@ -128,8 +132,11 @@ impl Handler for Stage {
                 let read: ServerRead = decode(&request.body).unwrap();
                 self.state.lock().read += 1;
                 if let Some(blocking) = read.blocking {
-                    // Nothing changes meanwhile.
-                    tokio::time::sleep(blocking.wait).await;
+                    self.state.lock().last_wait = Some(blocking.wait);
+                    if blocking.wait >= BLOCKING_WAIT {
+                        // Nothing changes meanwhile.
+                        tokio::time::sleep(blocking.wait).await;
+                    }
                 }
                 let answer: ServerReadAnswer =
                     Ok((self.state.lock().catalog.server_query(&read.query), FRESH));
@@ -327,21 +334,21 @@ async fn a_blocking_read_that_loses_its_server_waits_for_the_rest_of_its_time_at
     let address = stage.start(&tasks, cluster()).await;
     let (client, _replica, _servers) = open(&tasks, None, None, vec![address]);
     let query = ServerQuery::Keys(KvQuery::Get { key: "none".to_owned() });
-    let blocking = Some(Blocking { index: 9, wait: Duration::from_secs(9) });
+    let blocking = Some(Blocking { index: 9, wait: BLOCKING_WAIT });
+    let silence = Duration::from_secs(8);
     let read = client.read(ServerRead { query, mode: ReadMode::Default, blocking });
     let losing = async {
-        until("the read waits at the server", || stage.state.lock().read == 1).await;
+        until("the read waits at the server", || stage.state.lock().read >= 1).await;
         // All that time the server shows no sign of life.
         tokio::time::pause();
-        tokio::time::advance(Duration::from_secs(8)).await;
+        tokio::time::advance(silence).await;
         tokio::time::resume();
     };
-    let begin = tokio::time::Instant::now();
-    let (answer, ()) = tokio::join!(read, losing);
+    let both = async { tokio::join!(read, losing) };
+    let (answer, ()) = tokio::time::timeout(silence + WAIT, both).await.expect("the wait time is shortened");
     assert!(answer.unwrap().0.rows.into_keys().is_empty());
-    // On a slow machine the next server may seem lost as well.
-    assert!(stage.state.lock().read >= 2);
-    assert!(begin.elapsed() < Duration::from_secs(16), "{:?}", begin.elapsed());
+    let rest = stage.state.lock().last_wait.unwrap();
+    assert!(rest + silence <= BLOCKING_WAIT && rest + silence + WAIT >= BLOCKING_WAIT, "{rest:?}");
 }
 
 #[tokio::test]

@@ -1,7 +1,6 @@
 //! `/v1/acl`, beside what the recorded answers of Consul check.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use corediscover_model::acl::{self, ANONYMOUS, DefaultPolicy, Secret};
 use corediscover_model::catalog::Command;
@@ -9,6 +8,7 @@ use corediscover_model::protocol;
 use corediscover_model::sync::plan_acl;
 use serde_json::{Value, json};
 
+use super::blocking::until;
 use super::{Settings, Subject};
 
 /// The secret of a management token.
@@ -58,7 +58,7 @@ async fn a_blocking_query_of_policies_is_woken_by_a_new_one() {
     let blocking = format!("{path}&index={index}&wait=60s");
     let waiting = subject.get(&blocking);
     let writing = async {
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        until("the query waits", || subject.replica.watched_topics() > 0).await;
         let body = json!({ "Name": "p" }).to_string();
         subject.put(&format!("/v1/acl/policy?token={MANAGEMENT}"), &body).await.json()
     };
