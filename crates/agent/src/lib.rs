@@ -210,8 +210,10 @@ mod tests {
     use super::config::{Dialect, Fragment, parse_file};
     use super::{Agent, Birth, Settings, Source};
 
+    /// Only ends a test that hangs.
+    const DEADLINE: Duration = Duration::from_mins(1);
     /// Shorter than a server waits for another machine to take its place.
-    const DEADLINE: Duration = Duration::from_secs(10);
+    const LEAVE_MAX: Duration = Duration::from_secs(10);
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_lone_agent_leaves_without_waiting_and_answers_when_it_has_left() {
@@ -240,7 +242,9 @@ mod tests {
             answer
         };
         let both = async { tokio::join!(agent.run_until(std::future::pending()), leaving) };
+        let begin = std::time::Instant::now();
         let (ended, answer) = tokio::time::timeout(DEADLINE, both).await.expect("it waits for nobody");
+        histories::soak::at_most("leaving a cluster of one agent", begin.elapsed(), LEAVE_MAX);
         ended.unwrap();
         assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
         assert!(!pid_file.exists());

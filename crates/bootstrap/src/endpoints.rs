@@ -85,7 +85,7 @@ mod tests {
         drop(dead);
         let began = Instant::now();
         endpoints.find().await;
-        assert!(began.elapsed() < Duration::from_secs(1));
+        histories::soak::at_most("skipping a dead endpoint", began.elapsed(), Duration::from_secs(1));
         assert_eq!(endpoints.preferred(), 1);
         endpoints.leave(0);
         assert_eq!(endpoints.preferred(), 1, "that one was left before");

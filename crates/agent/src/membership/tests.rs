@@ -187,7 +187,8 @@ async fn agents_measure_round_trips_and_exchange_notes() {
         }
     };
     let round_trip = tokio::time::timeout(PATIENCE, with_note).await.expect("a round trip");
-    assert!(!round_trip.time.is_zero() && round_trip.time < Duration::from_secs(1), "{round_trip:?}");
+    assert!(!round_trip.time.is_zero() && round_trip.time < PATIENCE, "{round_trip:?}");
+    histories::soak::at_most("a round trip on loopback", round_trip.time, Duration::from_secs(1));
     third.sees_alive(3).await;
 }
 

@@ -65,6 +65,7 @@ async fn slow_request_headers_and_bodies_time_out() {
     let short = Duration::from_millis(50);
     let limits = Limits { head_deadline: short, body_deadline: short, ..Limits::default() };
     let subject = Subject::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
+    let begin = std::time::Instant::now();
     let mut slow = subject.connect().await;
     slow.write("GET /v1/kv/a HTTP/1.1\r\nHost: t\r\nX: ").await;
     let rest = tokio::time::timeout(DEADLINE, slow.read_to_end()).await.expect("it is closed");
@@ -74,6 +75,8 @@ async fn slow_request_headers_and_bodies_time_out() {
     let reply = tokio::time::timeout(DEADLINE, slow.read(false)).await.expect("it is answered");
     assert_eq!((reply.status, reply.text()), (408, "Request body was not received in time"));
     assert_eq!(subject.replica.snapshot().kv_count(), 0);
+    // The default timeouts are longer, so this shows that the configured ones apply.
+    histories::soak::at_most("two timeouts of 50 ms", begin.elapsed(), Duration::from_secs(5));
 }
 
 #[tokio::test]
