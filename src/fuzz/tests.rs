@@ -11,8 +11,10 @@ use histories::say;
 use super::mutate::{Chance, mutated};
 use super::{TARGETS, Target, seeds};
 
-/// Number of damaged copies per target; half of them are the same in every run.
-const INPUTS: usize = 10_000;
+/// Number of damaged copies per target. They are the same in every run.
+const INPUTS: usize = 1000;
+/// Number of damaged copies per target and RNG seed in a soak run, which adds a fresh seed to the fixed one.
+const SOAK_INPUTS: usize = 5000;
 
 fn folder(kind: &str, target: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fuzz").join(kind).join(target)
@@ -41,8 +43,13 @@ fn survive(name: &str, target: Target, input: &[u8], origin: &str) {
 
 #[test]
 fn no_target_panics_on_seeds_earlier_findings_or_damaged_copies() {
-    let fresh: u64 = rand::random();
-    say(&format!("the fresh half of the inputs begins with {fresh}"));
+    let (starts, inputs) = if histories::soak::is_on() {
+        (vec![1, rand::random::<u64>()], SOAK_INPUTS)
+    } else {
+        (vec![1], INPUTS)
+    };
+    let starts = starts.as_slice();
+    say(&format!("{inputs} damaged copies per target from each of the RNG seeds {starts:?}"));
     std::thread::scope(|scope| {
         for (name, target) in TARGETS {
             // With the stack size of the threads that read such data in production.
@@ -54,9 +61,9 @@ fn no_target_panics_on_seeds_earlier_findings_or_damaged_copies() {
                         seeds.push(bytes);
                     }
                 }
-                for start in [1, fresh] {
+                for &start in starts {
                     let mut chance = Chance(start);
-                    for number in 0..INPUTS / 2 {
+                    for number in 0..inputs {
                         let input = mutated(&seeds, &mut chance);
                         survive(name, *target, &input, &format!("number {number} of {start}"));
                     }

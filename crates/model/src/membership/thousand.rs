@@ -12,8 +12,10 @@ use super::{Change, Config, Input, MemberStatus, Output, ROLE_SERVER, Swim, TAG_
 
 /// Size of the cluster.
 const MEMBERS: usize = 1000;
-/// Changes that are measured in all.
-const CHANGES: usize = 20;
+/// Number of changes that are measured: enough for each kind of change to occur.
+const CHANGES: usize = 5;
+/// Number of changes that are measured in a soak run.
+const SOAK_CHANGES: usize = 20;
 /// Time after which gossip of a change has ended.
 const SETTLED: Duration = Duration::from_millis(600);
 /// The limit for 99 of 100 members, over all changes.
@@ -93,7 +95,8 @@ fn change(simulation: &mut Simulation, number: usize) -> Vec<Duration> {
 fn a_thousand_members_hear_of_a_change_within_half_a_second() {
     let mut simulation = thousand();
     let (mut times, mut last) = (Vec::new(), Vec::new());
-    for number in 0..CHANGES {
+    let changes = if histories::soak::is_on() { SOAK_CHANGES } else { CHANGES };
+    for number in 0..changes {
         let heard = change(&mut simulation, number);
         last.push(*heard.last().unwrap());
         times.extend(heard);
@@ -102,7 +105,7 @@ fn a_thousand_members_hear_of_a_change_within_half_a_second() {
     last.sort();
     let (middle, most) = (times[times.len() / 2], times[times.len() * 99 / 100]);
     let text = format!(
-        "{CHANGES} changes: half of the members heard within {middle:?}, 99 of 100 within {most:?}, all within {:?}",
+        "{changes} changes: half of the members heard within {middle:?}, 99 of 100 within {most:?}, all within {:?}",
         last.last().unwrap()
     );
     say(&text);

@@ -22,7 +22,7 @@ use self::run::{Known, LOG, Run, SNAPSHOTS};
 
 /// Seeds that always run. Add the seed of every failure that is found.
 const SEEDS: std::ops::Range<u64> = 1..7;
-/// Number of runs with fresh seeds, unless the environment sets another.
+/// Number of runs with fresh seeds in a soak run, unless the environment sets another. Other runs have none by default.
 const FRESH_RUNS: u64 = 2;
 /// Maximum number of steps in one run.
 const STEPS: usize = 90;
@@ -32,7 +32,8 @@ fn seeds() -> Vec<u64> {
     if let Some(seed) = number("COREDISCOVER_CRASH_SEED") {
         return vec![seed];
     }
-    let fresh = number("COREDISCOVER_CRASH_RUNS").unwrap_or(FRESH_RUNS);
+    let default = if histories::soak::is_on() { FRESH_RUNS } else { 0 };
+    let fresh = number("COREDISCOVER_CRASH_RUNS").unwrap_or(default);
     // Short, because it is typed to repeat a run.
     let fresh = (0..fresh).map(|_| uuid::Uuid::new_v4().as_u64_pair().0 % 1_000_000_000_000);
     SEEDS.chain(fresh).collect()
