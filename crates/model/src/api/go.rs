@@ -1,18 +1,24 @@
-//! Types with `#[derive(Serialize)]` as JSON, byte for byte as Go's `encoding/json` writes them.
+//! The rules of Go's `encoding/json` for writing: escapes, numbers, byte slices and indentation.
 //!
-//! Every new JSON shape is such a type. Its fields are written in the order of the type, as Go does it. Go sorts maps by
-//! their keys, so a map has to be a `BTreeMap`. A byte slice needs `#[serde(serialize_with = "go::bytes")]`.
+//! Every new JSON shape is a type with `#[derive(Serialize)]` that [`compact`] writes. Its fields are written in the order of
+//! the type, as Go does it. Go sorts maps by their keys, so a map has to be a `BTreeMap`. A byte slice needs
+//! `#[serde(serialize_with = "go::bytes")]`.
+//!
+//! The `append_` functions apply the same rules for writers that do not use serde, such as [`json`](super::json).
 
 use std::fmt::{Display, LowerExp};
 use std::io::{Result, Write};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use base64::write::EncoderWriter;
 use serde::{Serialize, Serializer};
 use serde_json::ser::Formatter;
 
 /// Indentation of `?pretty`.
 const INDENT: &[u8] = b"    ";
+
+const CANNOT_FAIL: &str = "writing to a Vec cannot fail";
 
 /// Writes a value without any white space.
 ///
@@ -32,20 +38,37 @@ pub fn bytes<S: Serializer>(value: &[u8], serializer: S) -> std::result::Result<
     serializer.serialize_str(&STANDARD.encode(value))
 }
 
+/// Appends a byte slice in the format of [`bytes`], without an intermediate string.
+pub(super) fn append_bytes(out: &mut Vec<u8>, value: &[u8]) {
+    if value.is_empty() {
+        out.extend_from_slice(b"null");
+        return;
+    }
+    out.reserve(value.len().div_ceil(3) * 4 + 2);
+    out.push(b'"');
+    let mut encoder = EncoderWriter::new(out, &STANDARD);
+    encoder.write_all(value).expect(CANNOT_FAIL);
+    encoder.finish().expect(CANNOT_FAIL).push(b'"');
+}
+
+/// Appends a string with its quotes.
+pub(super) fn append_str(out: &mut Vec<u8>, value: &str) {
+    out.push(b'"');
+    write_escaped(out, value, true).expect(CANNOT_FAIL);
+    out.push(b'"');
+}
+
+/// Appends an unsigned integer.
+pub(super) fn append_u64(out: &mut Vec<u8>, value: u64) {
+    Go.write_u64(out, value).expect(CANNOT_FAIL);
+}
+
 /// What Go writes differently from `serde_json`.
 struct Go;
 
 impl Formatter for Go {
     fn write_string_fragment<W: ?Sized + Write>(&mut self, writer: &mut W, fragment: &str) -> Result<()> {
-        let mut start = 0;
-        for (position, found) in fragment.match_indices(['<', '>', '&', '\u{2028}', '\u{2029}']) {
-            writer.write_all(&fragment.as_bytes()[start..position])?;
-            for character in found.chars() {
-                write!(writer, "\\u{:04x}", u32::from(character))?;
-            }
-            start = position + found.len();
-        }
-        writer.write_all(&fragment.as_bytes()[start..])
+        write_escaped(writer, fragment, true)
     }
 
     fn write_f32<W: ?Sized + Write>(&mut self, writer: &mut W, value: f32) -> Result<()> {
@@ -58,6 +81,61 @@ impl Formatter for Go {
         write_float(writer, value, size != 0.0 && size < 1e-6, size >= 1e21)
     }
 }
+
+/// Writes the content of a string in one pass. `<`, `>` and `&` are escaped only with `escape_html`.
+fn write_escaped(writer: &mut (impl Write + ?Sized), content: &str, escape_html: bool) -> Result<()> {
+    let bytes = content.as_bytes();
+    let mut by_code = *b"\\u0000";
+    let mut start = 0;
+    for (position, &byte) in bytes.iter().enumerate() {
+        if PLAIN[usize::from(byte)] {
+            continue;
+        }
+        let (escape, skipped): (&[u8], usize) = match byte {
+            b'"' => (b"\\\"", 1),
+            b'\\' => (b"\\\\", 1),
+            b'\n' => (b"\\n", 1),
+            b'\r' => (b"\\r", 1),
+            b'\t' => (b"\\t", 1),
+            8 => (b"\\b", 1),
+            12 => (b"\\f", 1),
+            b'<' | b'>' | b'&' if !escape_html => continue,
+            0xe2 => match bytes.get(position + 1..position + 3) {
+                Some([0x80, 0xa8]) => (b"\\u2028", 3),
+                Some([0x80, 0xa9]) => (b"\\u2029", 3),
+                _ => continue,
+            },
+            _ => {
+                by_code[4] = HEX[usize::from(byte >> 4)];
+                by_code[5] = HEX[usize::from(byte & 15)];
+                (by_code.as_slice(), 1)
+            }
+        };
+        writer.write_all(&bytes[start..position])?;
+        writer.write_all(escape)?;
+        start = position + skipped;
+    }
+    writer.write_all(&bytes[start..])
+}
+
+const HEX: &[u8; 16] = b"0123456789abcdef";
+
+/// Bytes that need no escape. 0xe2 may begin U+2028 or U+2029, which Go escapes.
+const PLAIN: [bool; 256] = {
+    let mut table = [true; 256];
+    let mut byte = 0;
+    while byte < 0x20 {
+        table[byte] = false;
+        byte += 1;
+    }
+    table[b'"' as usize] = false;
+    table[b'\\' as usize] = false;
+    table[b'<' as usize] = false;
+    table[b'>' as usize] = false;
+    table[b'&' as usize] = false;
+    table[0xe2] = false;
+    table
+};
 
 /// The shortest digits that mean the same number; with an exponent, which has its sign, if it is tiny or huge.
 fn write_float(
@@ -185,11 +263,23 @@ mod tests {
 
     #[test]
     fn texts_and_keys_are_escaped_as_in_hand_written_rows() {
-        let text = "<a>&\"\\\n\r\t\u{8}\u{c}\u{1}\u{7f}é–\u{2028}\u{2029}x";
+        // serde_json escapes quotes and control characters itself, so this compares every one of them.
+        let text: String = ('\0'..='\u{7f}').chain("é–\u{2028}\u{2029}x".chars()).collect();
         let mut written = Vec::new();
-        crate::api::json::text(&mut written, text);
+        crate::api::json::text(&mut written, &text);
         assert_eq!(compact(&text).as_bytes(), written);
         assert_eq!(compact(&BTreeMap::from([("a<b", "&")])), r#"{"a\u003cb":"\u0026"}"#);
+    }
+
+    #[test]
+    fn appended_bytes_match_serialized_bytes_beyond_the_encoders_buffer() {
+        for length in [0, 1, 2, 3, 767, 768, 769, 770, 5000] {
+            let value: Vec<u8> = (0..=u8::MAX).cycle().take(length).collect();
+            let (mut appended, mut serialized) = (Vec::new(), Vec::new());
+            super::append_bytes(&mut appended, &value);
+            super::bytes(&value, &mut serde_json::Serializer::new(&mut serialized)).unwrap();
+            assert_eq!(appended, serialized, "{length} bytes");
+        }
     }
 
     #[test]

@@ -1,65 +1,16 @@
-//! Writes JSON exactly as Go's encoder does: compact, with `<`, `>` and `&` escaped and maps sorted by key.
+//! Appends JSON rows to one byte vector, without intermediate values: compact, and with maps sorted by key.
 //!
-//! Rows are appended to one byte vector, without intermediate values.
+//! Escapes, integers and base64 come from [`go`]. Health, catalog and KV rows are written here and not through serde, which
+//! would scan every field name and every string twice.
 
 use std::collections::BTreeMap;
 
+use super::go;
+
 /// Appends a text with its quotes.
 pub fn text(out: &mut Vec<u8>, text: &str) {
-    out.push(b'"');
-    let bytes = text.as_bytes();
-    let mut start = 0;
-    for (position, &byte) in bytes.iter().enumerate() {
-        if PLAIN[byte as usize] {
-            continue;
-        }
-        let (escape, skipped): (&[u8], usize) = match byte {
-            b'"' => (b"\\\"", 1),
-            b'\\' => (b"\\\\", 1),
-            b'\n' => (b"\\n", 1),
-            b'\r' => (b"\\r", 1),
-            b'\t' => (b"\\t", 1),
-            8 => (b"\\b", 1),
-            12 => (b"\\f", 1),
-            0xe2 => match bytes.get(position + 1..position + 3) {
-                Some([0x80, 0xa8]) => (b"\\u2028", 3),
-                Some([0x80, 0xa9]) => (b"\\u2029", 3),
-                _ => continue,
-            },
-            _ => (b"", 1),
-        };
-        out.extend_from_slice(&bytes[start..position]);
-        if escape.is_empty() {
-            out.extend_from_slice(b"\\u00");
-            out.push(HEX[(byte >> 4) as usize]);
-            out.push(HEX[(byte & 15) as usize]);
-        } else {
-            out.extend_from_slice(escape);
-        }
-        start = position + skipped;
-    }
-    out.extend_from_slice(&bytes[start..]);
-    out.push(b'"');
+    go::append_str(out, text);
 }
-
-const HEX: &[u8; 16] = b"0123456789abcdef";
-
-/// Bytes that need no escape. 0xe2 may begin U+2028 or U+2029, which Go escapes.
-const PLAIN: [bool; 256] = {
-    let mut table = [true; 256];
-    let mut byte = 0;
-    while byte < 0x20 {
-        table[byte] = false;
-        byte += 1;
-    }
-    table[b'"' as usize] = false;
-    table[b'\\' as usize] = false;
-    table[b'<' as usize] = false;
-    table[b'>' as usize] = false;
-    table[b'&' as usize] = false;
-    table[0xe2] = false;
-    table
-};
 
 /// Appends text without quotes or escapes.
 pub fn raw(out: &mut Vec<u8>, json: &str) {
@@ -73,20 +24,8 @@ pub fn field(out: &mut Vec<u8>, before: &str, value: &str) {
 }
 
 /// Appends a number.
-pub fn number(out: &mut Vec<u8>, mut number: u64) {
-    let mut digits = [0; 20];
-    let mut start = digits.len();
-    loop {
-        start -= 1;
-        #[allow(clippy::cast_possible_truncation, reason = "a decimal digit")]
-        let digit = (number % 10) as u8;
-        digits[start] = b'0' + digit;
-        number /= 10;
-        if number == 0 {
-            break;
-        }
-    }
-    out.extend_from_slice(&digits[start..]);
+pub fn number(out: &mut Vec<u8>, number: u64) {
+    go::append_u64(out, number);
 }
 
 /// Appends `before` and then a number.
@@ -150,7 +89,7 @@ pub fn text_map_or_null(out: &mut Vec<u8>, map: Option<&BTreeMap<String, String>
     }
 }
 
-/// Appends any value, with sorted keys.
+/// Appends any value, with sorted keys. Floats keep `serde_json`'s format: `1.0`, where [`go::compact`] writes `1`.
 pub fn value(out: &mut Vec<u8>, item: &serde_json::Value) {
     use serde_json::Value;
     match item {
@@ -163,25 +102,9 @@ pub fn value(out: &mut Vec<u8>, item: &serde_json::Value) {
     }
 }
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-
 /// Appends standard base64 with padding, in quotes; `null` if empty, as Go writes a nil slice.
 pub fn base64(out: &mut Vec<u8>, bytes: &[u8]) {
-    if bytes.is_empty() {
-        raw(out, "null");
-        return;
-    }
-    out.reserve(bytes.len().div_ceil(3) * 4 + 2);
-    out.push(b'"');
-    for chunk in bytes.chunks(3) {
-        let word =
-            chunk.iter().fold(0u32, |word, byte| word << 8 | u32::from(*byte)) << (8 * (3 - chunk.len()));
-        for place in 0..4 {
-            let letter = ALPHABET[(word >> (18 - 6 * place) & 63) as usize];
-            out.push(if place <= chunk.len() { letter } else { b'=' });
-        }
-    }
-    out.push(b'"');
+    go::append_bytes(out, bytes);
 }
 
 #[cfg(test)]
