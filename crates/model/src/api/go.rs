@@ -4,7 +4,7 @@
 //! the type, as Go does it. Go sorts maps by their keys, so a map has to be a `BTreeMap`. A byte slice needs
 //! `#[serde(serialize_with = "go::bytes")]`.
 //!
-//! The `append_` functions apply the same rules for writers that do not use serde, such as [`json`](super::json).
+//! The `append_` functions apply the same rules for writers that do not use serde: [`json`](super::json) and templates.
 
 use std::fmt::{Display, LowerExp};
 use std::io::{Result, Write};
@@ -56,6 +56,24 @@ pub(super) fn append_str(out: &mut Vec<u8>, value: &str) {
     out.push(b'"');
     write_escaped(out, value, true).expect(CANNOT_FAIL);
     out.push(b'"');
+}
+
+/// Appends a Go string, which can hold any bytes, with its quotes. Each byte that is not valid UTF-8 becomes `\ufffd`.
+/// `escape_html` is Go's `SetEscapeHTML`: without it, `<`, `>` and `&` are not escaped.
+pub fn append_lossy_str(out: &mut Vec<u8>, value: &[u8], escape_html: bool) {
+    out.push(b'"');
+    for chunk in value.utf8_chunks() {
+        write_escaped(out, chunk.valid(), escape_html).expect(CANNOT_FAIL);
+        for _ in chunk.invalid() {
+            out.extend_from_slice(b"\\ufffd");
+        }
+    }
+    out.push(b'"');
+}
+
+/// Appends a float. The caller must reject NaN and the infinities, which JSON cannot represent.
+pub fn append_f64(out: &mut Vec<u8>, value: f64) {
+    Go.write_f64(out, value).expect(CANNOT_FAIL);
 }
 
 /// Appends an unsigned integer.
@@ -155,11 +173,20 @@ fn write_float(
 
 /// Indents JSON by four spaces a level, without a newline at its end. White space that it has is left out.
 pub fn indent(json: &[u8]) -> Vec<u8> {
-    indent_within(json, usize::MAX).unwrap_or_default()
+    indent_with(json, INDENT)
 }
 
 /// As [`indent`], but gives up when the result grows beyond `max` bytes. Deep nesting can make it a hundred times larger.
 pub fn indent_within(json: &[u8], max: usize) -> Option<Vec<u8>> {
+    lay_out(json, INDENT, max)
+}
+
+/// As [`indent`], but with `unit` for each level.
+pub fn indent_with(json: &[u8], unit: &[u8]) -> Vec<u8> {
+    lay_out(json, unit, usize::MAX).unwrap_or_default()
+}
+
+fn lay_out(json: &[u8], unit: &[u8], max: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(max.min(json.len() * 2));
     let mut depth: usize = 0;
     let mut position = 0;
@@ -182,17 +209,17 @@ pub fn indent_within(json: &[u8], max: usize) -> Option<Vec<u8>> {
                     position += 1;
                 } else {
                     depth += 1;
-                    new_line(&mut out, depth);
+                    new_line(&mut out, unit, depth);
                 }
             }
             b'}' | b']' => {
                 depth = depth.saturating_sub(1);
-                new_line(&mut out, depth);
+                new_line(&mut out, unit, depth);
                 out.push(byte);
             }
             b',' => {
                 out.push(byte);
-                new_line(&mut out, depth);
+                new_line(&mut out, unit, depth);
             }
             b':' => out.extend_from_slice(b": "),
             byte => out.push(byte),
@@ -201,10 +228,10 @@ pub fn indent_within(json: &[u8], max: usize) -> Option<Vec<u8>> {
     Some(out)
 }
 
-fn new_line(out: &mut Vec<u8>, depth: usize) {
+fn new_line(out: &mut Vec<u8>, unit: &[u8], depth: usize) {
     out.push(b'\n');
     for _ in 0..depth {
-        out.extend_from_slice(INDENT);
+        out.extend_from_slice(unit);
     }
 }
 
@@ -279,6 +306,18 @@ mod tests {
             super::append_bytes(&mut appended, &value);
             super::bytes(&value, &mut serde_json::Serializer::new(&mut serialized)).unwrap();
             assert_eq!(appended, serialized, "{length} bytes");
+        }
+    }
+
+    #[test]
+    fn each_invalid_byte_is_replaced_and_only_html_escapes_are_optional() {
+        // A truncated character, a stray byte, a real U+FFFD and U+2028.
+        let value = b"<&>\xe2\x80a\xff\xef\xbf\xbd\xe2\x80\xa8\x01";
+        for (escape_html, start) in [(true, "\\u003c\\u0026\\u003e"), (false, "<&>")] {
+            let mut out = Vec::new();
+            super::append_lossy_str(&mut out, value, escape_html);
+            let want = [start, "\\ufffd\\ufffda\\ufffd\u{fffd}\\u2028\\u0001"].concat();
+            assert_eq!(String::from_utf8(out).unwrap(), format!("\"{want}\""));
         }
     }
 

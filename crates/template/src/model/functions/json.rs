@@ -1,10 +1,10 @@
 //! JSON as Go's `encoding/json` reads and writes it.
 
-use corediscover_model::api::syntax;
+use corediscover_model::api::{go, syntax};
 use serde_json::Value as Json;
 
 use super::super::value::numbers::format_float;
-use super::super::value::{Key, Map, Record, Text, Type, Value, characters};
+use super::super::value::{Key, Map, Record, Text, Type, Value};
 use super::{Function, Outcome, fixed, layout};
 
 const ANY: Type = Type::Any;
@@ -61,15 +61,15 @@ const DEPTH_MAX: usize = 100;
 
 struct Writer {
     out: Vec<u8>,
-    style: Style,
+    escape_html: bool,
     depth: usize,
 }
 
 /// Writes a value.
 pub(super) fn write(value: &Value, style: Style) -> Result<Vec<u8>, String> {
-    let mut writer = Writer { out: Vec::new(), style, depth: 0 };
+    let mut writer = Writer { out: Vec::new(), escape_html: style.html, depth: 0 };
     writer.value(value)?;
-    Ok(writer.out)
+    Ok(if style.pretty { go::indent_with(&writer.out, b"  ") } else { writer.out })
 }
 
 impl Writer {
@@ -86,7 +86,7 @@ impl Writer {
             }
             Value::Uint8(number) => self.raw(&number.to_string()),
             Value::Uint64(number) => self.raw(&number.to_string()),
-            Value::Float(number) if number.is_finite() => self.raw(&float(*number)),
+            Value::Float(number) if number.is_finite() => go::append_f64(&mut self.out, *number),
             Value::Float(number) => {
                 return Err(format!("json: unsupported value: {}", format_float(*number, 'g', None)));
             }
@@ -127,52 +127,23 @@ impl Writer {
         }
         self.depth += 1;
         self.out.push(open);
-        let is_empty = items.is_empty();
         for (position, (name, item)) in items.into_iter().enumerate() {
             if position > 0 {
                 self.out.push(b',');
             }
-            self.new_line();
             if let Some(name) = name {
                 self.text(&name);
-                self.raw(if self.style.pretty { ": " } else { ":" });
+                self.out.push(b':');
             }
             self.value(&item)?;
         }
         self.depth -= 1;
-        if !is_empty {
-            self.new_line();
-        }
         self.out.push(close);
         Ok(())
     }
 
-    fn new_line(&mut self) {
-        if self.style.pretty {
-            self.out.push(b'\n');
-            self.out.extend(std::iter::repeat_n(b' ', self.depth * 2));
-        }
-    }
-
     fn text(&mut self, text: &[u8]) {
-        self.out.push(b'"');
-        for (character, bytes) in characters(text) {
-            match character {
-                '"' | '\\' => self.out.extend([b'\\', bytes[0]]),
-                '\n' => self.raw("\\n"),
-                '\r' => self.raw("\\r"),
-                '\t' => self.raw("\\t"),
-                '\u{8}' => self.raw("\\b"),
-                '\u{c}' => self.raw("\\f"),
-                '<' | '>' | '&' if !self.style.html => self.out.extend_from_slice(bytes),
-                '\0'..='\u{1f}' | '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => {
-                    self.raw(&format!("\\u{:04x}", u32::from(character)));
-                }
-                char::REPLACEMENT_CHARACTER if bytes.len() == 1 => self.raw("\\ufffd"),
-                _ => self.out.extend_from_slice(bytes),
-            }
-        }
-        self.out.push(b'"');
+        go::append_lossy_str(&mut self.out, text, self.escape_html);
     }
 }
 
@@ -180,14 +151,4 @@ fn fields(record: &Record) -> Vec<(Option<Text>, Value)> {
     let fields = record.schema.fields.iter().zip(&record.fields);
     let shown = fields.filter(|(field, value)| !field.omit_empty || value.is_true());
     shown.map(|(field, value)| (Some(field.json.into()), value.clone())).collect()
-}
-
-/// With an exponent only when the number is tiny or huge.
-fn float(number: f64) -> String {
-    let size = number.abs();
-    if size != 0.0 && !(1e-6..1e21).contains(&size) {
-        // The exponent has one digit if it needs no more.
-        return format_float(number, 'e', None).replace("e-0", "e-").replace("e+0", "e+");
-    }
-    format_float(number, 'f', None)
 }
