@@ -2,6 +2,11 @@
 //!
 //! A datagram holds lines `NAME=value`. For a value with a line end the name stands alone, followed by the length in eight bytes and
 //! the value.
+//!
+//! tracing-journald 0.3.2 cannot replace this writer. Its `MESSAGE` is the event's message without the fields
+//! (`EventVisitor` in its `src/lib.rs`), it has no option to format that field, and `journalctl` prints no other field
+//! of an event by default. An operator would read `member failed` instead of `member failed member="web-1"`, and errors
+//! would lose their `error=` part. Its options do cover our field names, priorities and identifier.
 
 use std::fmt;
 use std::os::unix::net::UnixDatagram;
