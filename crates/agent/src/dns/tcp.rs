@@ -1,17 +1,26 @@
-//! DNS over TCP (RFC 7766): each message is preceded by its length.
+//! DNS over TCP (RFC 7766).
+//!
+//! Each connection uses the same parts as hickory-server's own listener: its `TcpStream` frames, reads and writes the
+//! messages, and its `TimeoutStream` ends connections that make no progress. The comments on [`start`] and [`serve`]
+//! explain why the rest is ours; their paths refer to the source of hickory 0.26.3.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, TcpListener};
+use std::io;
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_host::tasks::Spawner;
 use corediscover_model::dns::Transport;
+use futures_util::StreamExt as _;
+use hickory_proto::op::SerialMessage;
+use hickory_server::net::DnsStreamHandle as _;
+use hickory_server::net::runtime::iocompat::AsyncIoTokioAsStd;
+use hickory_server::net::tcp::TcpStream;
+use hickory_server::server::TimeoutStream;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 
 use super::Counters;
 use super::slow::Slow;
@@ -20,10 +29,9 @@ use super::slow::Slow;
 const CONNECTIONS_MAX: usize = 1024;
 /// Most connections at a time from one client address, which all containers behind a bridge may share.
 const CONNECTIONS_PER_CLIENT_MAX: usize = 128;
-/// Longest time between two questions (RFC 7766 §6.2.3: "in the order of seconds").
+/// Longest time for the client to accept an answer and send its next complete question (RFC 7766 §6.2.3: "in the order
+/// of seconds").
 const IDLE_MAX: Duration = Duration::from_secs(10);
-/// Longest time for the client to read an answer.
-const WRITE_MAX: Duration = Duration::from_secs(10);
 /// Pause after a failed accept, such as for lack of file descriptors, to avoid a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -67,6 +75,11 @@ impl Drop for Place {
 }
 
 /// Starts to accept connections.
+///
+/// `Server::register_listener` cannot replace this loop. Its `handle_tcp` (hickory-server, `src/server/mod.rs`) spawns
+/// a task for every connection, without a limit or a hook to refuse one, and it accepts only tokio's own listener type,
+/// so a wrapper cannot add our limits. It also retries a failed accept without a delay, which is a busy loop while the
+/// process has no free file descriptor.
 pub(super) fn start(
     listener: TcpListener,
     slow: &Arc<Slow>,
@@ -97,7 +110,7 @@ pub(super) fn start(
             };
             let slow = slow.clone();
             helpers.start_short("dns connection", async move {
-                if let Err(error) = serve(stream, peer, &slow).await {
+                if let Err(error) = serve_socket(stream, peer, &slow).await {
                     tracing::debug!(%peer, %error, "a DNS connection broke");
                 }
                 drop(place);
@@ -107,27 +120,150 @@ pub(super) fn start(
     Ok(())
 }
 
-/// Answers the questions of one connection in order, until the client closes it or is idle for too long.
-async fn serve(stream: TcpStream, peer: std::net::SocketAddr, slow: &Slow) -> std::io::Result<()> {
-    stream.set_nodelay(true)?;
-    let mut stream = BufReader::new(stream);
-    let mut question = Vec::new();
+async fn serve_socket(socket: tokio::net::TcpStream, peer: SocketAddr, slow: &Slow) -> io::Result<()> {
+    socket.set_nodelay(true)?;
+    serve(socket, peer, move |question| async move { slow.answer(&question, peer, Transport::Tcp).await })
+        .await
+}
+
+/// Answers the questions of one connection in order, until the client closes it or is idle for too long. `respond`
+/// returns `None` for bytes that are not a request.
+///
+/// The answers bypass hickory's `RequestHandler` and `ResponseHandle`, because `send_response` (hickory-server,
+/// `src/server/response_handler.rs`) takes records and not bytes, and encodes them again. A recursor's answer would not
+/// pass through unchanged. Hickory's encoder also stops compressing after 120 names (`COMPRESSED_NAME_LIMIT` in
+/// hickory-proto, `src/rr/domain/name.rs`), so only about 2,000 addresses of `web.service.consul` would fit into a
+/// message, instead of about 4,000.
+async fn serve<S, F>(socket: S, peer: SocketAddr, respond: impl Fn(Vec<u8>) -> F) -> io::Result<()>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + Sync + 'static,
+    F: Future<Output = Option<Vec<u8>>>,
+{
+    // The buffer saves a system call for each question, because hickory reads the length and the message separately.
+    let (mut questions, mut answers) =
+        TcpStream::from_stream(AsyncIoTokioAsStd(BufReader::new(socket)), peer);
     loop {
-        let read = timeout(IDLE_MAX, async {
-            let length = stream.read_u16().await?;
-            question.resize(usize::from(length), 0);
-            stream.read_exact(&mut question).await
-        });
-        match read.await {
-            Ok(Ok(_)) => {}
-            Ok(Err(error)) if error.kind() == std::io::ErrorKind::UnexpectedEof => return Ok(()),
-            Ok(Err(error)) => return Err(error),
-            Err(_) => return Ok(()),
-        }
+        // The stream writes the queued answer completely before it reads, so at most one answer is ever queued.
+        // Each question gets a new `TimeoutStream`. That type restarts its timer when a question arrives
+        // (`src/server/timeout_stream.rs`), so a single one would count the time of our recursors as idle time.
+        let next = TimeoutStream::new(&mut questions, IDLE_MAX).next().await;
+        let (question, _) = match next {
+            Some(Ok(message)) => message.into_parts(),
+            Some(Err(error)) if error.kind() != io::ErrorKind::TimedOut => return Err(error),
+            Some(Err(_)) | None => return Ok(()),
+        };
         // Bytes that are not a request end the connection: the next length cannot be trusted.
-        let Some(answer) = slow.answer(&question, peer, Transport::Tcp).await else { return Ok(()) };
-        let length = u16::try_from(answer.len()).map_err(std::io::Error::other)?;
-        let message = [&length.to_be_bytes(), answer.as_slice()].concat();
-        timeout(WRITE_MAX, stream.write_all(&message)).await??;
+        // The stream itself rejects an empty message, at the next byte or at the timeout.
+        let Some(answer) = respond(question).await else { return Ok(()) };
+        // The stream would silently truncate the length to 16 bits (hickory-net, `src/tcp/tcp_stream.rs`).
+        u16::try_from(answer.len()).map_err(io::Error::other)?;
+        answers.send(SerialMessage::new(answer, peer)).map_err(io::Error::other)?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::time::Duration;
+
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
+    use tokio::time::{Instant, sleep};
+
+    use super::{IDLE_MAX, serve};
+
+    /// Capacity of a connection in each direction.
+    const BUFFER_BYTES: usize = 4096;
+
+    /// Serves a connection with a mock that echoes each question, except for a few special ones.
+    async fn serve_mock(socket: DuplexStream) -> io::Result<()> {
+        let respond = |question: Vec<u8>| async move {
+            match question.as_slice() {
+                b"noise" => None,
+                b"largest" => Some(vec![7; 65_535]),
+                b"too large" => Some(vec![7; 65_536]),
+                b"slow" => {
+                    sleep(IDLE_MAX * 3).await;
+                    Some(b"slow".to_vec())
+                }
+                other => Some(other.to_vec()),
+            }
+        };
+        serve(socket, ([127, 0, 0, 1], 53).into(), respond).await
+    }
+
+    fn framed(message: &[u8]) -> Vec<u8> {
+        [&u16::try_from(message.len()).unwrap().to_be_bytes(), message].concat()
+    }
+
+    /// Sends `bytes` and closes the sending direction. Returns the server's result and everything that it sent.
+    async fn exchange(bytes: &[u8]) -> (io::Result<()>, Vec<u8>) {
+        let (mut client, server) = duplex(BUFFER_BYTES);
+        client.write_all(bytes).await.unwrap();
+        client.shutdown().await.unwrap();
+        let mut received = Vec::new();
+        let (result, read) = tokio::join!(serve_mock(server), client.read_to_end(&mut received));
+        read.unwrap();
+        (result, received)
+    }
+
+    /// Sends `bytes` and then neither reads nor writes. Returns the simulated time until the server gives up.
+    async fn time_until_closed(bytes: &[u8]) -> Duration {
+        let (mut client, server) = duplex(BUFFER_BYTES);
+        client.write_all(bytes).await.unwrap();
+        let begin = Instant::now();
+        serve_mock(server).await.unwrap();
+        begin.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pipelined_questions_are_all_answered_in_order() {
+        // There are more questions than hickory's queue of 32 answers could hold.
+        let small: Vec<u8> = (0..200_u8).flat_map(|number| framed(&[number])).collect();
+        let (result, received) = exchange(&[small.clone(), framed(b"largest")].concat()).await;
+        result.unwrap();
+        assert_eq!(received, [small, framed(&vec![7; 65_535])].concat());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_message_that_is_not_a_request_closes_the_connection_after_the_earlier_answers() {
+        for bad in [b"noise".as_slice(), b"".as_slice()] {
+            let (_, received) = exchange(&[framed(b"first"), framed(bad), framed(b"last")].concat()).await;
+            assert_eq!(received, framed(b"first"), "{bad:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_answer_that_is_too_long_for_the_length_field_is_not_sent() {
+        let (result, received) = exchange(&framed(b"too large")).await;
+        assert!(result.is_err());
+        assert_eq!(received.len(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_stops_sending_or_reading_is_disconnected() {
+        for bytes in [Vec::new(), vec![0], vec![0, 9, 1], framed(b"first"), framed(b"largest").repeat(2)] {
+            assert_eq!(time_until_closed(&bytes).await.as_secs(), IDLE_MAX.as_secs(), "{bytes:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_to_find_an_answer_does_not_count_as_idle_time() {
+        assert_eq!(time_until_closed(&framed(b"slow")).await.as_secs(), 4 * IDLE_MAX.as_secs());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn single_bytes_of_a_question_do_not_extend_the_timeout() {
+        let (mut client, server) = duplex(BUFFER_BYTES);
+        let trickle = async {
+            let mut sent = 0;
+            while client.write_u8(1).await.is_ok() {
+                sent += 1;
+                sleep(IDLE_MAX * 2 / 5).await;
+            }
+            sent
+        };
+        let (result, sent) = tokio::join!(serve_mock(server), trickle);
+        result.unwrap();
+        assert_eq!(sent, 3);
     }
 }
