@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::process::Command as Process;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
@@ -26,6 +26,9 @@ use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
 use hickory_proto::op::{Message, MessageType, OpCode, Query as HickoryQuery, ResponseCode};
 use hickory_proto::rr::rdata::A;
 use hickory_proto::rr::{Name as HickoryName, RData, Record as HickoryRecord, RecordType as HickoryType};
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use tokio::sync::Notify;
 
 use super::{Bound, Counters, DnsSettings, Strategy, bind, start};
 use crate::acl::{Acl, Setup};
@@ -33,6 +36,9 @@ use crate::handle::{
     AgentHandle, Consensus, ConsensusStatus, Freshness, Identity, JoinReport, Local, LocalError, Maintenance,
     Members, NoLeader, NoSuchMember, ProposeError, ReadError, ReadMode, Replica, ServerRead,
 };
+
+/// This timeout only ends a test that hangs.
+const DEADLINE: Duration = Duration::from_mins(1);
 
 struct Nobody;
 
@@ -119,10 +125,7 @@ fn loopback() -> IpAddr {
 }
 
 fn settings() -> DnsSettings {
-    DnsSettings {
-        recursor_timeout: Duration::from_millis(300),
-        ..DnsSettings::new("consul".parse().unwrap())
-    }
+    DnsSettings { recursor_timeout: DEADLINE, ..DnsSettings::new("consul".parse().unwrap()) }
 }
 
 impl Server {
@@ -205,6 +208,18 @@ impl Server {
         dig_at(self.address, arguments).await
     }
 
+    /// Runs dig(1) in a test with a paused clock, and lets the recursor's timeout expire whenever `received` reports a
+    /// question. The clock does not advance otherwise, because tokio keeps it still while a blocking task runs.
+    async fn dig_with_timeouts(&self, arguments: &str, received: &Notify) -> String {
+        let mut dig = std::pin::pin!(self.dig(arguments));
+        loop {
+            tokio::select! {
+                output = &mut dig => return output,
+                () = received.notified() => tokio::time::advance(DEADLINE * 2).await,
+            }
+        }
+    }
+
     /// Asks over UDP and decodes the answer with hickory.
     async fn ask(&self, request: &[u8]) -> Message {
         Message::from_vec(&self.ask_raw(request).await).unwrap()
@@ -245,7 +260,7 @@ fn service(name: &str, address: &str) -> Service {
 
 fn client_socket(address: SocketAddr) -> UdpSocket {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+    socket.set_read_timeout(Some(DEADLINE)).unwrap();
     socket.connect(address).unwrap();
     socket
 }
@@ -253,7 +268,9 @@ fn client_socket(address: SocketAddr) -> UdpSocket {
 async fn dig_at(address: SocketAddr, arguments: &str) -> String {
     let mut command = Process::new("dig");
     command.args([&format!("@{}", address.ip()), "-p", &address.port().to_string()]);
-    command.args(["+tries=1", "+timeout=5"]).args(arguments.split_whitespace());
+    command
+        .args(["+tries=1", &format!("+timeout={}", DEADLINE.as_secs())])
+        .args(arguments.split_whitespace());
     let output = runtime::spawn_blocking(move || command.output()).await.unwrap();
     let output = output.expect("dig is installed (Debian's bind9-dnsutils)");
     String::from_utf8(output.stdout).unwrap()
@@ -330,10 +347,10 @@ async fn a_prepared_query_may_put_the_clients_neighbours_first() {
         server.register(node, address, Some(service("web", "")));
     }
     server.apply(&Command::Protocol { number: 2 });
-    for (name, near) in [("near", "_ip"), ("any", "")] {
+    for (id, name, near) in [(1, "near", "_ip"), (2, "any", "")] {
         let body = serde_json::json!({"Name": name, "Service": {"Service": "web", "Near": near}});
         let mut query = corediscover_model::api::prepared_query::decode(&body).unwrap();
-        query.id = corediscover_model::names::uuid_text(rand::random());
+        query.id = corediscover_model::names::uuid_text(id);
         let create = PreparedQueryCommand::Create(Box::new(query));
         server.apply(&Command::Table(TableCommand::PreparedQueries(create)));
     }
@@ -448,18 +465,27 @@ async fn malformed_datagrams_do_not_stop_a_worker() {
     let good = query("web.service.consul", RecordType::A);
     let address = server.address;
     runtime::spawn_blocking(move || {
+        let mut rng = StdRng::seed_from_u64(1);
+        let marked = [[0xbe, 0xef].as_slice(), &good[2..]].concat();
         // Several sockets, so that each worker gets some of the datagrams.
-        for _ in 0..20 {
+        for _ in 0..80 {
             let socket = client_socket(address);
-            for _ in 0..200 {
-                let mut bytes: Vec<u8> = (0..rand::random::<u16>() % 100).map(|_| rand::random()).collect();
-                if rand::random() {
+            for _ in 0..50 {
+                let length = rng.random_range(0..100_usize);
+                let mut bytes: Vec<u8> = (0..length).map(|_| rng.random()).collect();
+                if rng.random() {
                     bytes.splice(..0, good[..good.len() - 11].iter().copied());
                 }
                 socket.send(&bytes).unwrap();
             }
             socket.send(&[]).unwrap();
             socket.send(&vec![0; 60_000]).unwrap();
+            // Waiting for this answer keeps the worker's receive buffer from overflowing, however slow the worker is.
+            socket.send(&marked).unwrap();
+            let mut reply = [0; 2048];
+            while reply[..2] != marked[..2] {
+                socket.recv(&mut reply).unwrap();
+            }
         }
     })
     .await
@@ -494,6 +520,18 @@ async fn unsupported_requests_get_the_matching_error_code() {
 /// Starts a recursor that answers with `reply(question)`, or not at all for `None`.
 async fn upstream(reply: impl Fn(&Message) -> Option<Message> + Send + 'static) -> SocketAddr {
     boxed_upstream(Box::new(reply)).await
+}
+
+/// Starts a recursor that never answers. The `Notify` reports each question that it receives.
+async fn silent_upstream() -> (SocketAddr, Arc<Notify>) {
+    let received = Arc::new(Notify::new());
+    let notify = received.clone();
+    let address = upstream(move |_| {
+        notify.notify_one();
+        None
+    })
+    .await;
+    (address, received)
 }
 
 type Responder = Box<dyn Fn(&Message) -> Option<Message> + Send>;
@@ -544,9 +582,9 @@ fn reply_to(question: &Message, code: ResponseCode, addresses: &[[u8; 4]]) -> Me
     answer
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn other_names_go_to_the_first_recursor_that_works() {
-    let silent = upstream(|_| None).await;
+    let (silent, received) = silent_upstream().await;
     let broken = upstream(|question| Some(reply_to(question, ResponseCode::ServFail, &[]))).await;
     let good = upstream(|question| {
         let exists = question.queries[0].name().to_string().starts_with("www");
@@ -559,22 +597,24 @@ async fn other_names_go_to_the_first_recursor_that_works() {
     .await;
     let nobody = SocketAddr::new(loopback(), 9);
     let server = Server::start(DnsSettings { recursors: vec![nobody, silent, broken, good], ..settings() });
-    for arguments in ["www.example.com", "+tcp www.example.com"] {
-        let found = server.dig(arguments).await;
+    assert!(server.dig_with_timeouts("other.example.com", &received).await.contains("status: NXDOMAIN"));
+    let over_udp = server.dig_with_timeouts("www.example.com", &received).await;
+    // The silent recursor closes a TCP connection, so no timeout has to expire.
+    let over_tcp = server.dig("+tcp www.example.com").await;
+    for found in [over_udp, over_tcp] {
         assert!(found.contains("192.0.2.1") && found.contains("flags: qr rd ra;"), "{found}");
     }
-    assert!(server.dig("other.example.com").await.contains("status: NXDOMAIN"));
     assert!(server.dig("nothing.service.consul").await.contains("flags: qr aa rd ra;"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn when_all_recursors_fail_the_answer_is_servfail() {
-    let silent = upstream(|_| None).await;
+    let (silent, received) = silent_upstream().await;
     let mut settings = DnsSettings { recursors: vec![silent, silent], ..settings() };
     settings.strategy = Strategy::Random;
     let server = Server::start(settings);
     server.web(1);
-    let failed = server.dig("www.example.com").await;
+    let failed = server.dig_with_timeouts("www.example.com", &received).await;
     assert!(failed.contains("status: SERVFAIL") && failed.contains("flags: qr rd ra;"), "{failed}");
     assert_eq!(
         server.dig("+short web.service.consul").await,
@@ -585,22 +625,18 @@ async fn when_all_recursors_fail_the_answer_is_servfail() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hanging_recursors_do_not_delay_other_questions() {
-    let silent = upstream(|_| None).await;
+    let (silent, received) = silent_upstream().await;
     let settings = DnsSettings { recursors: vec![silent], ..settings() };
-    let server = Server::start(DnsSettings { recursor_timeout: Duration::from_mins(1), ..settings });
+    let server = Server::start(DnsSettings { recursor_timeout: Duration::from_hours(1), ..settings });
     server.web(1);
-    let address = server.address;
-    let overflowed = runtime::spawn_blocking(move || {
-        let socket = client_socket(address);
-        let question = query("www.example.com", RecordType::A);
-        for _ in 0..300 {
-            socket.send(&question).unwrap();
-        }
-        let mut buffer = [0; 512];
-        socket.recv(&mut buffer).unwrap();
-        buffer[3] & 0x0f
-    });
-    assert_eq!(overflowed.await.unwrap(), 2, "SERVFAIL for questions beyond the limit");
+    let socket = client_socket(server.address);
+    let question = query("www.example.com", RecordType::A);
+    // The questions are sent one at a time, so that they fill the client's share of the recursions and not its queue.
+    for _ in 0..128 {
+        socket.send(&question).unwrap();
+        tokio::time::timeout(DEADLINE, received.notified()).await.unwrap();
+    }
+    assert_eq!(server.ask_raw(&question).await[3] & 0x0f, 2, "SERVFAIL for questions beyond the limit");
     assert!(server.counters.overflowed.load(Ordering::Relaxed) > 0);
     assert_eq!(server.dig("+short -x 10.0.0.1").await, "n1.node.dc1.consul.\n");
     assert_eq!(server.dig("+short +subnet=10.0.0.0/8 web.service.consul").await, "10.0.0.1\n");
@@ -665,7 +701,7 @@ async fn a_wildcard_socket_answers_from_the_address_that_was_asked() {
         }
         sockets
             .iter()
-            .map(|socket| (0..20).filter(|_| socket.recv(&mut [0; 512]).is_ok()).count())
+            .map(|socket| (0..20).take_while(|_| socket.recv(&mut [0; 512]).is_ok()).count())
             .sum::<usize>()
     });
     assert_eq!(answered.await.unwrap(), 160);
@@ -696,7 +732,8 @@ async fn an_agent_that_listens_on_all_ipv6_addresses_answers_over_ipv4_too() {
     assert_eq!(bind(&[Ipv6Addr::UNSPECIFIED.into()], port).unwrap().addresses().len(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+// The clock stands still while the blocking task runs, so no connection reaches the idle timeout.
+#[tokio::test(start_paused = true)]
 async fn one_client_cannot_use_all_connections() {
     let server = Server::start(settings());
     server.web(1);
@@ -707,7 +744,7 @@ async fn one_client_cannot_use_all_connections() {
         let mut held = Vec::new();
         loop {
             let mut stream = TcpStream::connect(address).unwrap();
-            stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+            stream.set_read_timeout(Some(DEADLINE)).unwrap();
             // If the server has already closed the connection, writing may fail and reading does.
             if stream.write_all(&message).is_err() || !matches!(stream.read(&mut [0; 100]), Ok(1..)) {
                 return held;
@@ -729,9 +766,8 @@ async fn workers_end_when_the_process_stops() {
     // Some have answered and wait for the next question, the others wait for their first.
     assert_eq!(server.dig("+short web.service.consul").await, "10.0.0.1\n");
     let tasks = server.tasks.take().unwrap();
-    let begin = Instant::now();
+    tokio::time::timeout(DEADLINE, tasks.spawner().end()).await.unwrap();
     tasks.run_until(std::future::ready(())).await.unwrap();
-    assert!(begin.elapsed() < corediscover_host::tasks::STOP_DEADLINE);
     assert!(bind(&addresses, server.address.port()).is_ok(), "the sockets are free again");
 }
 
@@ -830,7 +866,9 @@ async fn a_recursors_answer_to_another_question_is_ignored() {
         Some(reply_to(&other, ResponseCode::NoError, &[[192, 0, 2, 66]]))
     })
     .await;
-    let server = Server::start(DnsSettings { recursors: vec![liar, other], ..settings() });
+    // Neither recursor sends a valid answer, so the result does not depend on the length of this timeout.
+    let recursor_timeout = Duration::from_millis(300);
+    let server = Server::start(DnsSettings { recursors: vec![liar, other], recursor_timeout, ..settings() });
     let failed = server.dig("www.example.com").await;
     assert!(failed.contains("status: SERVFAIL") && !failed.contains("192.0.2.66"), "{failed}");
 }

@@ -1,7 +1,7 @@
 //! Decodes requests that the UDP workers do not understand: valid ones become questions, others get an error reply.
 //!
-//! Uses hickory as a decoder only. Its server has no limit on the connections of a client and cannot pass a
-//! recursor's bytes through unchanged.
+//! hickory-server decodes these requests and encodes the refusals. The `tcp` module explains why its `Server` is not
+//! used.
 
 use std::net::SocketAddr;
 
@@ -142,15 +142,25 @@ pub(super) fn with_records_of(
     if all.len() <= bytes_max {
         return Some(all);
     }
-    // Encoding takes long for names with thousands of records, so their number is found by halving.
     let added = message.answers.split_off(own);
-    let mut fitting = message.to_vec().ok()?;
-    let (mut fit, mut too_many) = (0, added.len());
+    largest_fitting(added.len(), bytes_max, |count| {
+        message.answers.truncate(own);
+        message.answers.extend_from_slice(&added[..count]);
+        message.to_vec().ok()
+    })
+}
+
+/// Encodes the message with the largest number of records below `too_many` that fits into `bytes_max`, or with none.
+/// This is a binary search, because encoding is slow for names with thousands of records.
+fn largest_fitting(
+    mut too_many: usize,
+    bytes_max: usize,
+    mut encode: impl FnMut(usize) -> Option<Vec<u8>>,
+) -> Option<Vec<u8>> {
+    let (mut fit, mut fitting) = (0_usize, encode(0)?);
     while too_many - fit > 1 {
         let middle = fit.midpoint(too_many);
-        message.answers.truncate(own);
-        message.answers.extend_from_slice(&added[..middle]);
-        let bytes = message.to_vec().ok()?;
+        let bytes = encode(middle)?;
         if bytes.len() <= bytes_max {
             (fit, fitting) = (middle, bytes);
         } else {
@@ -163,7 +173,6 @@ pub(super) fn with_records_of(
 #[cfg(test)]
 mod tests {
     use std::net::Ipv4Addr;
-    use std::time::Instant;
 
     use corediscover_model::dns::RecordType;
     use corediscover_model::dns::wire::encode_query;
@@ -171,10 +180,10 @@ mod tests {
     use hickory_proto::rr::rdata::A;
     use hickory_proto::rr::{Name, RData, Record};
 
-    use super::with_records_of;
+    use super::{largest_fitting, with_records_of};
 
     #[test]
-    fn as_many_records_are_added_as_fit_and_thousands_take_no_longer() {
+    fn as_many_records_are_added_as_fit() {
         let ours = encode_query(&"web.service.consul".parse().unwrap(), RecordType::A);
         let merge = |count: u32, bytes_max: usize| {
             let mut theirs = Message::from_vec(&ours).unwrap();
@@ -184,20 +193,27 @@ mod tests {
             theirs.answers.extend((0..count).map(record));
             with_records_of(&ours, &theirs.to_vec().unwrap(), true, bytes_max).unwrap()
         };
-        let begin = Instant::now();
-        merge(3000, usize::MAX);
-        let once = begin.elapsed();
         for (count, bytes_max) in [(0, 10), (1, 10), (2, 4096), (99, 512), (3000, 1232), (3000, 4096)] {
-            let begin = Instant::now();
             let merged = merge(count, bytes_max);
-            let took = begin.elapsed();
             let added = u32::try_from(Message::from_vec(&merged).unwrap().answers.len()).unwrap();
             assert!(merged.len() <= bytes_max || added == 0, "{count} {bytes_max}: {added}");
             assert!(
                 added == count || merge(added + 1, usize::MAX).len() > bytes_max,
                 "{count} {bytes_max}: {added}"
             );
-            assert!(took < once * 100, "{count} {bytes_max}: {took:?}, and {once:?} without a limit");
+        }
+    }
+
+    #[test]
+    fn thousands_of_records_need_a_logarithmic_number_of_encodings() {
+        for bytes_max in [0, 75, 1500, 2999] {
+            let mut encodings = 0;
+            let found = largest_fitting(3000, bytes_max, |count| {
+                encodings += 1;
+                Some(vec![0; count])
+            });
+            assert_eq!(found.unwrap().len(), bytes_max);
+            assert!(encodings <= 13, "{bytes_max}: {encodings}");
         }
     }
 }
