@@ -15,7 +15,7 @@ use ssh2::{MethodType, Session};
 use super::Settings;
 use super::config::SYSTEM_FOLDER;
 use super::identity::seconds_since_1970;
-use crate::model::certificate::{Certificate, blob_of};
+use crate::model::certificate::{Certificate, SUFFIX, blob_of};
 use crate::model::known_hosts::{
     KnownHosts, Verdict, entry_name, fingerprint, kind_of, new_line, preferred_algorithms,
 };
@@ -98,6 +98,13 @@ impl<'a> KnownFiles<'a> {
         let known = self.known();
         // Without a valid certificate, its key counts as if it had come alone.
         let (key, invalid) = match Certificate::parse(&sent) {
+            // The key inside it could not be compared with the revoked keys.
+            None if kind_of(&sent).is_some_and(|kind| kind.ends_with(SUFFIX)) => {
+                return Err(fault(
+                    format!("the host certificate of {} is malformed", self.name),
+                    "sign the host key again, or remove `HostCertificate` from the machine's /etc/ssh/sshd_config",
+                ));
+            }
             None => (sent.clone(), String::new()),
             Some(certificate) => match known.certify(host, *port, &certificate, seconds_since_1970()) {
                 Ok(()) => return self.check_revoked(&certificate.key),

@@ -1,5 +1,9 @@
 //! Reads OpenSSH's certificates (PROTOCOL.certkeys of OpenSSH): a key that an authority has signed for some names and a
 //! time.
+//!
+//! `ssh_key` decodes the fields, keys and signatures, and `ring` verifies the signatures. `ssh_key::Certificate` is not used,
+//! because it rejects certificates that OpenSSH accepts: those with a key id that is not UTF-8, or with extensions that are
+//! unsorted or repeated. We need neither field, so we skip both.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -7,14 +11,15 @@ use ring::signature::{
     ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256,
     RSA_PKCS1_2048_8192_SHA512, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
 };
+use ssh_key::certificate::CertType;
+use ssh_key::encoding::{Decode as _, Decoder, Encode as _};
+use ssh_key::public::KeyData;
+use ssh_key::{Algorithm, EcdsaCurve, HashAlg, Signature};
 
-use super::wire::Fields;
+use super::wire;
 
 /// End of the type of a certificate; before it is the type of its key.
 pub const SUFFIX: &str = "-cert-v01@openssh.com";
-/// Types of certificates, as numbers.
-const FOR_USERS: u32 = 1;
-const FOR_HOSTS: u32 = 2;
 
 /// A certificate.
 #[derive(Debug)]
@@ -23,8 +28,8 @@ pub struct Certificate<'a> {
     pub key: Vec<u8>,
     /// The key of the authority.
     pub authority: &'a [u8],
-    kind: u32,
-    names: Vec<&'a str>,
+    kind: CertType,
+    names: Vec<String>,
     after: u64,
     before: u64,
     has_conditions: bool,
@@ -35,40 +40,25 @@ pub struct Certificate<'a> {
 impl<'a> Certificate<'a> {
     /// Reads a certificate; `None` if `blob` is none, such as a plain key.
     pub fn parse(blob: &'a [u8]) -> Option<Self> {
-        let mut fields = Fields(blob);
-        let kind = fields.text()?.strip_suffix(SUFFIX)?;
-        fields.string()?; // A random value.
-        let before_key = fields.0;
-        let parts = match kind {
-            "ssh-ed25519" => 1,
-            "ssh-rsa" | "sk-ssh-ed25519" => 2,
-            "sk-ecdsa-sha2-nistp256" => 3,
-            kind if kind.starts_with("ecdsa-sha2-") => 2,
-            _ => return None,
-        };
-        for _ in 0..parts {
-            fields.string()?;
+        let mut decoder = Decoder::from_bytes(blob).ok()?;
+        let algorithm = Algorithm::new_certificate(wire::text(&mut decoder, blob)?).ok()?;
+        // DSA is obsolete, and the fields of an unknown key type cannot be told from the fields that follow them.
+        if matches!(algorithm, Algorithm::Dsa | Algorithm::Other(_)) {
+            return None;
         }
-        let key = &before_key[..before_key.len() - fields.0.len()];
-        // Only the types of security keys have a domain.
-        let kind = if kind.starts_with("sk-") { format!("{kind}@openssh.com") } else { kind.to_owned() };
-        let length = u32::try_from(kind.len()).ok()?.to_be_bytes();
-        let key = [&length[..], kind.as_bytes(), key].concat();
-        fields.u64()?; // The serial number.
-        let kind = fields.u32()?;
-        fields.string()?; // The name of the certificate.
-        let mut listed = Fields(fields.string()?);
-        let mut names = Vec::new();
-        while !listed.0.is_empty() {
-            names.push(listed.text()?);
-        }
-        let (after, before) = (fields.u64()?, fields.u64()?);
-        let has_conditions = !fields.string()?.is_empty();
-        fields.string()?; // Extensions, which may be ignored.
-        fields.string()?; // Reserved.
-        let authority = fields.string()?;
-        let signed = &blob[..blob.len() - fields.0.len()];
-        let signature = fields.string()?;
+        decoder.drain_prefixed().ok()?; // The nonce.
+        let key = KeyData::decode_as(&mut decoder, algorithm).ok()?.encode_vec().ok()?;
+        u64::decode(&mut decoder).ok()?; // The serial number.
+        let kind = CertType::decode(&mut decoder).ok()?;
+        decoder.drain_prefixed().ok()?; // The key id.
+        let names = Vec::<String>::decode(&mut decoder).ok()?;
+        let (after, before) = (u64::decode(&mut decoder).ok()?, u64::decode(&mut decoder).ok()?);
+        let has_conditions = decoder.drain_prefixed().ok()? > 0;
+        decoder.drain_prefixed().ok()?; // Extensions, which may be ignored.
+        decoder.drain_prefixed().ok()?; // Reserved.
+        let authority = wire::bytes(&mut decoder, blob)?;
+        let signed = &blob[..blob.len() - decoder.remaining_len()];
+        let signature = wire::bytes(&mut decoder, blob)?;
         Some(Self { key, authority, kind, names, after, before, has_conditions, signed, signature })
     }
 
@@ -81,7 +71,7 @@ impl<'a> Certificate<'a> {
         if self.is_signed() != Some(true) {
             return Err("its signature is wrong or of a kind that is not supported".to_owned());
         }
-        if self.kind != FOR_HOSTS {
+        if !self.kind.is_host() {
             return Err("it is not for hosts".to_owned());
         }
         if self.has_conditions {
@@ -92,7 +82,7 @@ impl<'a> Certificate<'a> {
 
     /// Why a machine may have refused this certificate for the user `name`.
     pub fn unfit_for_user(&self, name: &str, now: u64) -> Option<String> {
-        if self.kind != FOR_USERS {
+        if !self.kind.is_user() {
             return Some("it is not for users".to_owned());
         }
         self.check_names_and_time(name, now).err()
@@ -112,31 +102,33 @@ impl<'a> Certificate<'a> {
         Ok(())
     }
 
-    /// Whether the authority's key made the signature; `None` if the kind is not supported.
+    /// Whether the authority's key made the signature; `None` if either is malformed or of an unsupported type.
     fn is_signed(&self) -> Option<bool> {
-        let (mut key, mut signature) = (Fields(self.authority), Fields(self.signature));
-        let (kind, algorithm, made) = (key.text()?, signature.text()?, signature.string()?);
+        let key = KeyData::decode(&mut Decoder::from_bytes(self.authority).ok()?).ok()?;
+        let signature = Signature::decode(&mut Decoder::from_bytes(self.signature).ok()?).ok()?;
+        let made = signature.as_bytes();
         let verify = |algorithm: &'static dyn VerificationAlgorithm, key: &[u8], made: &[u8]| {
             UnparsedPublicKey::new(algorithm, key).verify(self.signed, made).is_ok()
         };
-        match (kind, algorithm) {
-            ("ssh-ed25519", "ssh-ed25519") => Some(verify(&ED25519, key.string()?, made)),
-            ("ssh-rsa", "rsa-sha2-256" | "rsa-sha2-512") => {
-                let (e, n) = (key.number()?, key.number()?);
-                let parameters = if algorithm == "rsa-sha2-256" {
-                    &RSA_PKCS1_2048_8192_SHA256
-                } else {
-                    &RSA_PKCS1_2048_8192_SHA512
+        match (key, signature.algorithm()) {
+            (KeyData::Ed25519(key), Algorithm::Ed25519) => Some(verify(&ED25519, &key.0, made)),
+            // Without a hash the algorithm is `ssh-rsa`, which uses SHA-1.
+            (KeyData::Rsa(key), Algorithm::Rsa { hash: Some(hash) }) => {
+                let parameters = match hash {
+                    HashAlg::Sha256 => &RSA_PKCS1_2048_8192_SHA256,
+                    HashAlg::Sha512 => &RSA_PKCS1_2048_8192_SHA512,
+                    _ => return None,
                 };
-                Some(RsaPublicKeyComponents { n, e }.verify(parameters, self.signed, made).is_ok())
+                let key = RsaPublicKeyComponents { n: key.n().as_bytes(), e: key.e().as_bytes() };
+                Some(key.verify(parameters, self.signed, made).is_ok())
             }
-            ("ecdsa-sha2-nistp256", "ecdsa-sha2-nistp256") => {
-                key.string()?; // The name of the curve.
-                Some(verify(&ECDSA_P256_SHA256_FIXED, key.string()?, &pair(made, 32)?))
-            }
-            ("ecdsa-sha2-nistp384", "ecdsa-sha2-nistp384") => {
-                key.string()?;
-                Some(verify(&ECDSA_P384_SHA384_FIXED, key.string()?, &pair(made, 48)?))
+            (KeyData::Ecdsa(key), Algorithm::Ecdsa { curve }) if key.curve() == curve => {
+                let (algorithm, length) = match curve {
+                    EcdsaCurve::NistP256 => (&ECDSA_P256_SHA256_FIXED, 32),
+                    EcdsaCurve::NistP384 => (&ECDSA_P384_SHA384_FIXED, 48),
+                    EcdsaCurve::NistP521 => return None,
+                };
+                Some(verify(algorithm, key.as_sec1_bytes(), &pair(made, length)?))
             }
             _ => None,
         }
@@ -145,16 +137,19 @@ impl<'a> Certificate<'a> {
 
 /// The two numbers of an ECDSA signature, each with `length` bytes.
 fn pair(made: &[u8], length: usize) -> Option<Vec<u8>> {
-    let mut numbers = Fields(made);
-    let mut bytes = Vec::with_capacity(2 * length);
-    for number in [numbers.number()?, numbers.number()?] {
-        bytes.resize(bytes.len() + length.checked_sub(number.len())?, 0);
-        bytes.extend_from_slice(number);
+    let mut decoder = Decoder::from_bytes(made).ok()?;
+    let mut bytes = vec![0; 2 * length];
+    for number in bytes.chunks_mut(length) {
+        // This pads the number with leading zeros.
+        decoder.read_mpint_bytes(number).ok()?;
     }
     Some(bytes)
 }
 
 /// The key or certificate in a `.pub` file.
+///
+/// `ssh_key::PublicKey::from_openssh` rejects indented lines, tabs and repeated spaces. OpenSSH accepts them, and a key on
+/// such a line of `RevokedHostKeys` must stay revoked.
 pub fn blob_of(text: &str) -> Option<Vec<u8>> {
     let mut words = text.split_whitespace();
     let kind = words.next()?;
@@ -209,5 +204,32 @@ mod tests {
             }
         }
         assert!(Certificate::parse(&blob_of(OF_HOSTS[0].1).unwrap()).is_none());
+    }
+
+    /// Each line is a certificate for `host-1` that never expires, and its comment names the authority. Made with
+    /// `ssh-keygen -s AUTHORITY -h -n host-1`, a key id in Latin-1, and `-O extension:a@example.com` twice.
+    const BY_AUTHORITY: &str = include_str!("../../../../tests/fixtures/ssh/host_certificates.txt");
+
+    #[test]
+    fn only_supported_signatures_are_accepted() {
+        let mut accepted = Vec::new();
+        for line in BY_AUTHORITY.lines() {
+            let mut blob = blob_of(line).unwrap();
+            match Certificate::parse(&blob).unwrap().check_host("host-1", u64::MAX - 1) {
+                Ok(()) => accepted.push(line.rsplit(' ').next().unwrap()),
+                Err(reason) => assert!(reason.contains("not supported"), "{reason}"),
+            }
+            *blob.last_mut().unwrap() ^= 1;
+            assert!(Certificate::parse(&blob).unwrap().check_host("host-1", DURING).is_err(), "{line}");
+        }
+        // The file also has RSA with SHA-1, RSA with 1024 bits, and P-521.
+        assert_eq!(accepted, ["ed25519", "p256", "p384", "rsa-sha2-256", "rsa-sha2-512"]);
+    }
+
+    #[test]
+    fn public_key_lines_may_have_any_whitespace() {
+        let line = OF_HOSTS[0].1;
+        let spaced = format!("  {}\r\n", line.trim_end().replace(' ', "\t "));
+        assert_eq!(blob_of(&spaced).unwrap(), blob_of(line).unwrap());
     }
 }

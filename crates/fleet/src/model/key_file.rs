@@ -1,9 +1,11 @@
 //! Reads what a private key file tells without its passphrase.
+//!
+//! Only the header is decoded. `ssh_key::PrivateKey` would reject files that libssh2 or an SSH agent can use: the PEM formats
+//! of OpenSSL, and ciphers or key types that `ssh_key` does not know.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-
-use super::wire::Fields;
+use ssh_key::encoding::{Decode as _, Decoder};
 
 /// Start of OpenSSH's own key format (PROTOCOL.key of OpenSSH).
 const MAGIC: &[u8] = b"openssh-key-v1\0";
@@ -14,8 +16,8 @@ pub fn is_encrypted(text: &str) -> Option<bool> {
     match kind {
         Some("OPENSSH") => {
             let bytes = STANDARD.decode(body.concat()).ok()?;
-            let cipher = Fields(bytes.strip_prefix(MAGIC)?).string()?;
-            Some(cipher != b"none")
+            let mut decoder = Decoder::from_bytes(bytes.strip_prefix(MAGIC)?).ok()?;
+            Some(String::decode(&mut decoder).ok()? != "none")
         }
         Some("ENCRYPTED") => Some(true),
         Some(_) => Some(body.iter().any(|line| line.starts_with("Proc-Type:") && line.contains("ENCRYPTED"))),
@@ -27,13 +29,13 @@ pub fn is_encrypted(text: &str) -> Option<bool> {
 pub fn public_half(text: &str) -> Option<Vec<u8>> {
     let (kind, body) = split(text)?;
     let bytes = STANDARD.decode(body.concat()).ok().filter(|_| kind == Some("OPENSSH"))?;
-    let mut fields = Fields(bytes.strip_prefix(MAGIC)?);
+    let mut decoder = Decoder::from_bytes(bytes.strip_prefix(MAGIC)?).ok()?;
     // The cipher, and how the passphrase makes its key.
     for _ in 0..3 {
-        fields.string()?;
+        decoder.drain_prefixed().ok()?;
     }
-    fields.u32()?; // The number of keys: one.
-    fields.string().map(<[u8]>::to_vec)
+    u32::decode(&mut decoder).ok()?; // The number of keys: one.
+    Vec::<u8>::decode(&mut decoder).ok()
 }
 
 /// The kind of a private key file, and the lines of its content.

@@ -1,13 +1,18 @@
 //! Reads `known_hosts`, which has the expected keys of SSH hosts (sshd(8)).
+//!
+//! `ssh_key::KnownHosts` does not fit: it neither matches host patterns nor reports line numbers, and it rejects a line
+//! whose key it cannot decode. Without that line a host with a changed key would look new, and `--accept-new` would trust it.
+//! So keys are compared as bytes here.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use ring::{digest, hmac};
+use ssh_key::encoding::Decoder;
 
 use super::certificate::{Certificate, SUFFIX};
 use super::machines::SSH_PORT;
 use super::patterns::is_listed;
-use super::wire::Fields;
+use super::wire;
 
 /// Start of a hashed host name: HMAC-SHA1 with a salt.
 const HASHED: &str = "|1|";
@@ -149,7 +154,7 @@ pub fn new_line(host: &str, port: u16, key: &[u8]) -> Option<String> {
 
 /// The type of a key, which is its first string (RFC 4253 section 6.6).
 pub fn kind_of(key: &[u8]) -> Option<&str> {
-    let kind = Fields(key).text()?;
+    let kind = wire::text(&mut Decoder::from_bytes(key).ok()?, key)?;
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-@.".contains(&byte);
     (!kind.is_empty() && kind.bytes().all(plain)).then_some(kind)
 }

@@ -1,7 +1,9 @@
 //! What an SSH server offers before encryption begins (`SSH_MSG_KEXINIT`, RFC 4253 section 7.1), to name what client and
 //! server lack in common.
 
-use super::wire::Fields;
+use ssh_key::encoding::Decoder;
+
+use super::wire;
 
 /// Number of the message.
 const KEXINIT: u8 = 20;
@@ -22,12 +24,10 @@ pub struct Offers<'a> {
 impl<'a> Offers<'a> {
     /// Reads the message; `None` if it is another one.
     pub fn parse(message: &'a [u8]) -> Option<Self> {
-        let mut fields = Fields(message);
-        if fields.take(1)? != [KEXINIT] {
-            return None;
-        }
-        fields.take(COOKIE_BYTES)?;
-        let mut names = || Some(fields.text()?.split(',').filter(|name| is_algorithm(name)).collect());
+        let lists = message.strip_prefix(&[KEXINIT])?.get(COOKIE_BYTES..)?;
+        let mut decoder = Decoder::from_bytes(lists).ok()?;
+        let mut names =
+            || Some(wire::text(&mut decoder, lists)?.split(',').filter(|name| is_algorithm(name)).collect());
         Some(Self { exchanges: names()?, host_keys: names()?, ciphers: names()? })
     }
 }
