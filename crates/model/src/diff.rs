@@ -1,103 +1,50 @@
 //! Compares two texts. The output has the format of `diff -u`, so that `patch` can read it.
 
+use std::ops::Range;
+
+use similar::{Algorithm, DiffOp, DiffTag, capture_diff_slices, group_diff_ops};
+
 /// Unchanged lines to show before and after a change.
 const CONTEXT: usize = 3;
-/// Most cells of the table by which two texts are compared: 16 MiB.
-const CELLS_MAX: usize = 4 << 20;
-
-/// Whether a line is in both texts, or only in one.
-#[derive(Clone, Copy, PartialEq)]
-enum Side {
-    Same,
-    Old,
-    New,
-}
 
 /// The difference between `old` and `new`; empty if they are equal.
 pub fn unified(old_name: &str, old: &str, new_name: &str, new: &str) -> String {
     let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
-    let script = script(&old, &new);
-    let mut text = String::new();
-    let (mut old_at, mut new_at, mut start) = (0, 0, 0);
-    while let Some(change) = (start..script.len()).find(|&at| script[at] != Side::Same) {
-        let first = change.saturating_sub(CONTEXT).max(start);
-        // Two changes are in one hunk if the unchanged lines between them would all be shown anyway.
-        let mut end = change;
-        while let Some(next) = (end..script.len()).find(|&at| script[at] != Side::Same) {
-            if next - end > 2 * CONTEXT {
-                break;
+    // `Myers` limits its search by the size of the input, as Git does, and then accepts a diff that is not minimal. So it
+    // needs no deadline, which would read the clock. `RawMyers` and `Lcs` have no such limit.
+    let hunks = group_diff_ops(capture_diff_slices(Algorithm::Myers, &old, &new), CONTEXT);
+    if hunks.is_empty() {
+        return String::new();
+    }
+    // The formatter of `similar` omits a line count of 1 from a hunk header, and our output has always included it.
+    let mut text = format!("--- {old_name}\n+++ {new_name}\n");
+    for hunk in &hunks {
+        let (old_range, new_range) = (range(hunk, DiffOp::old_range), range(hunk, DiffOp::new_range));
+        text.extend(["@@ -", old_range.as_str(), " +", new_range.as_str(), " @@\n"]);
+        for (tag, old_lines, new_lines) in hunk.iter().map(DiffOp::as_tag_tuple) {
+            if tag == DiffTag::Equal {
+                push_lines(&mut text, " ", &old[old_lines]);
+            } else {
+                push_lines(&mut text, "-", &old[old_lines]);
+                push_lines(&mut text, "+", &new[new_lines]);
             }
-            end = next + 1;
         }
-        let last = (end + CONTEXT).min(script.len());
-        old_at += first - start;
-        new_at += first - start;
-        let hunk = &script[first..last];
-        let old_lines = hunk.iter().filter(|side| **side != Side::New).count();
-        let new_lines = hunk.iter().filter(|side| **side != Side::Old).count();
-        if text.is_empty() {
-            text = format!("--- {old_name}\n+++ {new_name}\n");
-        }
-        let place = |at: usize, count: usize| format!("{},{count}", if count == 0 { at } else { at + 1 });
-        text.extend(["@@ -", &place(old_at, old_lines), " +", &place(new_at, new_lines), " @@\n"]);
-        for side in hunk {
-            let (mark, line) = match side {
-                Side::Same => (' ', old[old_at]),
-                Side::Old => ('-', old[old_at]),
-                Side::New => ('+', new[new_at]),
-            };
-            old_at += usize::from(*side != Side::New);
-            new_at += usize::from(*side != Side::Old);
-            text.push(mark);
-            text.push_str(line);
-            text.push('\n');
-        }
-        start = last;
     }
     text
 }
 
-/// The smallest set of changes, from the longest common subsequence. Its table grows with the product of both lengths; where
-/// that is too much, all lines from the first difference to the last one count as replaced.
-fn script(old: &[&str], new: &[&str]) -> Vec<Side> {
-    let begin = old.iter().zip(new).take_while(|(old, new)| old == new).count();
-    let (old, new) = (&old[begin..], &new[begin..]);
-    let mut script = vec![Side::Same; begin];
-    if old.len().saturating_mul(new.len()) > CELLS_MAX {
-        let ends = old.iter().rev().zip(new.iter().rev());
-        let end = ends.take_while(|(old, new)| old == new).count();
-        let parts = [(Side::Old, old.len() - end), (Side::New, new.len() - end), (Side::Same, end)];
-        script.extend(parts.into_iter().flat_map(|(side, count)| std::iter::repeat_n(side, count)));
-        return script;
+/// One side of a hunk header, as `first line,count`. An empty range names the line before it.
+fn range(hunk: &[DiffOp], side: fn(&DiffOp) -> Range<usize>) -> String {
+    // Only a hunk at the start of the input begins without context.
+    let start = hunk.first().filter(|op| op.tag() == DiffTag::Equal).map_or(0, |op| side(op).start);
+    let count: usize = hunk.iter().map(|op| side(op).len()).sum();
+    format!("{},{count}", start + usize::from(count > 0))
+}
+
+fn push_lines(text: &mut String, mark: &str, lines: &[&str]) {
+    for &line in lines {
+        text.extend([mark, line, "\n"]);
     }
-    let width = new.len() + 1;
-    let mut common = vec![0_u32; (old.len() + 1) * width];
-    for at in (0..old.len()).rev() {
-        for other in (0..new.len()).rev() {
-            common[at * width + other] = if old[at] == new[other] {
-                common[(at + 1) * width + other + 1] + 1
-            } else {
-                common[(at + 1) * width + other].max(common[at * width + other + 1])
-            };
-        }
-    }
-    let (mut at, mut other) = (0, 0);
-    while at < old.len() || other < new.len() {
-        if at < old.len() && other < new.len() && old[at] == new[other] {
-            script.push(Side::Same);
-            at += 1;
-            other += 1;
-        } else if other == new.len()
-            || (at < old.len() && common[(at + 1) * width + other] >= common[at * width + other + 1])
-        {
-            script.push(Side::Old);
-            at += 1;
-        } else {
-            script.push(Side::New);
-            other += 1;
-        }
-    }
-    script
 }
 
 #[cfg(test)]
@@ -122,15 +69,44 @@ mod tests {
     }
 
     #[test]
-    fn long_texts_are_compared_by_their_first_and_last_difference() {
+    fn long_inputs_show_only_the_changed_lines() {
         let old: String = (1..=9000).map(|n| format!("{n}\n")).collect();
         let new = old.replacen("\n4\n", "\nfour\n", 1).replacen("\n8997\n", "\nlast\n", 1);
-        let text = unified("a", &old, "b", &new);
-        assert!(
-            text.starts_with("--- a\n+++ b\n@@ -1,9000 +1,9000 @@\n 1\n 2\n 3\n-4\n-5\n"),
-            "{}",
-            &text[..60]
+        assert_eq!(
+            unified("a", &old, "b", &new),
+            "--- a\n+++ b\n@@ -1,7 +1,7 @@\n 1\n 2\n 3\n-4\n+four\n 5\n 6\n 7\n\
+             @@ -8994,7 +8994,7 @@\n 8994\n 8995\n 8996\n-8997\n+last\n 8998\n 8999\n 9000\n"
         );
-        assert!(text.ends_with("+8996\n+last\n 8998\n 8999\n 9000\n"));
+    }
+
+    #[test]
+    fn line_endings_are_not_a_difference() {
+        assert_eq!(unified("a", "1\r\n2\r\n", "b", "1\n2"), "");
+    }
+
+    #[test]
+    fn applying_the_diff_of_repetitive_inputs_gives_the_new_input() {
+        for length in [1_usize, 10, 100, 3000] {
+            let old: String = (0..length).map(|n| format!("{}\n", n * n % 7)).collect();
+            let new: String = (1..=length).map(|n| format!("{}\n", n * n % 11)).collect();
+            let (mut rest, mut patched) = (old.lines(), Vec::new());
+            let diff = unified("a", &old, "b", &new);
+            for line in diff.lines().skip(2) {
+                match line.split_at(1) {
+                    ("@", header) => {
+                        let start: usize = header.split(['+', ',']).nth(2).unwrap().parse().unwrap();
+                        let unchanged = start - 1 - patched.len();
+                        patched.extend(rest.by_ref().take(unchanged));
+                    }
+                    ("+", added) => patched.push(added),
+                    (mark, expected) => {
+                        assert_eq!(rest.next(), Some(expected));
+                        patched.extend((mark == " ").then_some(expected));
+                    }
+                }
+            }
+            patched.extend(rest);
+            assert_eq!(patched, new.lines().collect::<Vec<_>>());
+        }
     }
 }
