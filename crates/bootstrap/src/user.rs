@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::Result;
 use corediscover_host::files::read_text;
 use corediscover_host::hint::fault;
+use corediscover_model::url::unescape;
 
 /// A user of etcd.
 #[derive(Clone, PartialEq, Eq)]
@@ -42,21 +43,9 @@ impl User {
     /// Reads the part of a URL before `@`, where special characters are written as `%40`. `None` if it is malformed.
     pub fn of_url(text: &str) -> Option<Self> {
         let (name, password) = text.split_once(':')?;
-        let (name, password) = (unescaped(name)?, unescaped(password)?);
+        let (name, password) = (unescape(name)?.into_owned(), unescape(password)?.into_owned());
         (!name.is_empty()).then_some(Self { name, password })
     }
-}
-
-fn unescaped(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        let is_hex = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-        bytes.push(u8::from_str_radix(digits, 16).ok().filter(|_| is_hex)?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
 }
 
 /// The error for a refusal that has to do with users, by what etcd said; `None` for any other.

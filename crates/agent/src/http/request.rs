@@ -10,6 +10,7 @@ use corediscover_model::api::filter::Work;
 use corediscover_model::api::syntax;
 use corediscover_model::catalog::{Instance, Node};
 use corediscover_model::duration;
+use corediscover_model::url::{escape_query, unescape};
 use parking_lot::Mutex;
 use serde_json::Value;
 
@@ -88,6 +89,7 @@ impl Query {
     pub(super) fn encoded(&self) -> String {
         let mut pairs: Vec<_> = self.pairs.iter().collect();
         pairs.sort_by(|a, b| a.0.cmp(&b.0));
+        let encode = |text: &str| escape_query(text.as_bytes());
         let parts: Vec<String> =
             pairs.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value))).collect();
         parts.join("&")
@@ -97,44 +99,11 @@ impl Query {
 /// Decodes percent encoding; with `plus`, `+` is a blank, as in queries. `None` for invalid escapes and for bytes that
 /// are not UTF-8.
 pub(super) fn decode(text: &str, plus: bool) -> Option<Cow<'_, str>> {
-    if !text.bytes().any(|byte| byte == b'%' || (plus && byte == b'+')) {
-        return Some(Cow::Borrowed(text));
+    if plus && text.contains('+') {
+        let spaced = text.replace('+', " ");
+        return Some(Cow::Owned(unescape(&spaced)?.into_owned()));
     }
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((&byte, after)) = rest.split_first() {
-        rest = after;
-        match byte {
-            b'%' => {
-                let (pair, after) = rest.split_at_checked(2)?;
-                let digit =
-                    |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-                bytes.push(digit(pair[0])? << 4 | digit(pair[1])?);
-                rest = after;
-            }
-            b'+' if plus => bytes.push(b' '),
-            byte => bytes.push(byte),
-        }
-    }
-    String::from_utf8(bytes).ok().map(Cow::Owned)
-}
-
-fn encode(text: &str) -> String {
-    let mut out = String::new();
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => out.push(char::from(byte)),
-            b' ' => out.push('+'),
-            byte => {
-                out.push('%');
-                for digit in [byte >> 4, byte & 15] {
-                    let digit = char::from_digit(digit.into(), 16).expect("four bits are one digit");
-                    out.push(digit.to_ascii_uppercase());
-                }
-            }
-        }
-    }
-    out
+    unescape(text)
 }
 
 /// One request, with its body read.

@@ -16,6 +16,7 @@ use corediscover_host::versioned::{Format, VersionedError};
 use corediscover_model::acl::Secret;
 use corediscover_model::catalog::{Service, Status};
 use corediscover_model::sync::CheckRegistration;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +32,8 @@ const CHECK_FORMAT: Format = Format::new(1);
 const STATES_FORMAT: Format = Format::new(1);
 /// Longest file name in bytes that is taken from an id unchanged; file systems allow 255 including the extension.
 const FILE_NAME_BYTES_MAX: usize = 160;
+/// The characters of an id that are escaped in its file name. Changing the set would rename stored files.
+const ESCAPED_IN_FILE_NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b':');
 
 /// How a check was created, so that it can be created again.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -194,15 +197,7 @@ fn set_aside(path: &Path, error: &serde_json::Error) {
 
 /// Makes a file name from any id. Special characters become `%41`; a name that would be too long ends in a hash.
 fn file_name(id: &str) -> String {
-    let mut name = String::with_capacity(id.len() + ".json".len());
-    for byte in id.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-_:".contains(&byte) {
-            name.push(char::from(byte));
-        } else {
-            // Writing to a string cannot fail.
-            let _infallible = write!(name, "%{byte:02X}");
-        }
-    }
+    let mut name = utf8_percent_encode(id, ESCAPED_IN_FILE_NAME).to_string();
     if name.len() > FILE_NAME_BYTES_MAX {
         name.truncate(FILE_NAME_BYTES_MAX - 33);
         let _infallible = write!(name, "-{:032x}", fnv1a(id.as_bytes()));

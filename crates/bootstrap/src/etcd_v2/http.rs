@@ -1,6 +1,5 @@
 //! HTTP requests to etcd. Endpoints are tried one after the other; if all fail, the error lists each with its reason.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +8,7 @@ use corediscover_host::hint::fault;
 use corediscover_host::names;
 use corediscover_host::tls::is_cause as is_about_tls;
 use corediscover_model::election::Revision;
+use corediscover_model::url::escape;
 use futures_util::future::join_all;
 use reqwest::Method;
 use reqwest::header::DATE;
@@ -253,27 +253,15 @@ pub(super) fn encoded(pairs: &[(&str, &str)]) -> String {
         }
         text.push_str(name);
         text.push('=');
-        percent_encode(value, "", &mut text);
+        text.push_str(&escape(value));
     }
     text
 }
 
 /// Encodes a key as the path of a URL.
 pub(super) fn path_of(key: &str) -> String {
-    let mut path = String::from(KEYS);
-    percent_encode(key, "/", &mut path);
-    path
-}
-
-fn percent_encode(text: &str, kept: &str, encoded: &mut String) {
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || kept.as_bytes().contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            // Writing to a String cannot fail.
-            let _infallible = write!(encoded, "%{byte:02X}");
-        }
-    }
+    let elements: Vec<String> = key.split('/').map(escape).collect();
+    format!("{KEYS}{}", elements.join("/"))
 }
 
 /// Trusts only the given authority. Without TLS the configuration needs no files: reqwest's default would look for

@@ -1,8 +1,8 @@
 //! `/v1/agent`.
 
-use corediscover_client::escape;
 use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
 use corediscover_model::membership::{Member, MemberStatus, Note};
+use corediscover_model::url::escape;
 
 use super::{Settings, Subject};
 use crate::handle::Local as _;

@@ -1,26 +1,31 @@
 //! Escapes in URLs, as in Go's `net/url`.
 
-use std::fmt::Write as _;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// As a part of a query string: a blank becomes `+`.
-pub(super) fn escape_query(text: &[u8]) -> String {
-    escape(text, "-_.~", true)
-}
+pub(super) use crate::url::escape_query;
 
-/// All but letters, digits and the characters in `plain` becomes `%XX`.
-pub(super) fn escape(text: &[u8], plain: &str, plus: bool) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for byte in text {
-        match byte {
-            b' ' if plus => escaped.push('+'),
-            byte if byte.is_ascii_alphanumeric() || plain.as_bytes().contains(byte) => {
-                escaped.push(char::from(*byte));
-            }
-            byte => {
-                // Writing to a String cannot fail.
-                let _infallible = write!(escaped, "%{byte:02X}");
-            }
-        }
-    }
-    escaped
+/// The characters that are escaped in a path or a fragment.
+const ESCAPED_IN_PATH: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~')
+    .remove(b'$')
+    .remove(b'&')
+    .remove(b'+')
+    .remove(b',')
+    .remove(b'/')
+    .remove(b':')
+    .remove(b';')
+    .remove(b'=')
+    .remove(b'@')
+    .remove(b'!')
+    .remove(b'\'')
+    .remove(b'(')
+    .remove(b')')
+    .remove(b'*');
+
+/// Percent-encodes a whole path or a fragment.
+pub(super) fn escape_path(text: &str) -> String {
+    utf8_percent_encode(text, ESCAPED_IN_PATH).to_string()
 }

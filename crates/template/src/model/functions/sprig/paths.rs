@@ -2,9 +2,10 @@
 
 use super::super::super::value::types::MAP;
 use super::super::super::value::{Map, Value};
-use super::super::url::escape;
+use super::super::url::escape_path;
 use super::super::{Function, fixed};
 use super::{STRING, text_of};
+use crate::url::find_invalid_escape;
 
 const ONE: &[super::Type] = &[STRING];
 
@@ -150,7 +151,6 @@ impl Url {
     }
 
     fn text(&self) -> String {
-        const PLAIN: &str = "-_.~$&+,/:;=@!'()*";
         let mut text = String::new();
         if !self.scheme.is_empty() {
             text = format!("{}:", self.scheme);
@@ -167,7 +167,7 @@ impl Url {
                     text.push('/');
                 }
             }
-            text.push_str(&escape(self.path.as_bytes(), PLAIN, false));
+            text.push_str(&escape_path(&self.path));
         } else {
             text.push_str(&self.opaque);
         }
@@ -177,7 +177,7 @@ impl Url {
         }
         if !self.fragment.is_empty() {
             text.push('#');
-            text.push_str(&escape(self.fragment.as_bytes(), PLAIN, false));
+            text.push_str(&escape_path(&self.fragment));
         }
         text
     }
@@ -185,16 +185,9 @@ impl Url {
 
 /// Without `%XX`.
 fn decoded(text: &str) -> Result<String, String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(percent) = rest.find('%') {
-        bytes.extend_from_slice(&rest.as_bytes()[..percent]);
-        let digits =
-            rest.get(percent + 1..percent + 3).and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        let shown: String = rest[percent..].chars().take(3).collect();
-        bytes.push(digits.ok_or_else(|| format!("unable to parse url: invalid URL escape {shown:?}"))?);
-        rest = &rest[percent + 3..];
+    if let Some(at) = find_invalid_escape(text) {
+        let shown: String = text[at..].chars().take(3).collect();
+        return Err(format!("unable to parse url: invalid URL escape {shown:?}"));
     }
-    bytes.extend_from_slice(rest.as_bytes());
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    Ok(percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned())
 }
