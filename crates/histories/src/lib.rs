@@ -3,6 +3,7 @@
 //! * [`chance`]: all random numbers of a history come from its seed.
 //! * [`explore`]: runs histories on all cores, prints their seeds, and shortens a failing one.
 //! * [`mutants`]: faults that are planted in the code, and that the histories must find.
+//! * [`soak`]: upper bounds on wall-clock time, which only `make soak` checks.
 //!
 //! Environment variables: `CDSIM_SEED=123 cargo test --lib births` repeats one history of each kind.
 //! `CDSIM_MINUTES=10` runs new ones for that time, and `CDSIM_PERCENT=10` a tenth of the usual number. `CDSIM_ALL=1`
@@ -19,6 +20,7 @@ pub mod mutants;
 pub mod panics;
 mod seeds;
 mod shrink;
+pub mod soak;
 
 /// Prints to stderr even if `cargo test` captures output, so that the new seeds of every run are visible.
 pub fn say(text: &str) {
