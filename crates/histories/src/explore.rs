@@ -24,11 +24,6 @@ pub trait Histories: Sync {
     /// The name of the test, for `cargo test`.
     fn name(&self) -> &'static str;
 
-    /// One in this many histories uses a new random seed; the others use fixed ones.
-    fn fresh_one_in(&self) -> u64 {
-        2
-    }
-
     /// The steps for a seed.
     fn plan(&self, seed: u64) -> Vec<Self::Step>;
 
@@ -46,7 +41,7 @@ struct Failure {
 /// Runs `count` histories, or those that the environment selects (see [`crate`]).
 #[track_caller]
 pub fn explore<H: Histories>(kind: &H, count: u64) {
-    let seeds = Seeds::of_environment(count, kind.fresh_one_in());
+    let seeds = Seeds::of_environment(count);
     let all = std::env::var_os("CDSIM_ALL").is_some();
     let begin = Instant::now();
     // Print the seeds first, so that they are known if a history hangs.

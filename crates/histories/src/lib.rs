@@ -5,10 +5,16 @@
 //! * [`mutants`]: faults that are planted in the code, and that the histories must find.
 //! * [`soak`]: upper bounds on wall-clock time, which only `make soak` checks.
 //!
-//! Environment variables: `CDSIM_SEED=123 cargo test --lib births` repeats one history of each kind.
-//! `CDSIM_MINUTES=10` runs new ones for that time, and `CDSIM_PERCENT=10` a tenth of the usual number. `CDSIM_ALL=1`
-//! continues after a failure and lists all failing seeds. `CDSIM_LOG=corediscover=debug` prints the agents' log
-//! messages. `make simulate` runs all of them at full speed; a plain `cargo test`, which is not optimised, one in 50.
+//! By default all seeds are fixed, so a commit always gets the same result. An optimised build (`make simulate`) runs
+//! the full number of histories. An unoptimised build (`cargo test`, `make test`) runs the first 2 percent of them.
+//!
+//! | environment variable | effect |
+//! |---|---|
+//! | `CDSIM_SEED=123` | Runs only this seed: `CDSIM_SEED=123 cargo test --lib NAME`. A failure prints that command. |
+//! | `CDSIM_MINUTES=10` | Runs fresh seeds for this many minutes, as `make soak` does. |
+//! | `CDSIM_PERCENT=10` | Runs this percentage of the full number of histories. |
+//! | `CDSIM_ALL=1` | Continues after a failure, and lists all failing seeds. |
+//! | `CDSIM_LOG=corediscover=debug` | Prints the agents' log messages. |
 
 #![allow(clippy::unwrap_used, reason = "only tests run this code")]
 
@@ -22,7 +28,7 @@ mod seeds;
 mod shrink;
 pub mod soak;
 
-/// Prints to stderr even if `cargo test` captures output, so that the new seeds of every run are visible.
+/// Prints to stderr even if `cargo test` captures output, so that the seeds of every run are visible.
 pub fn say(text: &str) {
     writeln!(std::io::stderr().lock(), "{text}").expect("a screen");
 }

@@ -1,4 +1,4 @@
-//! Selects the seeds of a run: fixed and new ones, a single given one, or new ones for a number of minutes.
+//! Selects the seeds of a run: fixed ones, a single given one, or fresh ones for a number of minutes.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher as _, Hasher as _};
@@ -11,41 +11,37 @@ const USUAL_PERCENT: u64 = if cfg!(debug_assertions) { 2 } else { 100 };
 pub(super) enum Seeds {
     /// A single seed.
     One(u64),
-    /// The seeds from zero to `fixed`, then `fresh` new ones beginning at `base`.
-    Counted { fixed: u64, base: u64, fresh: u64 },
+    /// This many seeds, beginning at zero.
+    Fixed(u64),
     /// Seeds from `base` on, until this time.
     Until { base: u64, end: Instant },
 }
 
+/// The value of an environment variable, which must be a number if it is set.
+pub(super) fn number_in(name: &str) -> Option<u64> {
+    let text = std::env::var(name).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
+}
+
 impl Seeds {
-    /// The selection from the environment. By default `count` seeds, of which one in `fresh_one_in` is new.
-    pub(super) fn of_environment(count: u64, fresh_one_in: u64) -> Self {
-        let number = |name: &str| {
-            std::env::var(name)
-                .ok()
-                .map(|text| text.parse::<u64>().unwrap_or_else(|_| panic!("{name}={text} is no number")))
-        };
-        // Below 10^12, so that it is easy to type.
-        let base = RandomState::new().build_hasher().finish() % 1_000_000_000_000;
-        if let Some(seed) = number("CDSIM_SEED") {
+    /// The selection from the environment. By default a share of the `count` seeds that begin at zero.
+    pub(super) fn of_environment(count: u64) -> Self {
+        if let Some(seed) = number_in("CDSIM_SEED") {
             return Self::One(seed);
         }
-        if let Some(minutes) = number("CDSIM_MINUTES") {
+        if let Some(minutes) = number_in("CDSIM_MINUTES") {
+            // Below 10^12, so that it is easy to type.
+            let base = RandomState::new().build_hasher().finish() % 1_000_000_000_000;
             return Self::Until { base, end: Instant::now() + Duration::from_mins(minutes) };
         }
-        let count = (count * number("CDSIM_PERCENT").unwrap_or(USUAL_PERCENT)).div_ceil(100);
-        let fresh = count / fresh_one_in;
-        Self::Counted { fixed: count - fresh, base, fresh }
+        Self::Fixed((count * number_in("CDSIM_PERCENT").unwrap_or(USUAL_PERCENT)).div_ceil(100))
     }
 
     /// The seed of the history with this number, if the run has that many.
     pub(super) fn get(&self, number: u64) -> Option<u64> {
         match self {
             Self::One(seed) => (number == 0).then_some(*seed),
-            Self::Counted { fixed, .. } if number < *fixed => Some(number),
-            Self::Counted { fixed, base, fresh } => {
-                (number - fixed < *fresh).then(|| base.wrapping_add(number - fixed))
-            }
+            Self::Fixed(count) => (number < *count).then_some(number),
             Self::Until { base, end } => (Instant::now() < *end).then(|| base.wrapping_add(number)),
         }
     }
@@ -53,9 +49,7 @@ impl Seeds {
     pub(super) fn describe(&self) -> String {
         match self {
             Self::One(seed) => format!("seed {seed}"),
-            Self::Counted { fixed, base, fresh } => {
-                format!("{fixed} from seed 0 and {fresh} from seed {base}")
-            }
+            Self::Fixed(count) => format!("{count} from seed 0"),
             Self::Until { base, .. } => format!("from seed {base}"),
         }
     }

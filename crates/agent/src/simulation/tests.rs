@@ -9,7 +9,7 @@ use super::machine::Machine;
 use super::plan::{Setup, Step};
 use super::{Clusters, in_world};
 
-/// Number of random histories in `make test`.
+/// Number of random histories in `make simulate`.
 const HISTORIES: u64 = 2_000;
 /// Number of histories within which a planted fault must be found.
 const PLANTED_HISTORIES_MAX: u64 = 500;

@@ -19,7 +19,7 @@ use super::plan::{Setup, Step};
 use super::{Clusters, World, in_world};
 
 const USERS: u64 = 3;
-/// Number of random histories in `make test`.
+/// Number of random histories in `make simulate`.
 const HISTORIES: u64 = 480;
 /// Number of histories within which a planted fault must be found.
 const PLANTED_HISTORIES_MAX: u64 = 300;
@@ -34,10 +34,6 @@ impl Histories for Locks {
 
     fn name(&self) -> &'static str {
         "clusters_never_have_two_holders"
-    }
-
-    fn fresh_one_in(&self) -> u64 {
-        Clusters.fresh_one_in()
     }
 
     fn plan(&self, seed: u64) -> Vec<Step> {

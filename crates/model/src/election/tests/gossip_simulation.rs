@@ -12,7 +12,7 @@ use super::telling::{Names, tell_gossip_action};
 use super::world::Log;
 use crate::election::gossip_birth::GossipEvent;
 
-/// Number of histories in `make test`.
+/// Number of histories in `make simulate`.
 const HISTORIES: u64 = 30_000;
 /// After the faults have ended, a cluster must be founded within this many rounds of half a second.
 const CALM_ROUNDS_MAX: usize = 80;

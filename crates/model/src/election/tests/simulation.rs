@@ -13,7 +13,7 @@ use super::telling::{Names, tell_action};
 use super::world::{Log, World};
 use crate::election::birth::Event;
 
-/// Number of histories in `make test`.
+/// Number of histories in `make simulate`.
 const HISTORIES: u64 = 60_000;
 /// Number of histories in which the store is emptied again and again.
 const HISTORIES_EMPTIED: u64 = 20_000;
