@@ -21,7 +21,7 @@ pub trait Histories: Sync {
     /// One step. It must be valid whatever steps were left out before it.
     type Step: Clone + Debug + Send;
 
-    /// The name of the test, for `cargo test`.
+    /// The name of the test that explores these histories. A failure prints it as a filter for `cargo test`.
     fn name(&self) -> &'static str;
 
     /// The steps for a seed.

@@ -48,7 +48,7 @@ impl Histories for Clusters {
     type Step = Step;
 
     fn name(&self) -> &'static str {
-        "clusters_"
+        "clusters_keep_every_promise_whatever_happens"
     }
 
     fn plan(&self, seed: u64) -> Vec<Step> {

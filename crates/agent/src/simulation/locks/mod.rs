@@ -33,7 +33,7 @@ impl Histories for Locks {
     type Step = Step;
 
     fn name(&self) -> &'static str {
-        "clusters_never_have_two_holders"
+        "clusters_never_have_two_holders_of_a_lock"
     }
 
     fn plan(&self, seed: u64) -> Vec<Step> {
@@ -55,7 +55,7 @@ impl Histories for OfLeader {
     type Step = Step;
 
     fn name(&self) -> &'static str {
-        "locks and the leader"
+        "clusters_never_have_two_holders_when_their_leader_is_away_for_a_while"
     }
 
     fn plan(&self, _seed: u64) -> Vec<Step> {

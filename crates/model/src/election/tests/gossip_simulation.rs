@@ -79,7 +79,7 @@ impl Histories for Births {
     type Step = Step;
 
     fn name(&self) -> &'static str {
-        "births_by_gossip"
+        "no_server_gets_into_two_clusters_by_gossip"
     }
 
     fn plan(&self, seed: u64) -> Vec<Step> {

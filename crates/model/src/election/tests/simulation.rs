@@ -320,8 +320,10 @@ fn is_settled(world: &World, machines: usize) -> bool {
         })
 }
 
-const THROUGH_A_STORE: Births = Births { name: "births_through_a_store", emptied: false };
-const EMPTIED: Births = Births { name: "births_with_an_emptied_store", emptied: true };
+const THROUGH_A_STORE: Births =
+    Births { name: "machines_with_one_store_found_at_most_one_cluster", emptied: false };
+const EMPTIED: Births =
+    Births { name: "no_disk_gets_into_two_clusters_if_the_store_is_emptied", emptied: true };
 
 #[test]
 fn machines_with_one_store_found_at_most_one_cluster() {
