@@ -89,19 +89,50 @@ pub fn replay<H: Histories>(kind: &H, seed: u64, steps: &[H::Step]) {
     kind.play(seed, steps, None);
 }
 
-/// Plants a fault, and searches `count` histories for one that fails with one of `phrases` in its message. Returns
-/// whether there is one.
-pub fn finds<H: Histories>(kind: &H, mutant: Mutant, phrases: &[&str], count: u64) -> bool {
-    mutants::plant(Some(mutant));
-    let found = (0..count).find_map(|seed| {
-        let message = first_panic(|| kind.play(seed, &kind.plan(seed), None)).err()?;
-        let fits = phrases.iter().any(|phrase| message.contains(phrase));
-        fits.then(|| format!("seed {seed}: {message}"))
+/// Plants a fault, and searches the histories of `recorded` and of the seeds below `count` for one that fails with one
+/// of `phrases` in its message. Returns whether there is one. See [`finds_among`].
+pub fn finds<H: Histories>(kind: &H, mutant: Mutant, recorded: u64, phrases: &[&str], count: u64) -> bool {
+    finds_among(mutant, recorded, phrases, 0..count, |seed| replay(kind, seed, &kind.plan(seed))).is_some()
+}
+
+/// Plants a fault, and returns the first seed for which `play` fails with one of `phrases` in its message.
+///
+/// `recorded` is the seed that found the fault last. It is tried first, so that the search usually takes one history.
+/// When a change of the code has shifted that history, the search goes on through `seeds` and prints which to record.
+pub fn finds_among(
+    mutant: Mutant,
+    recorded: u64,
+    phrases: &[&str],
+    seeds: impl Iterator<Item = u64>,
+    play: impl Fn(u64),
+) -> Option<u64> {
+    let found = std::iter::once(recorded).chain(seeds.filter(|seed| *seed != recorded)).find_map(|seed| {
+        let message = failure_with(mutant, || play(seed))?;
+        phrases.iter().any(|phrase| message.contains(phrase)).then_some((seed, message))
     });
+    let Some((seed, message)) = found else {
+        print_result(mutant, "no seed finds it");
+        return None;
+    };
+    let advice =
+        if seed == recorded { "as recorded".to_owned() } else { format!("RECORD IT in place of {recorded}") };
+    print_result(mutant, &format!("seed {seed} finds it, {advice}: {message}"));
+    Some(seed)
+}
+
+/// The message with which `play` fails while the fault is planted, if it fails.
+fn failure_with<T>(mutant: Mutant, play: impl FnOnce() -> T) -> Option<String> {
+    mutants::plant(Some(mutant));
+    let played = first_panic(play);
     mutants::plant(None);
-    let text = found.as_deref().unwrap_or("nothing found");
-    say(&format!("{} with {mutant:?}: {text}", kind.name()));
-    found.is_some()
+    played.err()
+}
+
+/// Prints one line with the test, the fault and the first line of `result`. The test harness names threads after tests.
+fn print_result(mutant: Mutant, result: &str) {
+    let thread = std::thread::current();
+    let (test, result) = (thread.name().unwrap_or("a test"), result.lines().next().unwrap_or_default());
+    say(&format!("{test}: {mutant:?}: {result}"));
 }
 
 fn report<H: Histories>(kind: &H, failure: &Failure) -> String {
@@ -139,8 +170,11 @@ fn place_of(message: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::{Failure, Histories, report};
+    use std::cell::RefCell;
+
+    use super::{Failure, Histories, finds_among, report};
     use crate::chance::Chance;
+    use crate::mutants::{self, Mutant};
 
     struct Counting;
 
@@ -176,5 +210,22 @@ mod tests {
         assert!(text.contains("with 3 of its 200 steps"), "{text}");
         assert_eq!(text.matches("counts 7").count(), 3, "{text}");
         assert!(text.contains("[7, 7, 7]"), "{text}");
+    }
+
+    #[test]
+    fn a_search_tries_the_recorded_seed_first_and_then_the_others_in_order() {
+        let search = |recorded: u64, count: u64| {
+            let tried = RefCell::new(Vec::new());
+            let found = finds_among(Mutant::SyncSkipped, recorded, &["is lost"], 0..count, |seed| {
+                tried.borrow_mut().push(seed);
+                assert!(seed != 0, "another failure");
+                assert!(seed < 3 || !mutants::is(Mutant::SyncSkipped), "a write is lost");
+            });
+            (found, tried.into_inner())
+        };
+        assert_eq!(search(4, 9), (Some(4), vec![4]));
+        assert_eq!(search(1, 9), (Some(3), vec![1, 0, 2, 3]));
+        assert_eq!(search(1, 3), (None, vec![1, 0, 2]));
+        assert!(!mutants::is(Mutant::SyncSkipped));
     }
 }

@@ -1,7 +1,7 @@
 //! Simulated histories of whole clusters: random ones, regression tests for bugs found by simulation, and planted
 //! faults.
 
-use histories::explore::{Histories as _, explore, finds, replay};
+use histories::explore::{Histories as _, explore, finds, finds_among, replay};
 use histories::mutants::{self, Mutant};
 use histories::panics::first_panic;
 
@@ -239,39 +239,24 @@ fn clusters_are_recovered_by_the_better_survivor_that_is_back_when_the_first_say
 
 /// A machine that founded a cluster alone hands it over to another one, and comes back with an empty disk at its old
 /// address or a new one.
-const COMES_BACK_BLANK: [(u64, &[Step]); 2] = [
-    (
-        472_432_072_590,
-        &[Step::Leave(0), Step::Linger(50), Step::Start(0), Step::Wait(179), Step::Wipe(0), Step::Start(0)],
-    ),
-    (
-        472_432_076_516,
-        &[Step::Wait(250), Step::Leave(0), Step::Move(0), Step::Linger(102), Step::Wipe(0), Step::Start(0)],
-    ),
+const COMES_BACK_BLANK: [&[Step]; 2] = [
+    &[Step::Leave(0), Step::Linger(50), Step::Start(0), Step::Wait(179), Step::Wipe(0), Step::Start(0)],
+    &[Step::Wait(250), Step::Leave(0), Step::Move(0), Step::Linger(102), Step::Wipe(0), Step::Start(0)],
 ];
 
-/// Found by simulation: it founded another cluster at once, although it was configured to join one.
+/// Found by simulation: it founded another cluster at once, although it was configured to join one. Whether the fault
+/// shows depends on which machine responds first, so the test searches for a seed that shows it.
 #[test]
 fn clusters_are_joined_by_the_machine_that_began_them_when_it_comes_back_blank() {
-    for (seed, steps) in COMES_BACK_BLANK {
-        replay(&Clusters, seed, steps);
-    }
-}
-
-/// Which of these histories shows the fault depends on who answers first, so many are tried.
-#[test]
-fn a_planted_birth_without_a_look_at_others_is_found() {
+    let recorded = 472_432_072_590;
     let signs = ["is neither the one that was born nor a successor", "ClusterBorn"];
     let lone = (0..PLANTED_HISTORIES_MAX).filter(|seed| Setup::of(*seed).servers == 1);
-    let mut plays = lone.flat_map(|seed| COMES_BACK_BLANK.map(|(_, steps)| (seed, steps)));
-    let found = plays.find_map(|(seed, steps)| {
-        mutants::plant(Some(Mutant::BornUnseeing));
-        let played = first_panic(|| Clusters.play(seed, steps, None));
-        mutants::plant(None);
-        played.err().map(|why| (seed, why))
-    });
-    let (seed, why) = found.expect("planted and not found");
-    assert!(signs.iter().any(|sign| why.contains(sign)), "seed {seed}: {why}");
+    let play = |seed: u64| {
+        for steps in COMES_BACK_BLANK {
+            replay(&Clusters, seed, steps);
+        }
+    };
+    play(finds_among(Mutant::BornUnseeing, recorded, &signs, lone, play).expect("planted and not found"));
 }
 
 /// A seed that gives this number of servers.
@@ -323,17 +308,16 @@ fn clusters_are_recovered_by_a_survivor_that_has_the_address_of_a_lost_server() 
 }
 
 /// Whether two survivors found a successor at the same time depends on when each is told, so several orders are tried.
+/// The seed of the search selects the first survivor and the faults during the recovery.
 #[test]
 fn a_planted_second_recovery_is_found() {
-    let found =
-        (0..32).flat_map(|trouble| (0..4).map(move |first| (first, trouble))).find_map(|(first, trouble)| {
-            mutants::plant(Some(Mutant::RecoveredTwice));
-            let told = first_panic(|| drop(tell_all_survivors(first, trouble)));
-            mutants::plant(None);
-            told.err()
-        });
-    let why = found.expect("planted and not found");
-    assert!(why.contains("survivors founded") || why.contains("two successors"), "{why}");
+    let recorded = 0;
+    let signs = ["survivors founded", "two successors"];
+    let found = finds_among(Mutant::RecoveredTwice, recorded, &signs, 0..128, |seed| {
+        let case = u8::try_from(seed).unwrap();
+        tell_all_survivors(case % 4, case / 4);
+    });
+    assert!(found.is_some(), "planted and not found");
 }
 
 fn start_copies(first: u8, second: u8) {
@@ -400,26 +384,30 @@ fn clusters_that_are_given_a_key_go_on_and_then_refuse_plain_text() {
 fn planted_faults_in_clusters_are_found() {
     let lost =
         ["does not start on a disk that works", "an acknowledged write is lost", "applied another entry"];
-    let faults: [(Mutant, &[&str]); 11] = [
+    // Each number is the seed that found the fault last.
+    let faults: [(Mutant, u64, &[&str]); 11] = [
         (
             Mutant::VoteNotPersisted,
+            0,
             &["two leaders in term", "must GE last_leader_log_ids", "applied another entry"],
         ),
-        (Mutant::AcknowledgedEntryDropped, &lost),
-        (Mutant::SyncSkipped, &lost),
-        (Mutant::UncommittedShown, &["shows something else"]),
-        (Mutant::ReadWithoutLease, &["a read shows what was not there"]),
-        (Mutant::ReadsForgetTheUntold, &["a read shows what was not there"]),
-        (Mutant::WatcherNotWoken, &["missed a change"]),
-        (Mutant::RetiredTakenIn, &["which was retired, votes again", "s of quiet: "]),
-        (Mutant::AddedInsteadOfReplaced, &["a server is added without a removal"]),
-        (Mutant::RemovedBeforeReplaced, &["a server is removed without a replacement"]),
-        (Mutant::AddressesNotFollowed, &["s of quiet: ", "no request succeeds though everything works"]),
+        (Mutant::AcknowledgedEntryDropped, 0, &lost),
+        (Mutant::SyncSkipped, 0, &lost),
+        (Mutant::UncommittedShown, 0, &["shows something else"]),
+        (Mutant::ReadWithoutLease, 0, &["a read shows what was not there"]),
+        (Mutant::ReadsForgetTheUntold, 0, &["a read shows what was not there"]),
+        (Mutant::WatcherNotWoken, 0, &["missed a change"]),
+        (Mutant::RetiredTakenIn, 0, &["which was retired, votes again", "s of quiet: "]),
+        (Mutant::AddedInsteadOfReplaced, 0, &["a server is added without a removal"]),
+        (Mutant::RemovedBeforeReplaced, 0, &["a server is removed without a replacement"]),
+        (Mutant::AddressesNotFollowed, 0, &["s of quiet: ", "no request succeeds though everything works"]),
     ];
     let missed: Vec<Mutant> = faults
         .into_iter()
-        .filter(|(fault, phrases)| !finds(&Clusters, *fault, phrases, PLANTED_HISTORIES_MAX))
-        .map(|(fault, _)| fault)
+        .filter(|(fault, recorded, phrases)| {
+            !finds(&Clusters, *fault, *recorded, phrases, PLANTED_HISTORIES_MAX)
+        })
+        .map(|(fault, ..)| fault)
         .collect();
     assert_eq!(missed, [], "planted and not found");
 }

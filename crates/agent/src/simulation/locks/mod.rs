@@ -162,18 +162,26 @@ fn clusters_keep_the_sessions_that_nobody_could_renew() {
 
 #[test]
 fn planted_faults_of_locks_are_found() {
-    for fault in [Mutant::HolderIgnored, Mutant::RenewalNotCounted, Mutant::LockDelaySkipped] {
-        assert!(finds(&Locks, fault, &SIGNS, PLANTED_HISTORIES_MAX), "{fault:?} is planted and not found");
+    // Each number is the seed that found the fault last.
+    let faults = [(Mutant::HolderIgnored, 0), (Mutant::RenewalNotCounted, 0), (Mutant::LockDelaySkipped, 0)];
+    for (fault, recorded) in faults {
+        assert!(
+            finds(&Locks, fault, recorded, &SIGNS, PLANTED_HISTORIES_MAX),
+            "{fault:?} is planted and not found"
+        );
     }
 }
 
 #[test]
 fn planted_faults_of_leaders_that_were_away_are_found() {
-    let faults: [(Mutant, OfLeader); 2] =
-        [(Mutant::RenewedWithoutLease, OfLeader(cut_off)), (Mutant::AbsenceCounted, OfLeader(relieved))];
-    for (fault, histories) in faults {
+    // Each number is the seed that found the fault last.
+    let faults: [(Mutant, u64, OfLeader); 2] = [
+        (Mutant::RenewedWithoutLease, 0, OfLeader(cut_off)),
+        (Mutant::AbsenceCounted, 0, OfLeader(relieved)),
+    ];
+    for (fault, recorded, histories) in faults {
         assert!(
-            finds(&histories, fault, &SIGNS, PLANTED_HISTORIES_MAX),
+            finds(&histories, fault, recorded, &SIGNS, PLANTED_HISTORIES_MAX),
             "{fault:?} is planted and not found"
         );
     }

@@ -339,5 +339,6 @@ fn no_disk_gets_into_two_clusters_if_the_store_is_emptied() {
 
 #[test]
 fn the_simulation_finds_a_planted_fault() {
-    assert!(finds(&THROUGH_A_STORE, Mutant::StaleBirthList, &["two clusters can commit"], 2000));
+    let recorded = 0;
+    assert!(finds(&THROUGH_A_STORE, Mutant::StaleBirthList, recorded, &["two clusters can commit"], 2000));
 }
