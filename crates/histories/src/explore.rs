@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::mutants::{self, Mutant};
 use super::panics::first_panic;
 use super::say;
-use super::seeds::Seeds;
+use super::seeds::{Seeds, number_in};
 use super::shrink::shrink;
 
 /// Time for shortening a failing history.
@@ -26,6 +26,11 @@ pub trait Histories: Sync {
 
     /// The steps for a seed.
     fn plan(&self, seed: u64) -> Vec<Self::Step>;
+
+    /// Whether the two seeds give the same machines, so that steps written for one seed fit the other.
+    fn has_same_setup(&self, _seed: u64, _other: u64) -> bool {
+        true
+    }
 
     /// Executes the steps and panics if an invariant is violated. Returns a hash of everything that happened; writes
     /// a description to `story` if there is one.
@@ -83,10 +88,54 @@ pub fn explore<H: Histories>(kind: &H, count: u64) {
     say(&format!("{}: {played} histories, {:.1} s", kind.name(), begin.elapsed().as_secs_f64()));
 }
 
-/// Runs a history of a regression test.
+/// Runs a scripted history. A history that needs a particular seed to reach a fault uses [`guards`] instead.
 #[track_caller]
 pub fn replay<H: Histories>(kind: &H, seed: u64, steps: &[H::Step]) {
     kind.play(seed, steps, None);
+}
+
+/// Asserts that a history passes, and that it fails when the fault that it guards against is planted. Returns the
+/// message of that failure.
+///
+/// A change of the code can shift the history so that it no longer reaches the fault. Then this function panics. With
+/// `CDSIM_SEARCH=300` it first tries the same steps with 300 other seeds, and prints the first that shows the fault.
+#[track_caller]
+pub fn guards<H: Histories>(kind: &H, mutant: Mutant, seed: u64, steps: &[H::Step]) -> String {
+    replay(kind, seed, steps);
+    if let Some(message) = failure_with(mutant, || kind.play(seed, steps, None)) {
+        print_result(mutant, &format!("seed {seed} finds it, as recorded: {message}"));
+        return message;
+    }
+    let advice = match number_in("CDSIM_SEARCH") {
+        None => "run the test with CDSIM_SEARCH=300 and --release to search for another seed".to_owned(),
+        Some(count) => match other_seed(kind, mutant, seed, steps, count) {
+            Some((other, message)) => {
+                format!("seed {other} finds it, RECORD IT in place of {seed}: {message}")
+            }
+            None => format!("none of {count} other seeds finds it"),
+        },
+    };
+    print_result(mutant, &advice);
+    panic!("the history of seed {seed} passes although {mutant:?} is planted; {advice}");
+}
+
+/// The first of `count` other seeds with which the steps fail only when the fault is planted, and the message.
+fn other_seed<H: Histories>(
+    kind: &H,
+    mutant: Mutant,
+    seed: u64,
+    steps: &[H::Step],
+    count: u64,
+) -> Option<(u64, String)> {
+    let others = (0..u64::MAX).filter(|other| *other != seed && kind.has_same_setup(seed, *other));
+    others.take(usize::try_from(count).unwrap()).find_map(|other| {
+        let message = failure_with(mutant, || kind.play(other, steps, None))?;
+        if let Err(failure) = first_panic(|| kind.play(other, steps, None)) {
+            print_result(mutant, &format!("seed {other} FAILS WITHOUT THE FAULT too: {failure}"));
+            return None;
+        }
+        Some((other, message))
+    })
 }
 
 /// Plants a fault, and searches the histories of `recorded` and of the seeds below `count` for one that fails with one
@@ -172,7 +221,7 @@ fn place_of(message: &str) -> &str {
 mod tests {
     use std::cell::RefCell;
 
-    use super::{Failure, Histories, finds_among, report};
+    use super::{Failure, Histories, finds_among, guards, other_seed, report};
     use crate::chance::Chance;
     use crate::mutants::{self, Mutant};
 
@@ -218,7 +267,7 @@ mod tests {
             let tried = RefCell::new(Vec::new());
             let found = finds_among(Mutant::SyncSkipped, recorded, &["is lost"], 0..count, |seed| {
                 tried.borrow_mut().push(seed);
-                assert!(seed != 0, "another failure");
+                assert_ne!(seed, 0, "another failure");
                 assert!(seed < 3 || !mutants::is(Mutant::SyncSkipped), "a write is lost");
             });
             (found, tried.into_inner())
@@ -227,5 +276,48 @@ mod tests {
         assert_eq!(search(1, 9), (Some(3), vec![1, 0, 2, 3]));
         assert_eq!(search(1, 3), (None, vec![1, 0, 2]));
         assert!(!mutants::is(Mutant::SyncSkipped));
+    }
+
+    /// Seed 2 always fails, and seeds from 5 on fail with a planted fault. Even and odd seeds have different setups.
+    struct Syncing;
+
+    impl Histories for Syncing {
+        type Step = ();
+
+        fn name(&self) -> &'static str {
+            "syncing"
+        }
+
+        fn plan(&self, _seed: u64) -> Vec<()> {
+            Vec::new()
+        }
+
+        fn has_same_setup(&self, seed: u64, other: u64) -> bool {
+            seed % 2 == other % 2
+        }
+
+        fn play(&self, seed: u64, _steps: &[()], _story: Option<&mut Vec<String>>) -> u64 {
+            assert_ne!(seed, 2, "a real bug");
+            assert!(seed < 5 || !mutants::is(Mutant::SyncSkipped), "a write is lost");
+            seed
+        }
+    }
+
+    #[test]
+    fn a_guarding_history_must_pass_without_its_fault_and_fail_with_it() {
+        assert!(guards(&Syncing, Mutant::SyncSkipped, 5, &[]).contains("a write is lost"));
+        for (seed, expected) in [(2, "a real bug"), (4, "passes although SyncSkipped is planted")] {
+            let message =
+                std::panic::catch_unwind(|| guards(&Syncing, Mutant::SyncSkipped, seed, &[])).unwrap_err();
+            let text = message.downcast_ref::<String>().unwrap();
+            assert!(text.contains(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn another_seed_has_the_same_setup_and_passes_without_the_fault() {
+        let found = |count| other_seed(&Syncing, Mutant::SyncSkipped, 0, &[], count).map(|(seed, _)| seed);
+        assert_eq!(found(3), Some(6));
+        assert_eq!(found(2), None);
     }
 }

@@ -55,6 +55,10 @@ impl Histories for Clusters {
         plan::plan(seed)
     }
 
+    fn has_same_setup(&self, seed: u64, other: u64) -> bool {
+        Setup::of(seed) == Setup::of(other)
+    }
+
     fn play(&self, seed: u64, steps: &[Step], story: Option<&mut Vec<String>>) -> u64 {
         let key = (steps.first() == Some(&Step::Keyed)).then(|| keys::key(0));
         in_world_with(key.as_ref(), seed, async |world| world.take_all(steps, story).await)

@@ -77,6 +77,7 @@ pub(super) enum Step {
     ChangeKey(u8),
 }
 
+#[derive(PartialEq, Eq)]
 pub(super) struct Setup {
     pub(super) servers: usize,
     pub(super) clients: usize,

@@ -1,9 +1,8 @@
 //! Simulated histories of whole clusters: random ones, regression tests for bugs found by simulation, and planted
 //! faults.
 
-use histories::explore::{Histories as _, explore, finds, finds_among, replay};
-use histories::mutants::{self, Mutant};
-use histories::panics::first_panic;
+use histories::explore::{Histories as _, explore, finds, finds_among, guards, replay};
+use histories::mutants::Mutant;
 
 use super::machine::Machine;
 use super::plan::{Setup, Step};
@@ -148,15 +147,7 @@ const LEAVES_WHILE_ONE_IS_LOST: [Step; 7] = [
 /// even when it came back.
 #[test]
 fn clusters_go_on_when_a_server_comes_back_that_left_while_another_was_lost() {
-    replay(&Clusters, 166, &LEAVES_WHILE_ONE_IS_LOST);
-}
-
-#[test]
-fn a_planted_departure_that_the_others_cannot_bear_is_found() {
-    mutants::plant(Some(Mutant::AnybodySpared));
-    let found = first_panic(|| Clusters.play(166, &LEAVES_WHILE_ONE_IS_LOST, None));
-    mutants::plant(None);
-    let why = found.expect_err("planted and not found");
+    let why = guards(&Clusters, Mutant::AnybodySpared, 166, &LEAVES_WHILE_ONE_IS_LOST);
     assert!(why.contains("s of quiet: "), "{why}");
 }
 
