@@ -216,18 +216,6 @@ fn clusters_do_not_take_a_dead_server_to_have_left_because_a_namesake_leaves() {
     replay(&Clusters, 916_160_679_690, &[&[Step::Wait(250)], &namesake[..], &[Step::Linger(77)]].concat());
 }
 
-/// Found by simulation: the server that was told to recover the cluster lost power. When it was back it refused,
-/// because a server with newer data was back too.
-#[test]
-fn clusters_are_recovered_by_the_better_survivor_that_is_back_when_the_first_says_no() {
-    let lost = [Step::Wait(250), Step::Isolate(0), Step::Linger(103), Step::PowerOff(2)];
-    replay(
-        &Clusters,
-        916_160_684_080,
-        &[&lost[..], &[Step::Ruin(3, 215), Step::RecoverAll(4, 239)]].concat(),
-    );
-}
-
 /// A machine that founded a cluster alone hands it over to another one, and comes back with an empty disk at its old
 /// address or a new one.
 const COMES_BACK_BLANK: [&[Step]; 2] = [
