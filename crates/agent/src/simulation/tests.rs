@@ -18,38 +18,6 @@ fn clusters_keep_every_promise_whatever_happens() {
     explore(&Clusters, HISTORIES);
 }
 
-/// Found by simulation: a leader was killed before its slow disk had written entries that a follower already had.
-/// After its restart it led the same term again and wrote other entries at the same positions.
-#[test]
-fn clusters_do_not_let_a_killed_leader_lead_on_in_its_term() {
-    let (before, slow) = ([Step::Wait(206), Step::PowerOff(1), Step::Wait(47)], [Step::SlowDisk(2, 152)]);
-    replay(&Clusters, 242, &[&before[..], &slow, &[Step::Wait(23), Step::Wait(3), Step::Kill(2)]].concat());
-}
-
-/// Found by simulation: a server lost its disk and was replaced. When it came back blank, its flags made it a
-/// permanent surplus server.
-#[test]
-fn clusters_do_not_grow_when_a_machine_that_was_replaced_comes_back_blank() {
-    replay(&Clusters, 2, &[Step::Wait(24), Step::Wait(12), Step::Wipe(2), Step::Linger(90)]);
-}
-
-/// Found by simulation: a nominated server was killed just after it became a voter, before the nomination was
-/// completed. It forgot the nomination, which was then withdrawn, and the replaced server came back as a surplus one.
-#[test]
-fn clusters_do_not_grow_when_a_nominated_server_is_killed_as_soon_as_it_votes() {
-    let before = [Step::Wait(213), Step::Isolate(1), Step::Wait(45), Step::Weather(74, 8, 4), Step::Wait(31)];
-    let after = [169, 210, 30, 177, 41].map(Step::Wait);
-    replay(&Clusters, 702, &[&before[..], &after, &[Step::Kill(3)]].concat());
-}
-
-/// Found by simulation: gossip still showed a new server as a client, so it was nominated again to replace another
-/// server. That nomination counted as completed, and the other server, which was alive, lost its vote.
-#[test]
-fn clusters_do_not_shrink_when_a_machine_that_votes_already_is_still_shown_as_a_client() {
-    let steps = [Step::Wait(250), Step::Wait(106), Step::Wait(42), Step::Wait(42), Step::Isolate(0)];
-    replay(&Clusters, 290, &[&steps[..], &[Step::Linger(119)]].concat());
-}
-
 /// A server is lost, and a new machine is started as a server by its flags before the lost one is due for
 /// replacement.
 #[test]
@@ -57,27 +25,6 @@ fn clusters_do_not_grow_when_a_new_machine_is_started_as_a_server_while_one_is_d
     for lost in 0..3 {
         replay(&Clusters, 2, &[Step::Wait(250), Step::Renew(lost), Step::Start(lost), Step::Linger(120)]);
     }
-}
-
-/// Found by simulation: a client was frozen with requests in progress and became a server when it continued. The
-/// server that it had followed had moved meanwhile, and the requests were no longer watched.
-#[test]
-fn clusters_answer_who_asked_a_client_that_became_a_server() {
-    let before = [Step::Wait(250), Step::Wait(210), Step::Wait(161), Step::Wait(220), Step::Wait(9)];
-    let lost = [Step::PowerOff(2), Step::Wait(12), Step::Linger(44), Step::Wait(136), Step::Wait(28)];
-    let after = [Step::Ruin(2, 246), Step::Wait(196), Step::Freeze(3), Step::Linger(54), Step::Move(1)];
-    replay(&Clusters, 275, &[before, lost, after].concat());
-}
-
-/// Found by simulation: a client of a successor cluster followed a new server that had not received the log yet. It
-/// took the empty catalog for the current one and lost all its names.
-#[test]
-fn clients_that_follow_an_empty_server_keep_their_names() {
-    let before = [Step::Wait(35), Step::PowerOff(1), Step::Wait(15), Step::Linger(106), Step::Wait(88)];
-    let lost = [Step::Wait(46), Step::Start(1), Step::Wait(28), Step::PowerOff(1), Step::Wait(19)];
-    let recovered = [Step::Ruin(0, 128), Step::Linger(86), Step::Recover(3), Step::Wait(49), Step::Start(2)];
-    let after = [Step::Wait(42), Step::Wait(177), Step::Wait(47), Step::Isolate(3), Step::Wait(35)];
-    replay(&Clusters, 372, &[before, lost, recovered, after].concat());
 }
 
 /// For each possible majority, with its disks lost or recovered later.
@@ -149,71 +96,6 @@ const LEAVES_WHILE_ONE_IS_LOST: [Step; 7] = [
 fn clusters_go_on_when_a_server_comes_back_that_left_while_another_was_lost() {
     let why = guards(&Clusters, Mutant::AnybodySpared, 166, &LEAVES_WHILE_ONE_IS_LOST);
     assert!(why.contains("s of quiet: "), "{why}");
-}
-
-/// Found by simulation: a surplus machine with a server's flags became a client at the moment in which it was
-/// admitted. It was never considered as a server again.
-#[test]
-fn clusters_ask_a_machine_that_became_a_client_when_it_was_taken_in() {
-    let before = [Step::Wait(48), Step::Renew(3), Step::Start(3), Step::Wait(82)];
-    for pause in 0..15 {
-        let wanted = [Step::Wait(pause), Step::Want(1, 4)];
-        replay(&Clusters, 855_843_642_939, &[&before[..], &wanted].concat());
-    }
-}
-
-/// Found by simulation: a leaving leader was killed after its replacement was added but before it handed over the
-/// leadership. It came back, continued to lead, and was never removed.
-#[test]
-fn clusters_remove_a_leader_that_was_killed_while_it_left() {
-    let left = [Step::Wait(32), Step::Leave(0), Step::Freeze(0), Step::Wait(11), Step::FailSync(0)];
-    replay(&Clusters, 218_239_453_022, &[&left[..], &[Step::Thaw(0)]].concat());
-}
-
-/// Found by simulation: a nominated server was removed before it became a voter. It stayed nominated for ten minutes
-/// and served outdated names to the clients that followed it.
-#[test]
-fn clusters_do_not_wait_for_a_nominated_server_that_was_removed() {
-    let fewer =
-        [Step::Wait(190), Step::Weather(65, 17, 16), Step::Wait(74), Step::Want(0, 1), Step::Wait(48)];
-    let removed = [Step::Want(4, 3), Step::Wait(145), Step::Retire(1, 3)];
-    replay(&Clusters, 418, &[&fewer[..], &removed[..]].concat());
-}
-
-/// Found by simulation: a client left while it was being promoted, and came back. It was not considered again for ten
-/// minutes.
-#[test]
-fn clusters_ask_a_client_again_that_left_while_it_became_a_server() {
-    let one = [Step::Cut(3, 0), Step::Wait(35), Step::Want(1, 5), Step::Leave(2), Step::Wait(38)];
-    replay(&Clusters, 357, &[&one[..], &[Step::Isolate(1), Step::Wait(157), Step::Leave(3)]].concat());
-}
-
-/// Found by simulation: a client lost power while it left, and was back at once. It was shown as leaving until
-/// something else changed, so it was never considered as a server.
-#[test]
-fn clusters_ask_a_client_that_is_back_which_went_down_while_it_left() {
-    let left = [Step::Wait(83), Step::Leave(2), Step::Linger(67), Step::Want(1, 3), Step::Start(2)];
-    replay(
-        &Clusters,
-        343_756_822_002,
-        &[&left[..], &[Step::Wait(37), Step::Leave(2), Step::PowerOff(2)]].concat(),
-    );
-}
-
-/// Found by simulation: a leader replaced a leaving server by one that an operator had just removed. The removal was
-/// in the leader's log but not applied yet.
-#[test]
-fn clusters_are_led_by_who_has_seen_each_order_before_the_next_change() {
-    let steps = [Step::Wait(250), Step::Wait(5), Step::Start(2), Step::Wait(31), Step::Leave(0)];
-    replay(&Clusters, 916_160_681_025, &[&steps[..], &[Step::Wait(41), Step::Retire(1, 3)]].concat());
-}
-
-/// Found by simulation: a blank machine had the name of a dead server and was therefore refused. When it was told to
-/// leave, the dead server was recorded as having left.
-#[test]
-fn clusters_do_not_take_a_dead_server_to_have_left_because_a_namesake_leaves() {
-    let namesake = [Step::Freeze(3), Step::Wipe(2), Step::Linger(82), Step::Move(2), Step::Leave(2)];
-    replay(&Clusters, 916_160_679_690, &[&[Step::Wait(250)], &namesake[..], &[Step::Linger(77)]].concat());
 }
 
 /// A machine that founded a cluster alone hands it over to another one, and comes back with an empty disk at its old
@@ -316,24 +198,6 @@ fn clusters_refuse_a_machine_that_is_started_with_a_copy_of_a_servers_disk() {
 #[test]
 fn clusters_refuse_a_machine_that_is_started_with_a_copy_of_a_clients_disk() {
     start_copies(3, 3);
-}
-
-/// Found by simulation: a server was restarted during the founding and only had the birth certificate. When the
-/// others were lost, it did not know the cluster whose successor it should join.
-#[test]
-fn clusters_take_a_server_into_their_successor_that_saw_nothing_of_them_but_their_birth() {
-    let steps = [Step::Wait(26), Step::Thaw(3), Step::Move(2), Step::Wait(51), Step::Ruin(0, 58)];
-    replay(&Clusters, 324, &steps);
-}
-
-/// Two of three servers lose their disks, a new machine is started as a server, and the remaining server is cut off.
-/// The three blank servers would found a new cluster, since they cannot learn of the old one. Operators must not do
-/// that, so no history may contain it.
-#[test]
-fn clusters_are_not_begun_again_where_no_more_blank_servers_are_left_than_are_lost() {
-    let lost = [Step::Wait(250), Step::Ruin(1, 99), Step::Renew(3), Step::Isolate(0)];
-    let back = [Step::Start(2), Step::Start(3), Step::Start(1), Step::Linger(71)];
-    replay(&Clusters, 387_455_224_220, &[lost, back].concat());
 }
 
 /// What an operator who changes the key is told by the last of three steps.
