@@ -8,6 +8,8 @@ use std::cell::Cell;
 pub enum Mutant {
     /// A server confirms its vote without having saved it.
     VoteNotPersisted,
+    /// A leader that restarts continues to lead in its old term.
+    LeaderResumesTerm,
     /// A server loses the last entry of its log when it starts.
     AcknowledgedEntryDropped,
     /// The log reports entries as written that it has not synced.

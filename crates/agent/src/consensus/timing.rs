@@ -62,6 +62,9 @@ pub(super) fn raft_config() -> Config {
             snapshot_policy: SnapshotPolicy::LogsSinceLast(48),
             max_in_snapshot_log_to_keep: 24,
             replication_lag_threshold: 64,
+            enable_leader_restore: histories::mutants::is(histories::mutants::Mutant::LeaderResumesTerm)
+                .then_some(true)
+                .or(config.enable_leader_restore),
             ..config
         }
     } else {

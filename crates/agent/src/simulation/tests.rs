@@ -18,6 +18,19 @@ fn clusters_keep_every_promise_whatever_happens() {
     explore(&Clusters, HISTORIES);
 }
 
+/// Found by simulation: a leader was killed before its slow disk had written entries that a follower already had.
+/// After its restart it led the same term again and wrote other entries at the same positions.
+#[test]
+fn clusters_do_not_let_a_killed_leader_lead_on_in_its_term() {
+    let (before, slow) = ([Step::Wait(206), Step::PowerOff(1), Step::Wait(47)], [Step::SlowDisk(2, 152)]);
+    guards(
+        &Clusters,
+        Mutant::LeaderResumesTerm,
+        242,
+        &[&before[..], &slow, &[Step::Wait(23), Step::Wait(3), Step::Kill(2)]].concat(),
+    );
+}
+
 /// A server is lost, and a new machine is started as a server by its flags before the lost one is due for
 /// replacement.
 #[test]
