@@ -31,6 +31,8 @@ pub enum Mutant {
     BornUnseeing,
     /// A server that was retired becomes a server again.
     RetiredTakenIn,
+    /// A machine that is a server by its flags joins although the cluster has enough servers.
+    SurplusServerAdmitted,
     /// A new server is added, but the dead one that it should replace is not removed.
     AddedInsteadOfReplaced,
     /// A dead server is replaced in two changes, removal first, instead of one.

@@ -40,6 +40,18 @@ fn clusters_do_not_grow_when_a_new_machine_is_started_as_a_server_while_one_is_d
     }
 }
 
+/// Found by simulation: a server lost its disk and was replaced. When it came back blank, its flags made it a
+/// permanent surplus server.
+#[test]
+fn clusters_do_not_grow_when_a_machine_that_was_replaced_comes_back_blank() {
+    guards(
+        &Clusters,
+        Mutant::SurplusServerAdmitted,
+        2,
+        &[Step::Wait(24), Step::Wait(12), Step::Wipe(2), Step::Linger(90)],
+    );
+}
+
 /// For each possible majority, with its disks lost or recovered later.
 #[test]
 fn clusters_that_lose_their_quorum_go_on_as_one_successor_with_all_that_survivors_had() {

@@ -138,6 +138,10 @@ pub(super) fn has_place(
     members: &[Member],
     table: &ServerTable,
 ) -> bool {
+    #[cfg(any(test, feature = "testing"))]
+    if mutants::is(Mutant::SurplusServerAdmitted) {
+        return true;
+    }
     let voters = || configured.iter().filter(|known| known.voter);
     // A machine that lost its disk takes its own previous place.
     if server.nomination.is_some() || voters().any(|known| known.name == server.name) {
