@@ -35,6 +35,8 @@ pub enum Mutant {
     SurplusServerAdmitted,
     /// A new server is added, but the dead one that it should replace is not removed.
     AddedInsteadOfReplaced,
+    /// The leader does not recognise a nominated server that restarted after it became a voter.
+    RestartedNomineeMissed,
     /// A dead server is replaced in two changes, removal first, instead of one.
     RemovedBeforeReplaced,
     /// A server leaves although the others have no quorum without it.

@@ -69,6 +69,15 @@ fn clusters_that_lose_their_quorum_go_on_as_one_successor_with_all_that_survivor
     }
 }
 
+/// Found by simulation: a nominated server was killed just after it became a voter, before the nomination was
+/// completed. It forgot the nomination, which was then withdrawn, and the replaced server came back as a surplus one.
+#[test]
+fn clusters_do_not_grow_when_a_nominated_server_is_killed_as_soon_as_it_votes() {
+    let before = [Step::Wait(213), Step::Isolate(1), Step::Wait(45), Step::Weather(74, 8, 4), Step::Wait(31)];
+    let after = [169, 210, 30, 177, 41].map(Step::Wait);
+    guards(&Clusters, Mutant::RestartedNomineeMissed, 702, &[&before[..], &after, &[Step::Kill(3)]].concat());
+}
+
 /// The number and choice of servers follow the operator's commands, whatever machines die, leave or return meanwhile.
 #[test]
 fn clusters_have_the_servers_that_an_operator_wants() {

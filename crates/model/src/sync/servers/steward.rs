@@ -361,6 +361,10 @@ impl<'a> View<'a> {
     fn nominee(&self, nomination: &Nomination) -> Option<ServerMember> {
         let ours = |server: &ServerMember| server.incarnation == nomination.incarnation;
         let votes = |server: &ServerMember| self.voters().any(|voter| voter.id == server.id);
+        #[cfg(any(test, feature = "testing"))]
+        let votes = |server: &ServerMember| {
+            votes(server) && !histories::mutants::is(histories::mutants::Mutant::RestartedNomineeMissed)
+        };
         let servers = || self.members.iter().filter_map(ServerMember::of).filter(ours);
         servers()
             .find(|server| server.nomination == Some(nomination.serial))
