@@ -39,6 +39,8 @@ pub enum Mutant {
     RestartedNomineeMissed,
     /// A dead server is replaced in two changes, removal first, instead of one.
     RemovedBeforeReplaced,
+    /// A voter that gossip still reports as a client is nominated, and its vote completes that nomination.
+    VoterNominated,
     /// A server leaves although the others have no quorum without it.
     AnybodySpared,
     /// A server recovers the cluster although another one may have done so.

@@ -97,6 +97,14 @@ fn clusters_have_the_servers_that_an_operator_wants() {
     replay(&Clusters, seed, &[&[Step::Wait(250)], &all[..]].concat());
 }
 
+/// Found by simulation: gossip still showed a new server as a client, so it was nominated again to replace another
+/// server. That nomination counted as completed, and the other server, which was alive, lost its vote.
+#[test]
+fn clusters_do_not_shrink_when_a_machine_that_votes_already_is_still_shown_as_a_client() {
+    let steps = [Step::Wait(250), Step::Wait(106), Step::Wait(42), Step::Wait(42), Step::Isolate(0)];
+    guards(&Clusters, Mutant::VoterNominated, 290, &[&steps[..], &[Step::Linger(119)]].concat());
+}
+
 /// Its log, its snapshots and its connections would otherwise stay in memory, once more with each change of role.
 #[test]
 fn clusters_free_what_a_server_held_when_it_becomes_a_client() {

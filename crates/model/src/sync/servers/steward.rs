@@ -172,6 +172,8 @@ impl Steward {
                 Purpose::Replace { why: Departure::Leaving, .. } | Purpose::Grow => false,
                 Purpose::Replace { id, .. } => view.voters().any(|voter| voter.id == *id && !voter.leader),
             };
+            #[cfg(any(test, feature = "testing"))]
+            let stays = stays && !histories::mutants::is(histories::mutants::Mutant::VoterNominated);
             if !called && stays {
                 let why = "it is a server already".to_owned();
                 let outcome = Settlement::Withdrawn { why };
