@@ -25,6 +25,8 @@ pub enum Mutant {
     ReadsForgetTheUntold,
     /// Blocking queries for a key prefix are not woken.
     WatcherNotWoken,
+    /// A client that became a server keeps waiting for the requests that it had forwarded.
+    ForwardedRequestsAbandoned,
     /// Raft only uses the server addresses in its configuration, not the current ones.
     AddressesNotFollowed,
     /// A server founds a cluster without having asked whether one exists.

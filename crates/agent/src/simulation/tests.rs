@@ -121,6 +121,16 @@ fn clusters_free_what_a_server_held_when_it_becomes_a_client() {
     });
 }
 
+/// Found by simulation: a client was frozen with requests in progress and became a server when it continued. The
+/// server that it had followed had moved meanwhile, and the requests were no longer watched.
+#[test]
+fn clusters_answer_who_asked_a_client_that_became_a_server() {
+    let before = [Step::Wait(250), Step::Wait(210), Step::Wait(161), Step::Wait(220), Step::Wait(9)];
+    let lost = [Step::PowerOff(2), Step::Wait(12), Step::Linger(44), Step::Wait(136), Step::Wait(28)];
+    let after = [Step::Ruin(2, 246), Step::Wait(196), Step::Freeze(3), Step::Linger(54), Step::Move(1)];
+    guards(&Clusters, Mutant::ForwardedRequestsAbandoned, 275, &[before, lost, after].concat());
+}
+
 /// A server leaves while another is lost for good and there is no replacement; then it comes back.
 const LEAVES_WHILE_ONE_IS_LOST: [Step; 7] = [
     Step::Kill(3),
