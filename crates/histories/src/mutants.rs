@@ -18,6 +18,8 @@ pub enum Mutant {
     StaleBirthList,
     /// A client shows its own write before it is committed.
     UncommittedShown,
+    /// A server sends a snapshot before it has received the log, and a client accepts it.
+    EmptySnapshotFollowed,
     /// A leader answers reads without checking that it still leads.
     ReadWithoutLease,
     /// A leader answers reads from the state at its last reply to a writer, and drops some replies. So it may return

@@ -150,6 +150,17 @@ fn clusters_go_on_when_a_server_comes_back_that_left_while_another_was_lost() {
     assert!(why.contains("s of quiet: "), "{why}");
 }
 
+/// Found by simulation: a client of a successor cluster followed a new server that had not received the log yet. It
+/// took the empty catalog for the current one and lost all its names.
+#[test]
+fn clients_that_follow_an_empty_server_keep_their_names() {
+    let before = [Step::Wait(35), Step::PowerOff(1), Step::Wait(15), Step::Linger(106), Step::Wait(88)];
+    let lost = [Step::Wait(46), Step::Start(1), Step::Wait(28), Step::PowerOff(1), Step::Wait(19)];
+    let recovered = [Step::Ruin(0, 128), Step::Linger(86), Step::Recover(3), Step::Wait(49), Step::Start(2)];
+    let after = [Step::Wait(42), Step::Wait(177), Step::Wait(47), Step::Isolate(3), Step::Wait(35)];
+    guards(&Clusters, Mutant::EmptySnapshotFollowed, 372, &[before, lost, recovered, after].concat());
+}
+
 /// A machine that founded a cluster alone hands it over to another one, and comes back with an empty disk at its old
 /// address or a new one.
 const COMES_BACK_BLANK: [&[Step]; 2] = [
