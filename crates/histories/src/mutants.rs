@@ -47,6 +47,8 @@ pub enum Mutant {
     VoterNominated,
     /// A server leaves although the others have no quorum without it.
     AnybodySpared,
+    /// A learner stays in the configuration after its machine has become a client again.
+    StaleLearnerKept,
     /// A server recovers the cluster although another one may have done so.
     RecoveredTwice,
     /// A leader confirms the renewal of a session without counting its time from zero.

@@ -183,6 +183,21 @@ fn clusters_are_joined_by_the_machine_that_began_them_when_it_comes_back_blank()
     play(finds_among(Mutant::BornUnseeing, recorded, &signs, lone, play).expect("planted and not found"));
 }
 
+/// Found by simulation: a surplus machine with a server's flags became a client at the moment in which it was
+/// admitted. It was never considered as a server again. The seed also selects when the operator acts.
+#[test]
+fn clusters_ask_a_machine_that_became_a_client_when_it_was_taken_in() {
+    let recorded = 855_843_642_939;
+    let before = [Step::Wait(48), Step::Renew(3), Step::Start(3), Step::Wait(82)];
+    let play = |seed: u64| {
+        let wanted = [Step::Wait(u8::try_from(seed % 15).unwrap()), Step::Want(1, 4)];
+        replay(&Clusters, seed, &[&before[..], &wanted].concat());
+    };
+    let seeds = (0..PLANTED_HISTORIES_MAX).filter(|seed| Clusters.has_same_setup(recorded, *seed));
+    let found = finds_among(Mutant::StaleLearnerKept, recorded, &["s of quiet: "], seeds, play);
+    play(found.expect("planted and not found"));
+}
+
 /// A seed that gives this number of servers.
 fn seed_with(servers: usize) -> u64 {
     (0..1000).find(|seed| Setup::of(*seed).servers == servers).unwrap()

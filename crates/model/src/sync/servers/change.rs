@@ -91,6 +91,9 @@ pub(super) fn next_change(
         !known.voter
             && living.is_some_and(|member| ServerMember::of(member).is_none_or(|one| one.id != known.id))
     };
+    #[cfg(any(test, feature = "testing"))]
+    let lives_otherwise =
+        |known: &&ConfiguredServer| lives_otherwise(known) && !mutants::is(Mutant::StaleLearnerKept);
     if let Some(known) = configured.iter().find(lives_otherwise) {
         return Some(ServerChange::Remove(known.id));
     }
