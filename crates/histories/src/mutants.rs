@@ -22,6 +22,8 @@ pub enum Mutant {
     EmptySnapshotFollowed,
     /// A leader answers reads without checking that it still leads.
     ReadWithoutLease,
+    /// A leader that was retired does not hand over the leadership.
+    RetiredLeaderStays,
     /// A leader answers reads from the state at its last reply to a writer, and drops some replies. So it may return
     /// data that is older than what others have already read.
     ReadsForgetTheUntold,

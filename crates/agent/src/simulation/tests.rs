@@ -226,6 +226,14 @@ fn clusters_have_one_successor_when_all_survivors_are_told_to_found_it() {
     }
 }
 
+/// Found by simulation: a leaving leader was killed after its replacement was added but before it handed over the
+/// leadership. It came back, continued to lead, and was never removed.
+#[test]
+fn clusters_remove_a_leader_that_was_killed_while_it_left() {
+    let left = [Step::Wait(32), Step::Leave(0), Step::Freeze(0), Step::Wait(11), Step::FailSync(0)];
+    guards(&Clusters, Mutant::RetiredLeaderStays, 218_239_453_022, &[&left[..], &[Step::Thaw(0)]].concat());
+}
+
 #[test]
 fn clusters_have_one_successor_when_the_disk_of_its_founder_fills_or_its_power_fails() {
     for trouble in [0b0000_0010, 0b0010_1010, 0b1111_1011, 0b0000_1100, 0b0001_0101, 0b0010_0100] {

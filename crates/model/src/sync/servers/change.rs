@@ -77,6 +77,8 @@ pub(super) fn next_change(
     }
     // The leader left, and came back before it was removed: no other rule would ever remove it.
     let retired = configured.iter().find(|known| known.leader && table.retired.contains(&known.id));
+    #[cfg(any(test, feature = "testing"))]
+    let retired = retired.filter(|_| !mutants::is(Mutant::RetiredLeaderStays));
     let heir = |known: &ConfiguredServer| known.voter && known.caught_up && is_up(known, members);
     if let Some(leader) = retired
         && can_spare(leader.id, configured, members)
