@@ -27,6 +27,8 @@ pub enum Mutant {
     /// A leader answers reads from the state at its last reply to a writer, and drops some replies. So it may return
     /// data that is older than what others have already read.
     ReadsForgetTheUntold,
+    /// A nomination stays open after the nominated server was removed.
+    RemovedNomineeAwaited,
     /// Blocking queries for a key prefix are not woken.
     WatcherNotWoken,
     /// A client that became a server keeps waiting for the requests that it had forwarded.

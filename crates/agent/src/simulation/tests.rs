@@ -241,6 +241,16 @@ fn clusters_have_one_successor_when_the_disk_of_its_founder_fills_or_its_power_f
     }
 }
 
+/// Found by simulation: a nominated server was removed before it became a voter. It stayed nominated for ten minutes
+/// and served outdated names to the clients that followed it.
+#[test]
+fn clusters_do_not_wait_for_a_nominated_server_that_was_removed() {
+    let fewer =
+        [Step::Wait(190), Step::Weather(65, 17, 16), Step::Wait(74), Step::Want(0, 1), Step::Wait(48)];
+    let removed = [Step::Want(4, 3), Step::Wait(145), Step::Retire(1, 3)];
+    guards(&Clusters, Mutant::RemovedNomineeAwaited, 418, &[&fewer[..], &removed[..]].concat());
+}
+
 /// A returning server has the address of a lost one, and so finds itself there.
 #[test]
 fn clusters_are_recovered_by_a_survivor_that_has_the_address_of_a_lost_server() {

@@ -221,7 +221,10 @@ impl Steward {
             member.name == nomination.node
                 && member.tags.get(TAG_NODE_ID) == Some(nomination.incarnation.as_str())
         });
-        if nominee.is_some_and(|nominee| view.catalog.servers().retired.contains(&nominee.id)) {
+        let removed = nominee.is_some_and(|nominee| view.catalog.servers().retired.contains(&nominee.id));
+        #[cfg(any(test, feature = "testing"))]
+        let removed = removed && !histories::mutants::is(histories::mutants::Mutant::RemovedNomineeAwaited);
+        if removed {
             return Some(("it was removed before it voted".to_owned(), false));
         }
         let gone = match member.map(|member| member.status) {
