@@ -35,6 +35,8 @@ pub enum Mutant {
     ForwardedRequestsAbandoned,
     /// Raft only uses the server addresses in its configuration, not the current ones.
     AddressesNotFollowed,
+    /// A nominated machine that left counts as failed, so it is not nominated again for ten minutes.
+    DepartedNomineeBlamed,
     /// A server founds a cluster without having asked whether one exists.
     BornUnseeing,
     /// A server that was retired becomes a server again.

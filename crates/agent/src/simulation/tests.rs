@@ -264,6 +264,19 @@ fn clusters_are_recovered_by_a_survivor_that_has_the_address_of_a_lost_server() 
     assert!(story.iter().any(|line| line.contains("founded")), "{story:?}");
 }
 
+/// Found by simulation: a client left while it was being promoted, and came back. It was not considered again for ten
+/// minutes.
+#[test]
+fn clusters_ask_a_client_again_that_left_while_it_became_a_server() {
+    let one = [Step::Cut(3, 0), Step::Wait(35), Step::Want(1, 5), Step::Leave(2), Step::Wait(38)];
+    guards(
+        &Clusters,
+        Mutant::DepartedNomineeBlamed,
+        357,
+        &[&one[..], &[Step::Isolate(1), Step::Wait(157), Step::Leave(3)]].concat(),
+    );
+}
+
 /// Whether two survivors found a successor at the same time depends on when each is told, so several orders are tried.
 /// The seed of the search selects the first survivor and the faults during the recovery.
 #[test]

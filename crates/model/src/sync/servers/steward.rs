@@ -229,6 +229,8 @@ impl Steward {
         }
         let gone = match member.map(|member| member.status) {
             Some(MemberStatus::Alive) => false,
+            #[cfg(any(test, feature = "testing"))]
+            Some(_) if histories::mutants::is(histories::mutants::Mutant::DepartedNomineeBlamed) => true,
             // A machine that left may come back and succeed, so it is not to blame.
             Some(MemberStatus::Leaving | MemberStatus::Left) => {
                 return Some(("it left".to_owned(), false));
