@@ -16,6 +16,8 @@ pub enum Mutant {
     SyncSkipped,
     /// A machine uses a list of first servers that it has read, without having bound itself to it in the store.
     StaleBirthList,
+    /// Gossip does not report that a member is back which crashed while it was leaving.
+    ReturnNotReported,
     /// A client shows its own write before it is committed.
     UncommittedShown,
     /// A server sends a snapshot before it has received the log, and a client accepts it.

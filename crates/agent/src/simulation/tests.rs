@@ -290,6 +290,19 @@ fn a_planted_second_recovery_is_found() {
     assert!(found.is_some(), "planted and not found");
 }
 
+/// Found by simulation: a client lost power while it left, and was back at once. It was shown as leaving until
+/// something else changed, so it was never considered as a server.
+#[test]
+fn clusters_ask_a_client_that_is_back_which_went_down_while_it_left() {
+    let left = [Step::Wait(83), Step::Leave(2), Step::Linger(67), Step::Want(1, 3), Step::Start(2)];
+    guards(
+        &Clusters,
+        Mutant::ReturnNotReported,
+        343_756_822_002,
+        &[&left[..], &[Step::Wait(37), Step::Leave(2), Step::PowerOff(2)]].concat(),
+    );
+}
+
 fn start_copies(first: u8, second: u8) {
     for namesake in [false, true] {
         let copies = [Step::Clone(first, namesake), Step::Wait(50), Step::Clone(second, namesake)];

@@ -79,6 +79,13 @@ impl Swim {
         let change = match known.state {
             State::Failed | State::Left | State::Pruned => Some(Change::Joined),
             _ if leaving && !known.leaving => Some(Change::Leaving),
+            #[cfg(any(test, feature = "testing"))]
+            State::Alive
+                if known.tags == tags
+                    && histories::mutants::is(histories::mutants::Mutant::ReturnNotReported) =>
+            {
+                None
+            }
             // It crashed while it was leaving, and has started again.
             _ if known.leaving && !leaving => Some(Change::Updated),
             _ if known.tags != tags => Some(Change::Updated),
