@@ -14,6 +14,8 @@ pub enum Mutant {
     AcknowledgedEntryDropped,
     /// The log reports entries as written that it has not synced.
     SyncSkipped,
+    /// A leader changes the servers before it has applied the operators' commands in its log.
+    UnappliedOrdersIgnored,
     /// A machine uses a list of first servers that it has read, without having bound itself to it in the store.
     StaleBirthList,
     /// Gossip does not report that a member is back which crashed while it was leaving.

@@ -317,6 +317,19 @@ fn clusters_refuse_a_machine_that_is_started_with_a_copy_of_a_servers_disk() {
     start_copies(0, 1);
 }
 
+/// Found by simulation: a leader replaced a leaving server by one that an operator had just removed. The removal was
+/// in the leader's log but not applied yet.
+#[test]
+fn clusters_are_led_by_who_has_seen_each_order_before_the_next_change() {
+    let steps = [Step::Wait(250), Step::Wait(5), Step::Start(2), Step::Wait(31), Step::Leave(0)];
+    guards(
+        &Clusters,
+        Mutant::UnappliedOrdersIgnored,
+        916_160_681_025,
+        &[&steps[..], &[Step::Wait(41), Step::Retire(1, 3)]].concat(),
+    );
+}
+
 #[test]
 fn clusters_refuse_a_machine_that_is_started_with_a_copy_of_a_clients_disk() {
     start_copies(3, 3);
