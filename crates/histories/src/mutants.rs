@@ -12,6 +12,8 @@ pub enum Mutant {
     LeaderResumesTerm,
     /// A server loses the last entry of its log when it starts.
     AcknowledgedEntryDropped,
+    /// Gossip accepts that a member has left from a machine with the same name at another address.
+    NamesakeLeaves,
     /// The log reports entries as written that it has not synced.
     SyncSkipped,
     /// A leader changes the servers before it has applied the operators' commands in its log.

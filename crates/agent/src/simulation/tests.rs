@@ -335,6 +335,19 @@ fn clusters_refuse_a_machine_that_is_started_with_a_copy_of_a_clients_disk() {
     start_copies(3, 3);
 }
 
+/// Found by simulation: a blank machine had the name of a dead server and was therefore refused. When it was told to
+/// leave, the dead server was recorded as having left.
+#[test]
+fn clusters_do_not_take_a_dead_server_to_have_left_because_a_namesake_leaves() {
+    let namesake = [Step::Freeze(3), Step::Wipe(2), Step::Linger(82), Step::Move(2), Step::Leave(2)];
+    guards(
+        &Clusters,
+        Mutant::NamesakeLeaves,
+        916_160_679_690,
+        &[&[Step::Wait(250)], &namesake[..], &[Step::Linger(77)]].concat(),
+    );
+}
+
 /// What an operator who changes the key is told by the last of three steps.
 fn change_the_key(before: &[Step], after: &[Step]) -> String {
     let pause = Step::Linger(50);
