@@ -63,6 +63,8 @@ pub enum Mutant {
     StaleLearnerKept,
     /// A server recovers the cluster although another one may have done so.
     RecoveredTwice,
+    /// A server whose catalog names no cluster yet does not look for a successor of its cluster.
+    SuccessorNotSought,
     /// A leader confirms the renewal of a session without counting its time from zero.
     RenewalNotCounted,
     /// A leader confirms the renewal of a session without checking that it still leads.

@@ -364,6 +364,14 @@ fn clusters_change_their_key_and_take_in_machines_that_are_given_the_new_one() {
     assert!(told.starts_with("Ok(()): 1 keys, "), "{told}");
 }
 
+/// Found by simulation: a server was restarted during the founding and only had the birth certificate. When the
+/// others were lost, it did not know the cluster whose successor it should join.
+#[test]
+fn clusters_take_a_server_into_their_successor_that_saw_nothing_of_them_but_their_birth() {
+    let steps = [Step::Wait(26), Step::Thaw(3), Step::Move(2), Step::Wait(51), Step::Ruin(0, 58)];
+    guards(&Clusters, Mutant::SuccessorNotSought, 324, &steps);
+}
+
 #[test]
 fn clusters_that_are_given_a_key_go_on_and_then_refuse_plain_text() {
     let settled = [Step::Linger(250); 3];
