@@ -75,6 +75,8 @@ pub enum Mutant {
     LockDelaySkipped,
     /// A key can be locked although another session holds it.
     HolderIgnored,
+    /// The simulation itself erases so many disks that the blank servers can form a second cluster.
+    TooManyDisksErased,
 }
 
 thread_local! {

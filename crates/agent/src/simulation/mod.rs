@@ -407,6 +407,9 @@ impl World {
     /// Whether erasing this disk would leave enough blank servers to found a new cluster. If they reach no machine of
     /// the old one, they cannot know that it exists.
     fn would_be_born_again_without(&self, number: usize) -> bool {
+        if histories::mutants::is(histories::mutants::Mutant::TooManyDisksErased) {
+            return false;
+        }
         let others = self.machines.iter().enumerate().filter(|(other, _)| *other != number);
         self.servers > 1
             && others.filter(|(_, machine)| machine.is_blank_server()).count() + 1 >= self.servers

@@ -379,6 +379,16 @@ fn clusters_that_are_given_a_key_go_on_and_then_refuse_plain_text() {
     assert_eq!(told, "Ok(()): 1 keys, plain text: Refused");
 }
 
+/// Two of three servers lose their disks, a new machine is started as a server, and the remaining server is cut off.
+/// The three blank servers would found a new cluster, since they cannot learn of the old one. Operators must not do
+/// that, so no history may contain it.
+#[test]
+fn clusters_are_not_begun_again_where_no_more_blank_servers_are_left_than_are_lost() {
+    let lost = [Step::Wait(250), Step::Ruin(1, 99), Step::Renew(3), Step::Isolate(0)];
+    let back = [Step::Start(2), Step::Start(3), Step::Start(1), Step::Linger(71)];
+    guards(&Clusters, Mutant::TooManyDisksErased, 387_455_224_220, &[lost, back].concat());
+}
+
 #[test]
 fn planted_faults_in_clusters_are_found() {
     let lost =
