@@ -45,6 +45,8 @@ pub enum Mutant {
     DepartedNomineeBlamed,
     /// A server founds a cluster without having asked whether one exists.
     BornUnseeing,
+    /// A server that forms a cluster asks the others at the addresses in the certificate, although they have moved.
+    OldAddressesAsked,
     /// A server that was retired becomes a server again.
     RetiredTakenIn,
     /// A machine that is a server by its flags joins although the cluster has enough servers.

@@ -225,6 +225,10 @@ impl GossipBirth {
     fn others(&self, certificate: &Certificate) -> Vec<InitialMember> {
         let not_me = |member: &&InitialMember| member.incarnation != self.me.incarnation;
         let mut others: Vec<InitialMember> = certificate.initial.iter().filter(not_me).cloned().collect();
+        #[cfg(any(test, feature = "testing"))]
+        if mutants::is(Mutant::OldAddressesAsked) {
+            return others;
+        }
         for other in &mut others {
             if let Some(seen) = self.seen.get(&other.incarnation.node_id()) {
                 other.address.clone_from(&seen.address);

@@ -5,7 +5,8 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
 use histories::chance::Chance;
-use histories::explore::{Histories, explore};
+use histories::explore::{Histories, explore, guards};
+use histories::mutants::Mutant;
 
 use super::gossip_world::GossipWorld;
 use super::telling::{Names, tell_gossip_action};
@@ -119,6 +120,11 @@ impl Histories for Births {
             steps.push(step);
         }
         steps
+    }
+
+    fn has_same_setup(&self, seed: u64, other: u64) -> bool {
+        let (one, other) = (Setup::of(seed), Setup::of(other));
+        (one.expect, one.servers, one.clone) == (other.expect, other.servers, other.clone)
     }
 
     fn play(&self, seed: u64, steps: &[Step], mut story: Option<&mut Vec<String>>) -> u64 {
@@ -261,4 +267,13 @@ fn calm(world: &mut GossipWorld, setup: &Setup) {
 #[test]
 fn no_server_gets_into_two_clusters_by_gossip() {
     explore(&Births, HISTORIES);
+}
+
+/// Regression test, found by simulation: servers were asked at the outdated addresses of the certificate.
+#[test]
+fn servers_that_moved_after_accepting_are_still_reached() {
+    let accepted =
+        [Step::See(2, 239), Step::Arrive(132), Step::Arrive(104), Step::Arrive(30), Step::Crash(1)];
+    let moved = [Step::Arrive(65), Step::Arrive(56), Step::Move(0, 0), Step::Arrive(185), Step::Move(2, 1)];
+    guards(&Births, Mutant::OldAddressesAsked, 40, &[accepted, moved].concat());
 }
