@@ -1,8 +1,7 @@
 //! Escapes in URLs, as in Go's `net/url`.
 
+pub(super) use corediscover_model::url::escape_query;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-
-pub(super) use crate::url::escape_query;
 
 /// The characters that are escaped in a path or a fragment.
 const ESCAPED_IN_PATH: &AsciiSet = &NON_ALPHANUMERIC

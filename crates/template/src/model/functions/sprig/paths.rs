@@ -1,11 +1,12 @@
 //! Paths and URLs.
 
+use corediscover_model::url::find_invalid_escape;
+
 use super::super::super::value::types::MAP;
 use super::super::super::value::{Map, Value};
 use super::super::url::escape_path;
 use super::super::{Function, fixed};
 use super::{STRING, text_of};
-use crate::url::find_invalid_escape;
 
 const ONE: &[super::Type] = &[STRING];
 
