@@ -1,4 +1,4 @@
-//! Enforces the project's rules: which module may import which, where heavy crates are used, and the size of files.
+//! Enforces the rules that Cargo cannot: pure logic stays pure, libraries stay in their places, and files stay small.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,61 +6,45 @@ use std::path::{Path, PathBuf};
 /// Most lines of a file without its tests.
 const LINES_MAX: usize = 500;
 
-/// The middle ring: the implementations of the commands. They must not import each other.
-const MIDDLE: &[&str] =
-    &["agent", "bootstrap", "fleet", "provision_server", "proxy", "registrator", "render", "resolved"];
-/// The modules that the middle ring uses, beside `model`. They must not import the middle ring.
-const BELOW: &[&str] = &["client", "host", "tasks", "hint"];
-/// Parts of the middle ring that run before there is an agent, and the agent itself.
-const WITHOUT_CLIENT: &[&str] = &["agent", "bootstrap", "provision_server", "resolved"];
-
-/// Names that the code at a path must not use, in addition to the rings. In each list, the longest matching path
-/// applies.
-const FORBIDDEN: &[(&str, &[&str])] = &[
-    (
-        "crates/model/src/",
-        &[
-            "tokio",
-            "reqwest",
-            "hyper",
-            "bollard",
-            "etcd_client",
-            "hickory_",
-            "openraft",
-            "tracing",
-            "ssh2",
-            "rand::",
-            "std::fs",
-            "std::env",
-            "std::process",
-            "std::thread",
-            "std::net::Tcp",
-            "std::net::Udp",
-            "Instant::now",
-            "SystemTime",
-        ],
-    ),
-    ("src/host/", &["crate::client"]),
-    ("src/tasks.rs", &["crate::"]),
-    ("src/hint.rs", &["crate::"]),
+/// The directories with pure logic, and the only modules of their own crate that they may import. `None` allows all.
+const PURE: &[(&str, Option<&[&str]>)] = &[
+    ("crates/model/src/", None),
+    ("crates/fleet/src/doctor/", Some(&["doctor", "model"])),
+    ("crates/fleet/src/model/", Some(&["doctor", "model"])),
+    ("crates/provision/src/model/", Some(&["model"])),
+    ("crates/proxy/src/model/", Some(&["model"])),
+    ("crates/resolver/src/model/", Some(&["model"])),
+    ("crates/template/src/model/", Some(&["model"])),
 ];
 
-/// The modules that code at this place must not import because of the rings.
-fn outer_and_sideways(name: &str) -> Vec<String> {
-    let part = name.trim_start_matches("src/").split(['/', '.']).next().unwrap_or_default();
-    let mut forbidden = Vec::new();
-    if MIDDLE.contains(&part) || BELOW.contains(&part) {
-        forbidden.push("crate::cli::".to_owned());
-        forbidden
-            .extend(MIDDLE.iter().filter(|other| **other != part).map(|other| format!("crate::{other}")));
-    }
-    if WITHOUT_CLIENT.contains(&part) {
-        forbidden.push("crate::client".to_owned());
-    }
-    forbidden
-}
+/// What pure logic must not name: I/O, clocks, randomness, the environment and logging.
+const IMPURE: &[&str] = &[
+    "corediscover_client",
+    "corediscover_host",
+    "tokio",
+    "reqwest",
+    "hyper",
+    "bollard",
+    "etcd_client",
+    "hickory_",
+    "openraft",
+    "tracing",
+    "ssh2",
+    "nix::",
+    "rustix",
+    "socket2",
+    "rand::",
+    "std::fs",
+    "std::env",
+    "std::process",
+    "std::thread",
+    "std::net::Tcp",
+    "std::net::Udp",
+    "Instant::now",
+    "SystemTime",
+];
 
-/// The parts of the agent. They may only be connected through `handle`, `rpc` and `mod.rs`.
+/// The parts of the agent. They may only be connected through `handle`, `rpc` and the code that starts them.
 const AGENT_PARTS: &[&str] =
     &["checks", "config", "consensus", "dns", "http", "leader", "local", "membership", "replica"];
 
@@ -69,50 +53,56 @@ const PLACES: &[(&str, &[&str])] = &[
     (
         "bollard",
         &[
-            "src/registrator/docker.rs",
-            "src/registrator/docker/",
-            "src/agent/checks/docker.rs",
-            "src/host/docker_client.rs",
+            "crates/registrator/src/docker.rs",
+            "crates/registrator/src/docker/",
+            "crates/agent/src/checks/docker.rs",
+            "crates/host/src/docker_client.rs",
         ],
     ),
-    ("etcd_client", &["src/bootstrap/etcd_v3/"]),
-    ("openraft::", &["src/agent/consensus/"]),
-    ("hickory_", &["src/agent/dns/", "src/host/names/"]),
+    ("etcd_client", &["crates/bootstrap/src/etcd_v3/"]),
+    ("openraft::", &["crates/agent/src/consensus/"]),
+    ("hickory_", &["crates/agent/src/dns/", "crates/host/src/names/"]),
     // Given a string, these sockets call `getaddrinfo`, and clippy cannot forbid only that. The listed places pass IP addresses.
-    ("TcpStream::connect(", &["src/host/names/", "src/agent/checks/dial.rs", "src/agent/dns/forward.rs"]),
-    ("TcpListener::bind(", &["src/agent/http/listeners.rs", "src/provision_server/server.rs", "src/proxy/"]),
+    (
+        "TcpStream::connect(",
+        &["crates/host/src/names/", "crates/agent/src/checks/dial.rs", "crates/agent/src/dns/forward.rs"],
+    ),
+    (
+        "TcpListener::bind(",
+        &["crates/agent/src/http/listeners.rs", "crates/provision/src/server.rs", "crates/proxy/src/"],
+    ),
     (
         "UdpSocket::bind(",
         &[
-            "src/host/",
-            "src/agent/checks/udp.rs",
-            "src/agent/dns/forward.rs",
-            "src/agent/telemetry/push.rs",
+            "crates/host/src/",
+            "crates/agent/src/checks/udp.rs",
+            "crates/agent/src/dns/forward.rs",
+            "crates/agent/src/telemetry/push.rs",
             "src/cli/up/dns_probe.rs",
-            "src/resolved/probe.rs",
+            "crates/resolver/src/probe.rs",
         ],
     ),
-    ("ssh2::", &["src/fleet/"]),
-    ("tera::", &["crates/model/src/provision/render.rs", "crates/model/src/template/native/"]),
+    ("ssh2::", &["crates/fleet/src/"]),
+    ("tera::", &["crates/provision/src/model/render.rs", "crates/template/src/model/native/"]),
     (
         "reqwest",
         &[
-            "src/client/",
-            "src/bootstrap/etcd_v2/",
-            "src/agent/checks/http.rs",
-            "src/agent/watches/post.rs",
-            "src/host/names/",
+            "crates/client/src/",
+            "crates/bootstrap/src/etcd_v2/",
+            "crates/agent/src/checks/http.rs",
+            "crates/agent/src/watches/post.rs",
+            "crates/host/src/names/",
         ],
     ),
     ("clap::", &["src/cli/"]),
-    ("hyper::", &["src/agent/http/", "src/provision_server/"]),
+    ("hyper::", &["crates/agent/src/http/", "crates/provision/src/"]),
     ("println!", &["src/cli/output.rs"]),
     ("eprintln!", &["src/cli/output.rs"]),
-    ("unsafe ", &[]),
+    ("unsafe ", &["crates/fleet/src/openssl.rs"]),
 ];
 
 #[test]
-fn modules_only_import_what_their_ring_allows() {
+fn pure_logic_does_no_io_and_libraries_stay_in_their_places() {
     let broken: Vec<String> = sources().iter().flat_map(|path| violations(path, &code_of(path))).collect();
     assert!(broken.is_empty(), "\n{}", broken.join("\n"));
 }
@@ -125,28 +115,23 @@ fn forbidden_imports_are_reported_with_file_and_line() {
         violations(Path::new("crates/model/src/a.rs"), planted),
         ["crates/model/src/a.rs:3: must not name `SystemTime`"]
     );
-    let sideways = "use crate::agent::http::Server;\n";
+    let sideways = "use crate::http::Server;\n";
     assert_eq!(
-        violations(Path::new("src/agent/dns/a.rs"), sideways),
-        ["src/agent/dns/a.rs:1: dns must not import its neighbour http"]
+        violations(Path::new("crates/agent/src/dns/a.rs"), sideways),
+        ["crates/agent/src/dns/a.rs:1: dns must not import its neighbour http"]
     );
+    let impure = "use crate::model::Site;\nuse crate::process::Running;\nuse corediscover_resolver::model::Mode;\n\
+                  use corediscover_resolver::status;\n";
     assert_eq!(
-        violations(
-            Path::new("src/resolved/a.rs"),
-            "use crate::registrator::run;\nuse crate::client::Client;\n"
-        ),
+        violations(Path::new("crates/proxy/src/model/a.rs"), impure),
         [
-            "src/resolved/a.rs:1: must not name `crate::registrator`",
-            "src/resolved/a.rs:2: must not name `crate::client`"
+            "crates/proxy/src/model/a.rs:2: pure logic must not import `crate::process`",
+            "crates/proxy/src/model/a.rs:4: pure logic must not import `corediscover_resolver::status`"
         ]
     );
-    let heavy = "use bollard::Docker;\n";
     assert_eq!(
-        violations(Path::new("src/registrator/mod.rs"), heavy),
-        [
-            "src/registrator/mod.rs:1: `bollard` belongs to src/registrator/docker.rs, src/registrator/docker/, \
-          src/agent/checks/docker.rs, src/host/docker_client.rs"
-        ]
+        violations(Path::new("crates/fleet/src/a.rs"), "use clap::Args;\n"),
+        ["crates/fleet/src/a.rs:1: `clap::` belongs to src/cli/"]
     );
 }
 
@@ -172,15 +157,16 @@ fn violations(path: &Path, code: &str) -> Vec<String> {
     for (number, line) in code.lines().enumerate() {
         let line = line.split("//").next().unwrap_or_default();
         let mut say = |what: String| found.push(format!("{name}:{}: {what}", number + 1));
-        for (_, words) in FORBIDDEN.iter().filter(|(prefix, _)| name.starts_with(prefix)) {
-            words
-                .iter()
-                .filter(|word| names(line, word))
-                .for_each(|word| say(format!("must not name `{word}`")));
-        }
-        for word in outer_and_sideways(name) {
-            if names(line, &word) {
+        if let Some((_, own)) = PURE.iter().find(|(directory, _)| name.starts_with(directory)) {
+            for word in IMPURE.iter().filter(|word| names(line, word)) {
                 say(format!("must not name `{word}`"));
+            }
+            let features =
+                ["corediscover_provision::", "corediscover_resolver::"].map(|root| (root, &["model"][..]));
+            for (root, allowed) in features.into_iter().chain(own.map(|own| ("crate::", own))) {
+                for module in modules_below(line, root).filter(|module| !allowed.contains(module)) {
+                    say(format!("pure logic must not import `{root}{module}`"));
+                }
             }
         }
         for (word, places) in PLACES {
@@ -191,7 +177,7 @@ fn violations(path: &Path, code: &str) -> Vec<String> {
         }
         if let Some(part) = part_of(name) {
             for other in AGENT_PARTS.iter().filter(|other| **other != part) {
-                if line.contains(&format!("agent::{other}")) {
+                if line.contains(&format!("crate::{other}")) {
                     say(format!("{part} must not import its neighbour {other}"));
                 }
             }
@@ -208,14 +194,19 @@ fn names(line: &str, word: &str) -> bool {
     })
 }
 
+/// The first segment of each path in `line` that begins with `root`.
+fn modules_below<'a>(line: &'a str, root: &'a str) -> impl Iterator<Item = &'a str> {
+    line.split(root).skip(1).filter_map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next())
+}
+
 fn part_of(name: &str) -> Option<&str> {
-    let part = name.strip_prefix("src/agent/")?.split('/').next()?;
+    let part = name.strip_prefix("crates/agent/src/")?.split('/').next()?;
     AGENT_PARTS.contains(&part).then_some(part)
 }
 
 fn sources() -> Vec<PathBuf> {
     let mut files = Vec::new();
-    for folder in ["src", "crates/histories/src", "crates/model/src"] {
+    for folder in ["src", "crates"] {
         collect(Path::new(folder), &mut files);
     }
     files.sort();

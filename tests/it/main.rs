@@ -43,6 +43,7 @@ mod odd_dns_servers;
 mod prepared_queries;
 mod provision;
 mod proxy;
+mod public_paths;
 mod reboot;
 mod registrator;
 mod reload;
