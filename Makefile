@@ -32,9 +32,8 @@ SEED ?= 0
 MINUTES ?= 10
 BENCH_TOOLS := dnsperf:dnsperf knotd:knot unbound:unbound etcd:etcd-server haproxy:haproxy
 
-# Tests with these words in their names are simulations: random histories, regressions, and injected faults.
-SIMULATIONS := births_ clusters_
-PLANTED     := planted_
+# Tests with this text in their paths are simulations: random histories, regressions, and injected faults.
+SIMULATIONS := simulation::
 
 .PHONY: up build test test-unit test-simulations test-it test-cluster test-upgrade test-matrix last-release dependencies \
   compile-tests compile-unit compile-it node-image simulate simulate-mutants lint fmt release image deb regenerate bench fuzz \
@@ -59,11 +58,11 @@ dependencies: build-tools
 	cargo fetch --locked
 
 test-unit: test-tools
-	$(TEST) --lib -- $(addprefix --skip ,$(SIMULATIONS) $(PLANTED)) $(ARGS)
+	$(TEST) --lib -- --skip $(SIMULATIONS) $(ARGS)
 
 # A few histories of each simulation. `make simulate` runs fifty times as many.
 test-simulations: build-tools
-	$(TEST) --lib -- $(SIMULATIONS) $(PLANTED) $(ARGS)
+	$(TEST) --lib -- $(SIMULATIONS) $(ARGS)
 
 # py-consul's own tests run against our agents. pip compares the source with the hash in the requirements.
 PY_CONSUL := target/py-consul/PKG-INFO
@@ -135,11 +134,11 @@ node-image: test-tools
 
 # The simulations at full length, optimised. crates/histories/src/lib.rs lists their environment variables.
 simulate: build-tools
-	$(TEST) --release --lib -- $(SIMULATIONS) $(PLANTED) $(ARGS)
+	$(TEST) --release --lib -- $(SIMULATIONS) $(ARGS)
 
 # Injects faults into the code, one at a time, and fails if the simulations miss one (crates/histories/src/mutants.rs).
 simulate-mutants: build-tools
-	$(TEST) --release --lib -- $(PLANTED) --nocapture $(ARGS)
+	CDSIM_PERCENT=0 $(TEST) --release --lib -- $(SIMULATIONS) --nocapture $(ARGS)
 
 # Looks for rare faults with fresh seeds, which it prints, and checks the bounds on wall-clock time, so it needs an idle machine.
 # MINUTES is the length of each random search. Every part runs, even after a failure. docs/guarantees.md has the last results.
@@ -154,7 +153,7 @@ soak-simulations: build-tools
 # The crash tests of the log, and the other unit tests.
 soak-storage: test-tools
 	$(SOAK) COREDISCOVER_CRASH_RUNS=$$(($(MINUTES) * 10)) \
-	  $(TEST) --release --lib -- $(addprefix --skip ,$(SIMULATIONS) $(PLANTED)) $(ARGS)
+	  $(TEST) --release --lib -- --skip $(SIMULATIONS) $(ARGS)
 
 soak-processes: test-tools image deb node-image $(PY_CONSUL)
 	$(SOAK) $(PROGRAM_TEST) --test it --test cluster -- --nocapture --test-threads=1 $(ARGS)

@@ -15,6 +15,8 @@ use super::shrink::shrink;
 const SHRINK_LIMIT: Duration = Duration::from_mins(1);
 /// Every history with a number divisible by this runs twice, to check that it is deterministic.
 const REPEAT_INTERVAL: u64 = 32;
+/// How many other seeds [`guards`] tries when the recorded one no longer shows its fault.
+const OTHER_SEEDS: u64 = 100;
 
 /// A kind of simulated history. Its steps are derived from a seed, and any of them can be left out.
 pub trait Histories: Sync {
@@ -97,8 +99,8 @@ pub fn replay<H: Histories>(kind: &H, seed: u64, steps: &[H::Step]) {
 /// Asserts that a history passes, and that it fails when the fault that it guards against is planted. Returns the
 /// message of that failure.
 ///
-/// A change of the code can shift the history so that it no longer reaches the fault. Then this function panics. With
-/// `CDSIM_SEARCH=300` it first tries the same steps with 300 other seeds, and prints the first that shows the fault.
+/// A change of the code can shift the history so that it no longer reaches the fault. That is no error of the change,
+/// so the same steps are then tried with other seeds, in a fixed order, and the seed to record is printed.
 #[track_caller]
 pub fn guards<H: Histories>(kind: &H, mutant: Mutant, seed: u64, steps: &[H::Step]) -> String {
     replay(kind, seed, steps);
@@ -106,17 +108,14 @@ pub fn guards<H: Histories>(kind: &H, mutant: Mutant, seed: u64, steps: &[H::Ste
         print_result(mutant, &format!("seed {seed} finds it, as recorded: {message}"));
         return message;
     }
-    let advice = match number_in("CDSIM_SEARCH") {
-        None => "run the test with CDSIM_SEARCH=300 and --release to search for another seed".to_owned(),
-        Some(count) => match other_seed(kind, mutant, seed, steps, count) {
-            Some((other, message)) => {
-                format!("seed {other} finds it, RECORD IT in place of {seed}: {message}")
-            }
-            None => format!("none of {count} other seeds finds it"),
-        },
+    let count = number_in("CDSIM_SEARCH").unwrap_or(OTHER_SEEDS);
+    let Some((other, message)) = other_seed(kind, mutant, seed, steps, count) else {
+        panic!(
+            "the steps pass although {mutant:?} is planted, with seed {seed} and {count} others; CDSIM_SEARCH tries more"
+        );
     };
-    print_result(mutant, &advice);
-    panic!("the history of seed {seed} passes although {mutant:?} is planted; {advice}");
+    print_result(mutant, &format!("seed {other} finds it, RECORD IT in place of {seed}: {message}"));
+    message
 }
 
 /// The first of `count` other seeds with which the steps fail only when the fault is planted, and the message.

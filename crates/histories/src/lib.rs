@@ -14,7 +14,7 @@
 //! | `CDSIM_MINUTES=10` | Runs fresh seeds for this many minutes, as `make soak` does. |
 //! | `CDSIM_PERCENT=10` | Runs this percentage of the full number of histories. |
 //! | `CDSIM_ALL=1` | Continues after a failure, and lists all failing seeds. |
-//! | `CDSIM_SEARCH=300` | Tries this many other seeds when a seed of [`explore::guards`] no longer shows its fault. |
+//! | `CDSIM_SEARCH=300` | Tries this many other seeds, not 100, when a seed of [`explore::guards`] no longer shows its fault. |
 //! | `CDSIM_LOG=corediscover=debug` | Prints the agents' log messages. |
 
 #![allow(clippy::unwrap_used, reason = "only tests run this code")]
