@@ -1,7 +1,7 @@
 //! Installs units and the binary on machines over SSH: connects to all machines at once and executes what
-//! `model::fleet` decides.
+//! [`model`] decides.
 //!
-//! Keeps no state of its own; everything is read from the machines. Only this module uses the SSH library. The code
+//! Keeps no state of its own; everything is read from the machines. Only this crate uses the SSH library. The code
 //! is blocking, with one thread per machine.
 
 pub mod cluster_key;

@@ -1,5 +1,8 @@
-//! Serves the binary and user-data to booting machines over plain HTTP. Machines verify the binary by the digest in
-//! their user-data, but the user-data itself is not protected. So this server belongs in a trusted network.
+//! Provisioning. [`model`] generates and checks user-data and units.
+//!
+//! The rest of the crate serves the binary and user-data to booting machines over plain HTTP.
+//! Machines verify the binary by the digest in their user-data, but the user-data itself is not protected. So this server
+//! belongs in a trusted network.
 
 mod answer;
 pub mod model;

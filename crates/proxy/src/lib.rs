@@ -1,6 +1,6 @@
 //! A reverse proxy for all services: the real HAProxy, configured and supervised.
 //!
-//! Instances come and go by commands to the running process (`model::proxy`). What needs a new configuration gets a new process,
+//! Instances come and go by commands to the running process ([`model`]). What needs a new configuration gets a new process,
 //! which takes over the sockets of the old one, so that no connection is refused. When something fails, the process that works stays.
 
 mod follow;

@@ -1,6 +1,6 @@
 //! Makes systemd-resolved ask the agent for names of its domain, and undoes that; optionally for containers too.
 //!
-//! `model::resolved` decides on the content; this module handles files, programs and sockets. Only differences are
+//! [`model`] decides on the content; the rest of the crate handles files, programs and sockets. Only differences are
 //! changed, so a repeated run does nothing, and the resolver restarts at most once.
 
 mod changes;

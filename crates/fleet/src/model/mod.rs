@@ -1,5 +1,5 @@
 //! The logic of fleet over SSH, without connections: parses the list of machines, schedules units by `[X-Fleet]`, formats the
-//! tables and checks host keys. `corediscover::fleet` carries it out.
+//! tables and checks host keys. The rest of the crate carries it out.
 
 pub mod certificate;
 pub mod departure;
