@@ -15,7 +15,8 @@ SUDO := $(if $(filter 0,$(shell id -u)),,sudo)
 export PATH := $(PATH):/usr/sbin:/sbin
 
 # Each pair is a program (or an absolute path, which may be a pattern) and the Debian package that has it.
-BUILD_TOOLS := cc:gcc make:make protoc:protobuf-compiler pkg-config:pkg-config /usr/include/openssl/ssl.h:libssl-dev
+BUILD_TOOLS := cc:gcc make:make protoc:protobuf-compiler pkg-config:pkg-config /usr/include/openssl/ssl.h:libssl-dev \
+  /usr/include/zstd.h:libzstd-dev
 TEST_TOOLS  := etcd:etcd-server etcdctl:etcd-client dig:dnsutils busybox:busybox-static systemd-analyze:systemd bash:bash dash:dash ip:iproute2 faketime:faketime mkfs.ext4:e2fsprogs \
   mmdebstrap:mmdebstrap cloud-init:cloud-init ignition-validate:ignition vagrant:vagrant ruby:ruby docker-compose:docker-compose unshare:util-linux sshd:openssh-server ssh-keygen:openssh-client script:bsdutils \
   git:git hostname:hostname curl:curl xz:xz-utils dbus-daemon:dbus-daemon nsenter:util-linux setpriv:util-linux groff:groff-base haproxy:haproxy prometheus:prometheus chromium:chromium \
@@ -52,7 +53,7 @@ test:
 TEST := cargo test --locked --no-fail-fast
 # Runs tests as root, against the released program.
 PROGRAM_TEST := COREDISCOVER_PROGRAM=$(CURDIR)/$(RELEASE) $(TEST) \
-  $(if $(SUDO),--config "target.$(TRIPLE).runner='sudo --preserve-env'")
+  $(if $(SUDO),--config "target.$(TRIPLE).runner='$(CURDIR)/tests/as-root'")
 
 dependencies: build-tools
 	cargo fetch --locked

@@ -9,8 +9,10 @@ const OPENSSL_INIT_NO_LOAD_CONFIG: u64 = 0x80;
 #[expect(unsafe_code, reason = "no safe wrapper has this option")]
 pub(crate) fn init() -> anyhow::Result<()> {
     if cfg!(target_feature = "crt-static") {
+        // Without NO_ATEXIT, OpenSSL would free its state at exit while the thread of a jump host still uses it.
+        let options = OPENSSL_INIT_NO_LOAD_CONFIG | openssl_sys::OPENSSL_INIT_NO_ATEXIT;
         // SAFETY: OpenSSL allows a null pointer for the settings, and repeated calls from any thread.
-        let status = unsafe { openssl_sys::OPENSSL_init_ssl(OPENSSL_INIT_NO_LOAD_CONFIG, std::ptr::null()) };
+        let status = unsafe { openssl_sys::OPENSSL_init_ssl(options, std::ptr::null()) };
         anyhow::ensure!(status == 1, "OpenSSL does not start");
     }
     Ok(())

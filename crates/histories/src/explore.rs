@@ -305,9 +305,13 @@ mod tests {
     #[test]
     fn a_guarding_history_must_pass_without_its_fault_and_fail_with_it() {
         assert!(guards(&Syncing, Mutant::SyncSkipped, 5, &[]).contains("a write is lost"));
-        for (seed, expected) in [(2, "a real bug"), (4, "passes although SyncSkipped is planted")] {
-            let message =
-                std::panic::catch_unwind(|| guards(&Syncing, Mutant::SyncSkipped, seed, &[])).unwrap_err();
+        // Seed 4 does not reach the fault, but seed 6 does.
+        assert!(guards(&Syncing, Mutant::SyncSkipped, 4, &[]).contains("a write is lost"));
+        for (mutant, seed, expected) in [
+            (Mutant::SyncSkipped, 2, "a real bug"),
+            (Mutant::HolderIgnored, 5, "passes although HolderIgnored is planted"),
+        ] {
+            let message = std::panic::catch_unwind(|| guards(&Syncing, mutant, seed, &[])).unwrap_err();
             let text = message.downcast_ref::<String>().unwrap();
             assert!(text.contains(expected), "{text}");
         }

@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn every_file_of_the_page_is_served() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/agent/http/ui/page");
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http/ui/page");
         let found = std::fs::read_dir(folder).unwrap();
         let found: BTreeSet<String> =
             found.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
