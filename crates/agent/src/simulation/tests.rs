@@ -26,7 +26,7 @@ fn clusters_do_not_let_a_killed_leader_lead_on_in_its_term() {
     guards(
         &Clusters,
         Mutant::LeaderResumesTerm,
-        242,
+        8,
         &[&before[..], &slow, &[Step::Wait(23), Step::Wait(3), Step::Kill(2)]].concat(),
     );
 }
@@ -281,7 +281,7 @@ fn clusters_ask_a_client_again_that_left_while_it_became_a_server() {
 /// The seed of the search selects the first survivor and the faults during the recovery.
 #[test]
 fn a_planted_second_recovery_is_found() {
-    let recorded = 0;
+    let recorded = 1;
     let signs = ["survivors founded", "two successors"];
     let found = finds_among(Mutant::RecoveredTwice, recorded, &signs, 0..128, |seed| {
         let case = u8::try_from(seed).unwrap();
@@ -298,7 +298,7 @@ fn clusters_ask_a_client_that_is_back_which_went_down_while_it_left() {
     guards(
         &Clusters,
         Mutant::ReturnNotReported,
-        343_756_822_002,
+        490,
         &[&left[..], &[Step::Wait(37), Step::Leave(2), Step::PowerOff(2)]].concat(),
     );
 }
@@ -397,19 +397,19 @@ fn planted_faults_in_clusters_are_found() {
     let faults: [(Mutant, u64, &[&str]); 11] = [
         (
             Mutant::VoteNotPersisted,
-            0,
+            105,
             &["two leaders in term", "must GE last_leader_log_ids", "applied another entry"],
         ),
-        (Mutant::AcknowledgedEntryDropped, 0, &lost),
-        (Mutant::SyncSkipped, 0, &lost),
-        (Mutant::UncommittedShown, 0, &["shows something else"]),
-        (Mutant::ReadWithoutLease, 0, &["a read shows what was not there"]),
-        (Mutant::ReadsForgetTheUntold, 0, &["a read shows what was not there"]),
-        (Mutant::WatcherNotWoken, 0, &["missed a change"]),
-        (Mutant::RetiredTakenIn, 0, &["which was retired, votes again", "s of quiet: "]),
-        (Mutant::AddedInsteadOfReplaced, 0, &["a server is added without a removal"]),
-        (Mutant::RemovedBeforeReplaced, 0, &["a server is removed without a replacement"]),
-        (Mutant::AddressesNotFollowed, 0, &["s of quiet: ", "no request succeeds though everything works"]),
+        (Mutant::AcknowledgedEntryDropped, 1, &lost),
+        (Mutant::SyncSkipped, 1, &lost),
+        (Mutant::UncommittedShown, 5, &["shows something else"]),
+        (Mutant::ReadWithoutLease, 1, &["a read shows what was not there"]),
+        (Mutant::ReadsForgetTheUntold, 6, &["a read shows what was not there"]),
+        (Mutant::WatcherNotWoken, 1, &["missed a change"]),
+        (Mutant::RetiredTakenIn, 1, &["which was retired, votes again", "s of quiet: "]),
+        (Mutant::AddedInsteadOfReplaced, 1, &["a server is added without a removal"]),
+        (Mutant::RemovedBeforeReplaced, 1, &["a server is removed without a replacement"]),
+        (Mutant::AddressesNotFollowed, 21, &["s of quiet: ", "no request succeeds though everything works"]),
     ];
     let missed: Vec<Mutant> = faults
         .into_iter()

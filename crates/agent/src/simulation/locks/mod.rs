@@ -163,7 +163,7 @@ fn clusters_keep_the_sessions_that_nobody_could_renew() {
 #[test]
 fn planted_faults_of_locks_are_found() {
     // Each number is the seed that found the fault last.
-    let faults = [(Mutant::HolderIgnored, 0), (Mutant::RenewalNotCounted, 0), (Mutant::LockDelaySkipped, 0)];
+    let faults = [(Mutant::HolderIgnored, 0), (Mutant::RenewalNotCounted, 1), (Mutant::LockDelaySkipped, 1)];
     for (fault, recorded) in faults {
         assert!(
             finds(&Locks, fault, recorded, &SIGNS, PLANTED_HISTORIES_MAX),
@@ -176,8 +176,8 @@ fn planted_faults_of_locks_are_found() {
 fn planted_faults_of_leaders_that_were_away_are_found() {
     // Each number is the seed that found the fault last.
     let faults: [(Mutant, u64, OfLeader); 2] = [
-        (Mutant::RenewedWithoutLease, 0, OfLeader(cut_off)),
-        (Mutant::AbsenceCounted, 0, OfLeader(relieved)),
+        (Mutant::RenewedWithoutLease, 2, OfLeader(cut_off)),
+        (Mutant::AbsenceCounted, 4, OfLeader(relieved)),
     ];
     for (fault, recorded, histories) in faults {
         assert!(

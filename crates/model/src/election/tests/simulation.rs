@@ -339,6 +339,6 @@ fn no_disk_gets_into_two_clusters_if_the_store_is_emptied() {
 
 #[test]
 fn the_simulation_finds_a_planted_fault() {
-    let recorded = 0;
+    let recorded = 76;
     assert!(finds(&THROUGH_A_STORE, Mutant::StaleBirthList, recorded, &["two clusters can commit"], 2000));
 }

@@ -16,8 +16,8 @@ const TICK: Duration = Duration::from_millis(500);
 const REPLACE_AFTER: Duration = Duration::from_secs(5);
 /// By how many seconds each server's wall clock is ahead of the previous server's.
 const CLOCK_STEP: u64 = 5000;
-/// Number of random histories.
-const SEEDS: u64 = 40;
+/// Number of random histories. The gate is not optimised, and runs fewer than `make simulate`.
+const SEEDS: u64 = if cfg!(debug_assertions) { 8 } else { 40 };
 
 struct Machine {
     up: bool,
