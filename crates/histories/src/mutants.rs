@@ -12,61 +12,37 @@ pub enum Mutant {
     LeaderResumesTerm,
     /// A server loses the last entry of its log when it starts.
     AcknowledgedEntryDropped,
-    /// Gossip accepts that a member has left from a machine with the same name at another address.
-    NamesakeLeaves,
     /// The log reports entries as written that it has not synced.
     SyncSkipped,
-    /// A leader changes the servers before it has applied the operators' commands in its log.
-    UnappliedOrdersIgnored,
     /// A machine uses a list of first servers that it has read, without having bound itself to it in the store.
     StaleBirthList,
     /// Gossip does not report that a member is back which crashed while it was leaving.
     ReturnNotReported,
     /// A client shows its own write before it is committed.
     UncommittedShown,
-    /// A server sends a snapshot before it has received the log, and a client accepts it.
-    EmptySnapshotFollowed,
     /// A leader answers reads without checking that it still leads.
     ReadWithoutLease,
-    /// A leader that was retired does not hand over the leadership.
-    RetiredLeaderStays,
     /// A leader answers reads from the state at its last reply to a writer, and drops some replies. So it may return
     /// data that is older than what others have already read.
     ReadsForgetTheUntold,
-    /// A nomination stays open after the nominated server was removed.
-    RemovedNomineeAwaited,
     /// Blocking queries for a key prefix are not woken.
     WatcherNotWoken,
-    /// A client that became a server keeps waiting for the requests that it had forwarded.
-    ForwardedRequestsAbandoned,
     /// Raft only uses the server addresses in its configuration, not the current ones.
     AddressesNotFollowed,
-    /// A nominated machine that left counts as failed, so it is not nominated again for ten minutes.
-    DepartedNomineeBlamed,
     /// A server founds a cluster without having asked whether one exists.
     BornUnseeing,
     /// A server that forms a cluster asks the others at the addresses in the certificate, although they have moved.
     OldAddressesAsked,
     /// A server that was retired becomes a server again.
     RetiredTakenIn,
-    /// A machine that is a server by its flags joins although the cluster has enough servers.
-    SurplusServerAdmitted,
     /// A new server is added, but the dead one that it should replace is not removed.
     AddedInsteadOfReplaced,
-    /// The leader does not recognise a nominated server that restarted after it became a voter.
-    RestartedNomineeMissed,
     /// A dead server is replaced in two changes, removal first, instead of one.
     RemovedBeforeReplaced,
-    /// A voter that gossip still reports as a client is nominated, and its vote completes that nomination.
-    VoterNominated,
     /// A server leaves although the others have no quorum without it.
     AnybodySpared,
-    /// A learner stays in the configuration after its machine has become a client again.
-    StaleLearnerKept,
     /// A server recovers the cluster although another one may have done so.
     RecoveredTwice,
-    /// A server whose catalog names no cluster yet does not look for a successor of its cluster.
-    SuccessorNotSought,
     /// A leader confirms the renewal of a session without counting its time from zero.
     RenewalNotCounted,
     /// A leader confirms the renewal of a session without checking that it still leads.

@@ -121,10 +121,6 @@ pub(super) async fn stream(
 /// back to an older state.
 fn shows_all(state: &ServerState) -> bool {
     let shown = state.replica.load();
-    #[cfg(test)]
-    if histories::mutants::is(histories::mutants::Mutant::EmptySnapshotFollowed) {
-        return shown.index() >= state.feed.floor();
-    }
     shown.cluster().is_some() && shown.index() >= state.feed.floor()
 }
 

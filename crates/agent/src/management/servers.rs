@@ -189,10 +189,6 @@ impl Stewardship {
 
     /// Whether the whole log is applied within [`APPLIED_WAIT`]. It may hold an order that this server has not seen yet.
     async fn has_applied_all(&self) -> bool {
-        #[cfg(test)]
-        if histories::mutants::is(histories::mutants::Mutant::UnappliedOrdersIgnored) {
-            return true;
-        }
         let applied = async {
             let last = self.context.server.last_log_index().await?;
             self.context.replica.wait_applied(last).await;

@@ -191,12 +191,6 @@ impl Inner {
     ) -> Result<Bytes, RpcError> {
         let mut servers = self.server.subscribe();
         let stop = self.spawner.stop_token();
-        #[cfg(test)]
-        let stop = if histories::mutants::is(histories::mutants::Mutant::ForwardedRequestsAbandoned) {
-            tokio_util::sync::CancellationToken::new()
-        } else {
-            stop
-        };
         let mut last = RpcError::Unreachable("no server is known".to_owned());
         loop {
             let server = servers.borrow_and_update().clone();

@@ -136,9 +136,6 @@ async fn try_follow(inner: &Inner, address: SocketAddr) -> anyhow::Result<()> {
                     // A server of an earlier version may send a snapshot while it is still receiving the log. That
                     // would remove all names here.
                     let has_some = inner.replica.load().index() > 0;
-                    #[cfg(test)]
-                    let has_some = has_some
-                        && !histories::mutants::is(histories::mutants::Mutant::EmptySnapshotFollowed);
                     ensure!(
                         !has_some || catalog.cluster().is_some(),
                         "the server has nothing of its cluster yet"

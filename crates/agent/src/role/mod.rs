@@ -405,10 +405,6 @@ impl Roles {
         let group = client.group.clone();
         self.machine.spawner.start_short("former client", async move {
             tokio::time::sleep(CLIENT_GRACE).await;
-            #[cfg(test)]
-            if histories::mutants::is(histories::mutants::Mutant::ForwardedRequestsAbandoned) {
-                tokio::time::sleep(Duration::from_secs(7)).await;
-            }
             group.end().await;
         });
         Ok(Some(running))

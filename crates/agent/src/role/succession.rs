@@ -76,12 +76,6 @@ impl Roles {
             // An agent that has just joined a successor still has the old cluster's catalog. An agent that lost
             // contact right after the founding has no cluster in its catalog, only in its birth certificate.
             let bound = identity.cluster().or_else(|| self.cluster()).or_else(|| self.machine.told.clone());
-            #[cfg(test)]
-            let bound = if histories::mutants::is(histories::mutants::Mutant::SuccessorNotSought) {
-                self.cluster()
-            } else {
-                bound
-            };
             let Some(own) = bound else { continue };
             let catalog = self.machine.replica.load();
             let (epoch, predecessors) = match catalog.cluster() {

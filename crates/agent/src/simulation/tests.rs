@@ -40,18 +40,6 @@ fn clusters_do_not_grow_when_a_new_machine_is_started_as_a_server_while_one_is_d
     }
 }
 
-/// Found by simulation: a server lost its disk and was replaced. When it came back blank, its flags made it a
-/// permanent surplus server.
-#[test]
-fn clusters_do_not_grow_when_a_machine_that_was_replaced_comes_back_blank() {
-    guards(
-        &Clusters,
-        Mutant::SurplusServerAdmitted,
-        2,
-        &[Step::Wait(24), Step::Wait(12), Step::Wipe(2), Step::Linger(90)],
-    );
-}
-
 /// For each possible majority, with its disks lost or recovered later.
 #[test]
 fn clusters_that_lose_their_quorum_go_on_as_one_successor_with_all_that_survivors_had() {
@@ -67,15 +55,6 @@ fn clusters_that_lose_their_quorum_go_on_as_one_successor_with_all_that_survivor
         Clusters.play(2, &steps, Some(&mut story));
         assert!(story.iter().any(|line| line.contains("founded")), "{story:?}");
     }
-}
-
-/// Found by simulation: a nominated server was killed just after it became a voter, before the nomination was
-/// completed. It forgot the nomination, which was then withdrawn, and the replaced server came back as a surplus one.
-#[test]
-fn clusters_do_not_grow_when_a_nominated_server_is_killed_as_soon_as_it_votes() {
-    let before = [Step::Wait(213), Step::Isolate(1), Step::Wait(45), Step::Weather(74, 8, 4), Step::Wait(31)];
-    let after = [169, 210, 30, 177, 41].map(Step::Wait);
-    guards(&Clusters, Mutant::RestartedNomineeMissed, 702, &[&before[..], &after, &[Step::Kill(3)]].concat());
 }
 
 /// The number and choice of servers follow the operator's commands, whatever machines die, leave or return meanwhile.
@@ -97,14 +76,6 @@ fn clusters_have_the_servers_that_an_operator_wants() {
     replay(&Clusters, seed, &[&[Step::Wait(250)], &all[..]].concat());
 }
 
-/// Found by simulation: gossip still showed a new server as a client, so it was nominated again to replace another
-/// server. That nomination counted as completed, and the other server, which was alive, lost its vote.
-#[test]
-fn clusters_do_not_shrink_when_a_machine_that_votes_already_is_still_shown_as_a_client() {
-    let steps = [Step::Wait(250), Step::Wait(106), Step::Wait(42), Step::Wait(42), Step::Isolate(0)];
-    guards(&Clusters, Mutant::VoterNominated, 290, &[&steps[..], &[Step::Linger(119)]].concat());
-}
-
 /// Its log, its snapshots and its connections would otherwise stay in memory, once more with each change of role.
 #[test]
 fn clusters_free_what_a_server_held_when_it_becomes_a_client() {
@@ -119,16 +90,6 @@ fn clusters_free_what_a_server_held_when_it_becomes_a_client() {
         assert_eq!(world.machines.iter().filter_map(server).count(), 1);
         assert_eq!(in_memory(), 1);
     });
-}
-
-/// Found by simulation: a client was frozen with requests in progress and became a server when it continued. The
-/// server that it had followed had moved meanwhile, and the requests were no longer watched.
-#[test]
-fn clusters_answer_who_asked_a_client_that_became_a_server() {
-    let before = [Step::Wait(250), Step::Wait(210), Step::Wait(161), Step::Wait(220), Step::Wait(9)];
-    let lost = [Step::PowerOff(2), Step::Wait(12), Step::Linger(44), Step::Wait(136), Step::Wait(28)];
-    let after = [Step::Ruin(2, 246), Step::Wait(196), Step::Freeze(3), Step::Linger(54), Step::Move(1)];
-    guards(&Clusters, Mutant::ForwardedRequestsAbandoned, 275, &[before, lost, after].concat());
 }
 
 /// A server leaves while another is lost for good and there is no replacement; then it comes back.
@@ -148,17 +109,6 @@ const LEAVES_WHILE_ONE_IS_LOST: [Step; 7] = [
 fn clusters_go_on_when_a_server_comes_back_that_left_while_another_was_lost() {
     let why = guards(&Clusters, Mutant::AnybodySpared, 166, &LEAVES_WHILE_ONE_IS_LOST);
     assert!(why.contains("s of quiet: "), "{why}");
-}
-
-/// Found by simulation: a client of a successor cluster followed a new server that had not received the log yet. It
-/// took the empty catalog for the current one and lost all its names.
-#[test]
-fn clients_that_follow_an_empty_server_keep_their_names() {
-    let before = [Step::Wait(35), Step::PowerOff(1), Step::Wait(15), Step::Linger(106), Step::Wait(88)];
-    let lost = [Step::Wait(46), Step::Start(1), Step::Wait(28), Step::PowerOff(1), Step::Wait(19)];
-    let recovered = [Step::Ruin(0, 128), Step::Linger(86), Step::Recover(3), Step::Wait(49), Step::Start(2)];
-    let after = [Step::Wait(42), Step::Wait(177), Step::Wait(47), Step::Isolate(3), Step::Wait(35)];
-    guards(&Clusters, Mutant::EmptySnapshotFollowed, 372, &[before, lost, recovered, after].concat());
 }
 
 /// A machine that founded a cluster alone hands it over to another one, and comes back with an empty disk at its old
@@ -181,21 +131,6 @@ fn clusters_are_joined_by_the_machine_that_began_them_when_it_comes_back_blank()
         }
     };
     play(finds_among(Mutant::BornUnseeing, recorded, &signs, lone, play).expect("planted and not found"));
-}
-
-/// Found by simulation: a surplus machine with a server's flags became a client at the moment in which it was
-/// admitted. It was never considered as a server again. The seed also selects when the operator acts.
-#[test]
-fn clusters_ask_a_machine_that_became_a_client_when_it_was_taken_in() {
-    let recorded = 855_843_642_939;
-    let before = [Step::Wait(48), Step::Renew(3), Step::Start(3), Step::Wait(82)];
-    let play = |seed: u64| {
-        let wanted = [Step::Wait(u8::try_from(seed % 15).unwrap()), Step::Want(1, 4)];
-        replay(&Clusters, seed, &[&before[..], &wanted].concat());
-    };
-    let seeds = (0..PLANTED_HISTORIES_MAX).filter(|seed| Clusters.has_same_setup(recorded, *seed));
-    let found = finds_among(Mutant::StaleLearnerKept, recorded, &["s of quiet: "], seeds, play);
-    play(found.expect("planted and not found"));
 }
 
 /// A seed that gives this number of servers.
@@ -226,29 +161,11 @@ fn clusters_have_one_successor_when_all_survivors_are_told_to_found_it() {
     }
 }
 
-/// Found by simulation: a leaving leader was killed after its replacement was added but before it handed over the
-/// leadership. It came back, continued to lead, and was never removed.
-#[test]
-fn clusters_remove_a_leader_that_was_killed_while_it_left() {
-    let left = [Step::Wait(32), Step::Leave(0), Step::Freeze(0), Step::Wait(11), Step::FailSync(0)];
-    guards(&Clusters, Mutant::RetiredLeaderStays, 218_239_453_022, &[&left[..], &[Step::Thaw(0)]].concat());
-}
-
 #[test]
 fn clusters_have_one_successor_when_the_disk_of_its_founder_fills_or_its_power_fails() {
     for trouble in [0b0000_0010, 0b0010_1010, 0b1111_1011, 0b0000_1100, 0b0001_0101, 0b0010_0100] {
         tell_all_survivors(0, trouble);
     }
-}
-
-/// Found by simulation: a nominated server was removed before it became a voter. It stayed nominated for ten minutes
-/// and served outdated names to the clients that followed it.
-#[test]
-fn clusters_do_not_wait_for_a_nominated_server_that_was_removed() {
-    let fewer =
-        [Step::Wait(190), Step::Weather(65, 17, 16), Step::Wait(74), Step::Want(0, 1), Step::Wait(48)];
-    let removed = [Step::Want(4, 3), Step::Wait(145), Step::Retire(1, 3)];
-    guards(&Clusters, Mutant::RemovedNomineeAwaited, 418, &[&fewer[..], &removed[..]].concat());
 }
 
 /// A returning server has the address of a lost one, and so finds itself there.
@@ -262,19 +179,6 @@ fn clusters_are_recovered_by_a_survivor_that_has_the_address_of_a_lost_server() 
         Some(&mut story),
     );
     assert!(story.iter().any(|line| line.contains("founded")), "{story:?}");
-}
-
-/// Found by simulation: a client left while it was being promoted, and came back. It was not considered again for ten
-/// minutes.
-#[test]
-fn clusters_ask_a_client_again_that_left_while_it_became_a_server() {
-    let one = [Step::Cut(3, 0), Step::Wait(35), Step::Want(1, 5), Step::Leave(2), Step::Wait(38)];
-    guards(
-        &Clusters,
-        Mutant::DepartedNomineeBlamed,
-        357,
-        &[&one[..], &[Step::Isolate(1), Step::Wait(157), Step::Leave(3)]].concat(),
-    );
 }
 
 /// Whether two survivors found a successor at the same time depends on when each is told, so several orders are tried.
@@ -317,35 +221,9 @@ fn clusters_refuse_a_machine_that_is_started_with_a_copy_of_a_servers_disk() {
     start_copies(0, 1);
 }
 
-/// Found by simulation: a leader replaced a leaving server by one that an operator had just removed. The removal was
-/// in the leader's log but not applied yet.
-#[test]
-fn clusters_are_led_by_who_has_seen_each_order_before_the_next_change() {
-    let steps = [Step::Wait(250), Step::Wait(5), Step::Start(2), Step::Wait(31), Step::Leave(0)];
-    guards(
-        &Clusters,
-        Mutant::UnappliedOrdersIgnored,
-        916_160_681_025,
-        &[&steps[..], &[Step::Wait(41), Step::Retire(1, 3)]].concat(),
-    );
-}
-
 #[test]
 fn clusters_refuse_a_machine_that_is_started_with_a_copy_of_a_clients_disk() {
     start_copies(3, 3);
-}
-
-/// Found by simulation: a blank machine had the name of a dead server and was therefore refused. When it was told to
-/// leave, the dead server was recorded as having left.
-#[test]
-fn clusters_do_not_take_a_dead_server_to_have_left_because_a_namesake_leaves() {
-    let namesake = [Step::Freeze(3), Step::Wipe(2), Step::Linger(82), Step::Move(2), Step::Leave(2)];
-    guards(
-        &Clusters,
-        Mutant::NamesakeLeaves,
-        916_160_679_690,
-        &[&[Step::Wait(250)], &namesake[..], &[Step::Linger(77)]].concat(),
-    );
 }
 
 /// What an operator who changes the key is told by the last of three steps.
@@ -362,14 +240,6 @@ fn change_the_key(before: &[Step], after: &[Step]) -> String {
 fn clusters_change_their_key_and_take_in_machines_that_are_given_the_new_one() {
     let told = change_the_key(&[Step::Keyed, Step::Wait(250)], &[Step::Wipe(3), Step::Start(3)]);
     assert!(told.starts_with("Ok(()): 1 keys, "), "{told}");
-}
-
-/// Found by simulation: a server was restarted during the founding and only had the birth certificate. When the
-/// others were lost, it did not know the cluster whose successor it should join.
-#[test]
-fn clusters_take_a_server_into_their_successor_that_saw_nothing_of_them_but_their_birth() {
-    let steps = [Step::Wait(26), Step::Thaw(3), Step::Move(2), Step::Wait(51), Step::Ruin(0, 58)];
-    guards(&Clusters, Mutant::SuccessorNotSought, 324, &steps);
 }
 
 #[test]

@@ -263,12 +263,6 @@ impl Swim {
             return;
         }
         let Some(known) = self.members.get(name) else { return };
-        #[cfg(any(test, feature = "testing"))]
-        let at = if histories::mutants::is(histories::mutants::Mutant::NamesakeLeaves) {
-            known.address
-        } else {
-            at
-        };
         if at != known.address || incarnation < known.incarnation {
             return;
         }

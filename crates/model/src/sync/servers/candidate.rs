@@ -111,10 +111,7 @@ fn judge(now: Duration, facts: &Facts<'_>, member: &Member, proof: Proof) -> Res
         return Err("it keeps nothing on disk, or was told not to become one".to_owned());
     }
     // Gossip may still report a machine as a client shortly after it became a server.
-    let is_server = facts.configured.iter().any(|server| server.incarnation == incarnation);
-    #[cfg(any(test, feature = "testing"))]
-    let is_server = is_server && !histories::mutants::is(histories::mutants::Mutant::VoterNominated);
-    if is_server {
+    if facts.configured.iter().any(|server| server.incarnation == incarnation) {
         return Err("it is a server already".to_owned());
     }
     let row = facts.catalog.node(&member.name).ok_or("the catalog does not have it yet")?;

@@ -77,8 +77,6 @@ pub(super) fn next_change(
     }
     // The leader left, and came back before it was removed: no other rule would ever remove it.
     let retired = configured.iter().find(|known| known.leader && table.retired.contains(&known.id));
-    #[cfg(any(test, feature = "testing"))]
-    let retired = retired.filter(|_| !mutants::is(Mutant::RetiredLeaderStays));
     let heir = |known: &ConfiguredServer| known.voter && known.caught_up && is_up(known, members);
     if let Some(leader) = retired
         && can_spare(leader.id, configured, members)
@@ -93,9 +91,6 @@ pub(super) fn next_change(
         !known.voter
             && living.is_some_and(|member| ServerMember::of(member).is_none_or(|one| one.id != known.id))
     };
-    #[cfg(any(test, feature = "testing"))]
-    let lives_otherwise =
-        |known: &&ConfiguredServer| lives_otherwise(known) && !mutants::is(Mutant::StaleLearnerKept);
     if let Some(known) = configured.iter().find(lives_otherwise) {
         return Some(ServerChange::Remove(known.id));
     }
@@ -143,10 +138,6 @@ pub(super) fn has_place(
     members: &[Member],
     table: &ServerTable,
 ) -> bool {
-    #[cfg(any(test, feature = "testing"))]
-    if mutants::is(Mutant::SurplusServerAdmitted) {
-        return true;
-    }
     let voters = || configured.iter().filter(|known| known.voter);
     // A machine that lost its disk takes its own previous place.
     if server.nomination.is_some() || voters().any(|known| known.name == server.name) {

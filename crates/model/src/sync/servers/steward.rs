@@ -172,8 +172,6 @@ impl Steward {
                 Purpose::Replace { why: Departure::Leaving, .. } | Purpose::Grow => false,
                 Purpose::Replace { id, .. } => view.voters().any(|voter| voter.id == *id && !voter.leader),
             };
-            #[cfg(any(test, feature = "testing"))]
-            let stays = stays && !histories::mutants::is(histories::mutants::Mutant::VoterNominated);
             if !called && stays {
                 let why = "it is a server already".to_owned();
                 let outcome = Settlement::Withdrawn { why };
@@ -221,16 +219,11 @@ impl Steward {
             member.name == nomination.node
                 && member.tags.get(TAG_NODE_ID) == Some(nomination.incarnation.as_str())
         });
-        let removed = nominee.is_some_and(|nominee| view.catalog.servers().retired.contains(&nominee.id));
-        #[cfg(any(test, feature = "testing"))]
-        let removed = removed && !histories::mutants::is(histories::mutants::Mutant::RemovedNomineeAwaited);
-        if removed {
+        if nominee.is_some_and(|nominee| view.catalog.servers().retired.contains(&nominee.id)) {
             return Some(("it was removed before it voted".to_owned(), false));
         }
         let gone = match member.map(|member| member.status) {
             Some(MemberStatus::Alive) => false,
-            #[cfg(any(test, feature = "testing"))]
-            Some(_) if histories::mutants::is(histories::mutants::Mutant::DepartedNomineeBlamed) => true,
             // A machine that left may come back and succeed, so it is not to blame.
             Some(MemberStatus::Leaving | MemberStatus::Left) => {
                 return Some(("it left".to_owned(), false));
@@ -368,10 +361,6 @@ impl<'a> View<'a> {
     fn nominee(&self, nomination: &Nomination) -> Option<ServerMember> {
         let ours = |server: &ServerMember| server.incarnation == nomination.incarnation;
         let votes = |server: &ServerMember| self.voters().any(|voter| voter.id == server.id);
-        #[cfg(any(test, feature = "testing"))]
-        let votes = |server: &ServerMember| {
-            votes(server) && !histories::mutants::is(histories::mutants::Mutant::RestartedNomineeMissed)
-        };
         let servers = || self.members.iter().filter_map(ServerMember::of).filter(ours);
         servers()
             .find(|server| server.nomination == Some(nomination.serial))
