@@ -46,7 +46,8 @@ up: build
 build: build-tools
 	cargo build --locked
 
-# Runs test-unit, test-simulations, test-it and test-cluster. Each also runs alone, with a filter: make test-it ARGS=dns
+# Runs test-unit, test-simulations, test-it and test-cluster. Each also runs alone.
+# All but test-simulations take a filter: make test-it ARGS=dns
 test:
 	@tests/run
 

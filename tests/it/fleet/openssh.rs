@@ -118,6 +118,11 @@ fn hosts_of_the_ssh_configuration_are_reached_also_through_others() {
     let big = "head -c 20000000 /dev/zero | tr '\\0' x";
     let (code, stdout, stderr) = user.fleet(&["--machines", "inner", "ssh", "inner", big]);
     assert_eq!((code, stdout.len()), (0, 20_000_000), "{stderr}");
+    // The jump host's thread still uses OpenSSL while the program exits. That is a race, so one run proves little.
+    for _ in 0..10 {
+        let (code, _, stderr) = run("inner");
+        assert_eq!(code, 0, "{stderr}");
+    }
 }
 
 #[test]
