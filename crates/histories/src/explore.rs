@@ -309,7 +309,7 @@ mod tests {
         assert!(guards(&Syncing, Mutant::SyncSkipped, 4, &[]).contains("a write is lost"));
         for (mutant, seed, expected) in [
             (Mutant::SyncSkipped, 2, "a real bug"),
-            (Mutant::HolderIgnored, 5, "passes although HolderIgnored is planted"),
+            (Mutant::HolderIgnored, 5, "the steps pass although HolderIgnored is planted"),
         ] {
             let message = std::panic::catch_unwind(|| guards(&Syncing, mutant, seed, &[])).unwrap_err();
             let text = message.downcast_ref::<String>().unwrap();
