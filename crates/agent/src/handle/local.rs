@@ -52,6 +52,11 @@ pub trait Local: Send + Sync {
     /// Registered checks by id, without the built-in `serfHealth`.
     fn checks(&self) -> BTreeMap<String, Arc<Check>>;
 
+    /// Whether a change of these services and checks still has to be written to the catalog.
+    fn is_sync_pending(&self) -> bool {
+        false
+    }
+
     /// Registers or replaces a service with its checks. Returns when it is on disk; the catalog follows shortly
     /// after.
     async fn register_service(&self, registration: ServiceRegistration) -> Result<(), LocalError>;

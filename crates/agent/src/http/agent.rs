@@ -23,6 +23,7 @@ use super::read::{fits, list};
 use super::request::Request;
 use super::response::Answer;
 use crate::handle::{JoinReport, MEETS_IN_ETCD, Topic};
+use crate::telemetry::BLOCKING_QUERIES;
 
 /// How often a service is looked at for which a client waits. Without a leader, the catalog does not tell of its changes.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -93,6 +94,7 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, Http
             rows::service(&mut out, &service, &identity.datacenter, Some(&hash));
             return Ok(Answer::json(out).content_hash(&hash));
         }
+        let _waiting = BLOCKING_QUERIES.enter();
         // A changed registration soon changes this node in the catalog.
         drop(tokio::time::timeout_at(deadline.min(now + LOOK_INTERVAL), watch.changed()).await);
     }
@@ -245,6 +247,7 @@ pub(super) async fn history(api: &Api, request: &Request) -> Result<Answer, Http
         let index = visible.last().map_or(0, |last| last.index) + 1;
         // An agent that was restarted counts anew, so every other index is answered.
         let waits = options.index == index;
+        let _waiting = waits.then(|| BLOCKING_QUERIES.enter());
         if !waits || !matches!(tokio::time::timeout_at(deadline, recent.changed()).await, Ok(Ok(()))) {
             return Ok(Answer::value(&visible)?.index(index));
         }

@@ -12,6 +12,7 @@ use super::Api;
 use super::error::HttpError;
 use super::request::Request;
 use super::response::Answer;
+use crate::telemetry::BLOCKING_QUERIES;
 
 /// The version of the format, which has never changed.
 const VERSION: u8 = 1;
@@ -110,6 +111,7 @@ pub(super) async fn list(api: &Api, request: &Request) -> Result<Answer, HttpErr
         let latest = events.iter().rfind(|event| is_wanted(event));
         let index = latest.map_or(1, |event| event.id.index());
         let waits = options.index > 0 && options.index == index;
+        let _waiting = waits.then(|| BLOCKING_QUERIES.enter());
         if !waits || !matches!(tokio::time::timeout_at(deadline, recent.changed()).await, Ok(Ok(()))) {
             return Ok(Answer::value(&wanted)?.index(index));
         }

@@ -418,6 +418,11 @@ impl Local for LocalState {
         self.shared.state.lock().owned.checks.clone()
     }
 
+    fn is_sync_pending(&self) -> bool {
+        let state = self.shared.state.lock();
+        state.is_syncing || !state.dirty.is_empty()
+    }
+
     async fn register_service(&self, registration: ServiceRegistration) -> Result<(), LocalError> {
         self.carry_through(move |shared| shared.register_service(registration)).await
     }

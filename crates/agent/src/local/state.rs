@@ -102,6 +102,8 @@ pub(super) struct State {
     discards_output: bool,
     pub(super) orders: ProbeOrders,
     pub(super) dirty: Dirty,
+    /// Changes were taken out of `dirty`, and are being written to the catalog.
+    pub(super) is_syncing: bool,
     /// The states of checks differ from those on disk.
     pub(super) unsaved: bool,
     generations: u64,
@@ -110,6 +112,12 @@ pub(super) struct State {
 impl State {
     pub(super) fn new(node: &str, discards_output: bool) -> Self {
         Self { node: node.to_owned(), discards_output, ..Self::default() }
+    }
+
+    /// Takes the changes that the next round of a sync has to write.
+    pub(super) fn take_dirty(&mut self) -> Dirty {
+        self.is_syncing = !self.dirty.is_empty();
+        std::mem::take(&mut self.dirty)
     }
 
     pub(super) fn service_source(&self, service_id: &str) -> Option<Source> {

@@ -103,7 +103,7 @@ impl Sync {
             self.consensus.barrier(ReadMode::Default).await?;
         }
         for _ in 0..ROUNDS_MAX {
-            let dirty = std::mem::take(&mut self.shared.state.lock().dirty);
+            let dirty = self.shared.state.lock().take_dirty();
             if dirty.is_empty() {
                 return Ok(());
             }

@@ -229,10 +229,12 @@ async fn without_a_leader_registrations_are_synchronised_later() {
     agent.local.register_service(service("web-1", vec![])).await.unwrap();
     tokio::time::sleep(Duration::from_mins(1)).await;
     assert!(agent.machine.services().is_empty());
+    assert!(agent.local.is_sync_pending());
     agent.machine.lose_leader(false);
     // The longest pause between two attempts is 15 s.
     tokio::time::sleep(Duration::from_secs(16)).await;
     assert_eq!(agent.machine.services(), ["web-1"]);
+    assert!(!agent.local.is_sync_pending());
     agent.stop().await;
 }
 

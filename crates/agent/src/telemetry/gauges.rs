@@ -61,6 +61,8 @@ pub(super) async fn gauges(agent: &AgentHandle) -> Vec<Gauge> {
     }
     add_states(&mut all, agent);
     all.add("rpc.queries_blocking", "Blocking queries that wait at this agent.", BLOCKING_QUERIES.now());
+    let help = "1 while a change of this agent's services or checks has not reached the catalog.";
+    all.add("agent.sync_pending", help, agent.local.is_sync_pending().into());
     let memory = process::memory();
     all.add("runtime.alloc_bytes", "Memory that the program has allocated and uses.", memory.allocated);
     all.add("runtime.sys_bytes", "Memory of the process, with its program text.", memory.resident);
