@@ -354,7 +354,6 @@ pub(super) const ON_PURPOSE: &[Difference] = &[
 ];
 
 const WHO_IS_FIRST: &str = "the agent may write its node before the leader adds the check";
-const TOGETHER: &str = "what an agent gets within a moment may be one entry of the log";
 
 /// Differences that are there only sometimes.
 pub(super) const BY_CHANCE: &[Difference] = &[
@@ -364,7 +363,6 @@ pub(super) const BY_CHANCE: &[Difference] = &[
     ("agent-service", 7, "body[1].Node.CreateIndex: {{index:1}} was", WHO_IS_FIRST),
     ("agent-service", 8, "body.Node.CreateIndex: {{index:1}} was", WHO_IS_FIRST),
     ("agent-service", 9, "body.Node.CreateIndex: {{index:1}} was", WHO_IS_FIRST),
-    ("check-ttl", 11, "body[1].CreateIndex: {{index:2}} is the same as {{index:3}}", TOGETHER),
     ("anti-entropy", 2, "body[0].ID: expected", REPAIRED),
     ("anti-entropy", 2, "body: expected 1 elements, got 0", REPAIRED),
     ("anti-entropy", 6, "body: expected 0 elements, got 1", REPAIRED),
@@ -383,8 +381,5 @@ pub(super) const BY_CHANCE: &[Difference] = &[
     ("catalog-index", 13, "body[3].ModifyIndex: {{index:1}} was", WHO_IS_FIRST),
     ("query-near", 26, "body[3].CreateIndex: {{index:1}} was", WHO_IS_FIRST),
     ("query-near", 26, "body[3].ModifyIndex: {{index:1}} was", WHO_IS_FIRST),
-    ("session-checks", 3, "body[0].CreateIndex: {{index:2}} is the same as {{index:3}}", TOGETHER),
-    ("session-checks", 3, "body[0].ModifyIndex: {{index:2}} is the same as {{index:3}}", TOGETHER),
-    ("session-checks", 17, "body[0].CreateIndex: {{index:2}} is the same as {{index:3}}", TOGETHER),
     ("snapshot", 7, "body: {{bytes:2}} is the same as {{bytes:1}}", "both may be of the same millisecond"),
 ];

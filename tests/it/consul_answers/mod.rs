@@ -2,21 +2,18 @@
 
 mod differences;
 mod placeholders;
+mod progress;
 mod scenario;
 
 use std::path::Path;
-use std::time::Duration;
 
 use self::differences::{ANY_STEP, BY_CHANCE, Difference, ON_PURPOSE};
 use self::placeholders::Seen;
+use self::progress::{MANAGEMENT, until_synced};
 use self::scenario::Scenario;
 use crate::support::loopback;
 use crate::support::machine::{Machine, exchange, formed};
 use crate::support::{PATIENCE, eventually, target};
-
-/// Between two registrations: otherwise both may be one entry of the log, and what was recorded has two indexes. There is
-/// nothing to wait for instead: an agent does not report the end of a sync, and many of these requests write nothing.
-const SYNC_PAUSE: Duration = Duration::from_millis(250);
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/consul-answers");
 
@@ -67,8 +64,8 @@ fn play_one(file: &Path) -> Vec<String> {
     let (mut seen, mut wrong) = (Seen::default(), Vec::new());
     for (position, step) in scenario.steps.iter().enumerate() {
         let number = position + 1;
-        if step.registers() && position > 0 && scenario.steps[position - 1].registers() {
-            std::thread::sleep(SYNC_PAUSE);
+        if position > 0 && scenario.steps[position - 1].registers() {
+            until_synced(machine.socket(8500));
         }
         let mut played = step.play(machine.socket(8500), &mut seen);
         played.differences.retain(|difference| {
@@ -89,10 +86,9 @@ fn play_one(file: &Path) -> Vec<String> {
     wrong
 }
 
-/// Waits until the leader has written what every cluster with ACLs has, and its own node. Most of the recorded agents have this
-/// management token; of the other one only the tokens matter.
+/// Waits until the leader has written what every cluster with ACLs has, and its own node. One recorded agent has no management
+/// token, and only its tokens matter.
 fn has_tokens(machine: &Machine) {
-    const MANAGEMENT: &str = "99999999-9999-4999-8999-999999999999";
     let asked = |path: &str, token: &str| {
         let headers = format!("X-Consul-Token: {token}\r\n");
         let (status, _, body) = exchange(machine.socket(8500), "GET", path, &headers, b"", PATIENCE)?;

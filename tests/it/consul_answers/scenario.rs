@@ -11,8 +11,9 @@ use serde_json::Value;
 
 use super::differences;
 use super::placeholders::{Seen, at};
+use super::progress::has_blocked_query;
 use crate::support::machine::exchange;
-use crate::support::{PATIENCE, soak};
+use crate::support::{PATIENCE, eventually, soak};
 
 /// The header fields that are compared. One of them that was not recorded must be absent.
 const HEADERS: [&str; 16] = [
@@ -35,9 +36,6 @@ const HEADERS: [&str; 16] = [
 ];
 /// Timeout of a request, longer than any recorded blocking query.
 const ANSWER_WAIT: Duration = Duration::from_secs(90);
-/// When the steps in `meanwhile` begin. An agent does not show that a query has begun to block. A query that arrives after
-/// those steps gets the same response, so a slow machine can only make the test miss a fault.
-const MEANWHILE_AFTER: Duration = Duration::from_secs(1);
 /// Replaces the `wait` of a query that must not time out. It is longer than [`ANSWER_WAIT`], so any response proves that.
 const LONG_WAIT: &str = "wait=600s";
 /// How long a blocking query waits when it does not say.
@@ -228,18 +226,23 @@ impl Step {
         let headers: String =
             headers.map(|(name, value)| format!("{name}: {}\r\n", seen.fill(value))).collect();
         let begin = Instant::now();
-        let (got, mut differences) = std::thread::scope(|scope| {
+        let (got, was_blocked, mut differences) = std::thread::scope(|scope| {
             let asking = scope.spawn(|| Got::ask(begin, address, method, &path, &headers, &body));
-            if !self.meanwhile.is_empty() {
-                std::thread::sleep(MEANWHILE_AFTER);
-            }
+            let was_blocked = !self.meanwhile.is_empty()
+                && eventually(PATIENCE, "the query blocks or returns", || {
+                    if asking.is_finished() {
+                        Some(false)
+                    } else {
+                        has_blocked_query(address).then_some(true)
+                    }
+                });
             let mut differences = Vec::new();
             for step in &self.meanwhile {
                 differences.extend(at("meanwhile", step.play(address, seen).differences));
             }
-            (asking.join().unwrap(), differences)
+            (asking.join().unwrap(), was_blocked, differences)
         });
-        differences.extend(self.compare(&path, &got, seen));
+        differences.extend(self.compare(&path, &got, was_blocked, seen));
         let sent = cut(&String::from_utf8_lossy(&body));
         let received = cut(&String::from_utf8_lossy(&got.body));
         let story = format!(
@@ -249,7 +252,7 @@ impl Step {
         Played { differences, story }
     }
 
-    fn compare(&self, path: &str, got: &Got, seen: &mut Seen) -> Vec<String> {
+    fn compare(&self, path: &str, got: &Got, was_blocked: bool, seen: &mut Seen) -> Vec<String> {
         let wanted = &self.answer;
         // The real one dropped the connection, so any error is right.
         if wanted.status == 0 && (got.status == 0 || got.status >= 400) {
@@ -260,7 +263,7 @@ impl Step {
             return vec![format!("status: expected {}, got {}", wanted.status, got.status)];
         }
         let mut all = Vec::new();
-        let took = self.how_long(path, got.took);
+        let took = Self::how_long(path, got.took, was_blocked);
         if wanted.took.as_ref().is_some_and(|wanted| wanted != took) {
             all.push(format!("took: expected {:?}, got {took:?}: {:?}", wanted.took, got.took));
         }
@@ -296,12 +299,12 @@ impl Step {
     }
 
     /// Whether a blocking query came back at once, was woken by what happened meanwhile, or waited its time out.
-    fn how_long(&self, path: &str, took: Duration) -> &'static str {
+    fn how_long(path: &str, took: Duration, was_blocked: bool) -> &'static str {
         let seconds = |part: &str| part.strip_prefix("wait=")?.strip_suffix('s')?.parse().ok();
         let wait = Duration::from_secs(path.split(['?', '&']).find_map(seconds).unwrap_or(WAIT_DEFAULT));
         if took >= wait {
             "waited"
-        } else if !self.meanwhile.is_empty() && took >= MEANWHILE_AFTER {
+        } else if was_blocked {
             "woken"
         } else {
             "at once"

@@ -768,7 +768,9 @@ async fn workers_end_when_the_process_stops() {
     let tasks = server.tasks.take().unwrap();
     tokio::time::timeout(DEADLINE, tasks.spawner().end()).await.unwrap();
     tasks.run_until(std::future::ready(())).await.unwrap();
-    assert!(bind(&addresses, server.address.port()).is_ok(), "the sockets are free again");
+    // A process that another test is starting holds copies of all sockets until its exec.
+    let is_free = || bind(&addresses, server.address.port()).is_ok();
+    crate::testing::poll(DEADLINE, "the sockets are free again", is_free).await;
 }
 
 #[tokio::test]
