@@ -228,7 +228,8 @@ define need
 	[ -z "$$missing" ] && exit 0; \
 	if command -v apt-get >/dev/null && $(SUDO) true; then \
 	  echo "installing$$missing"; \
-	  $(SUDO) apt-get update -qq && $(SUDO) env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq $(2) $$missing; \
+	  $(SUDO) apt-get update -qq && $(SUDO) env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq $(2) $$missing || \
+	  { echo 'hint: these are the packages of Debian 12 and 13; on another system, install the programs yourself' >&2; exit 1; }; \
 	else echo "error: these packages are missing:$$missing" >&2; echo "hint: as root on Debian, run apt-get install$(if $(2), $(2))$$missing" >&2; exit 1; fi
 endef
 
