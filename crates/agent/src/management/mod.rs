@@ -3,5 +3,7 @@
 pub(crate) mod acl_tasks;
 pub(crate) mod cluster_report;
 pub(crate) mod servers;
+#[cfg(test)]
+mod servers_tests;
 pub(crate) mod sessions;
 pub(crate) mod storage_check;

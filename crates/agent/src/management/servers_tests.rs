@@ -1,0 +1,73 @@
+//! The stewardship of a single server, with a replica that the test lets fall behind the log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use corediscover_host::disk::HostDisk;
+use corediscover_host::platform::HostPlatform;
+use corediscover_host::tasks::Tasks;
+use corediscover_model::catalog::{Command, ServersCommand};
+use corediscover_model::election::Incarnation;
+use corediscover_model::membership::MemberList;
+use corediscover_model::names::ClusterId;
+use corediscover_model::sync::servers::{Mode, Policy};
+use tokio::sync::watch;
+
+use super::servers::{Context, Stewardship};
+use super::sessions::SessionClock;
+use crate::consensus::{Peer, Server, Settings};
+use crate::handle::{Consensus as _, Order, OrderError, OrderReply, Replica, Steward};
+use crate::rpc::{Identity, Router};
+use crate::testing::poll;
+
+const PATIENCE: Duration = Duration::from_mins(1);
+
+async fn single_server(tasks: &Tasks, replica: &Arc<Replica>) -> Server {
+    let incarnation = Incarnation::from_random(1);
+    let address = "127.0.0.1:8300".parse().unwrap();
+    let peer = Peer { name: "m1".to_owned(), address, incarnation: incarnation.to_string() };
+    let identity = Identity::new(incarnation.node_id(), peer.name.clone(), None);
+    let settings = Settings {
+        disk: Arc::new(HostDisk),
+        platform: Arc::new(HostPlatform),
+        data: None,
+        peer: peer.clone(),
+    };
+    let router = Arc::new(Router::default());
+    let server = Server::open(settings, identity, replica.clone(), &router, tasks.spawner()).await.unwrap();
+    let members = BTreeMap::from([(incarnation.node_id(), peer)]);
+    server.initialize(&ClusterId::from_random(2), members).await.unwrap();
+    poll(PATIENCE, "the cluster is formed", || replica.load().cluster().is_some()).await;
+    server
+}
+
+#[tokio::test]
+async fn an_order_about_servers_is_refused_until_the_whole_log_is_applied() {
+    let (tasks, current) = (Tasks::default(), Arc::new(Replica::default()));
+    let server = single_server(&tasks, &current).await;
+    let lagging = Arc::new(Replica::default());
+    lagging.replace(current.snapshot());
+    let stewardship = Stewardship::new(Context {
+        server: server.clone(),
+        replica: lagging.clone(),
+        members: watch::channel(MemberList::default()).1,
+        policy: Policy { mode: Mode::Auto, replace_after: PATIENCE },
+        begun: None,
+        platform: Arc::new(HostPlatform),
+        sessions: SessionClock::new(server.clone(), lagging.clone(), Arc::new(HostPlatform)),
+    });
+    server.propose(Command::Servers(ServersCommand::Want { servers: 3 })).await.unwrap();
+
+    let refused = Steward::carry_out(&*stewardship, Order::Want(5)).await;
+    assert!(
+        matches!(&refused, Err(OrderError::Refused(why)) if why.contains("has not applied")),
+        "{refused:?}"
+    );
+    assert_eq!(current.load().servers().wanted, Some(3));
+
+    lagging.replace(current.snapshot());
+    assert_eq!(Steward::carry_out(&*stewardship, Order::Want(5)).await, Ok(OrderReply::Done));
+    assert_eq!(current.load().servers().wanted, Some(5));
+    tasks.run_until(async {}).await.unwrap();
+}
