@@ -14,7 +14,7 @@ POSTGRES := /usr/lib/postgresql/*/bin/postgres
 SUDO := $(if $(filter 0,$(shell id -u)),,sudo)
 export PATH := $(PATH):/usr/sbin:/sbin
 
-# Each pair is a program (or an absolute path, which may be a pattern) and the Debian package that has it.
+# Each pair is a command (or an absolute path, which may be a glob) and the Debian package that provides it.
 BUILD_TOOLS := cc:gcc make:make protoc:protobuf-compiler pkg-config:pkg-config /usr/include/openssl/ssl.h:libssl-dev \
   /usr/include/zstd.h:libzstd-dev
 TEST_TOOLS  := etcd:etcd-server etcdctl:etcd-client dig:dnsutils busybox:busybox-static systemd-analyze:systemd bash:bash dash:dash ip:iproute2 faketime:faketime mkfs.ext4:e2fsprogs \
@@ -24,7 +24,7 @@ TEST_TOOLS  := etcd:etcd-server etcdctl:etcd-client dig:dnsutils busybox:busybox
   $(PYTHON)/pytest_asyncio:python3-pytest-asyncio $(PYTHON)/pytest_rerunfailures*:python3-pytest-rerunfailures \
   $(PYTHON)/requests:python3-requests $(PYTHON)/aiohttp:python3-aiohttp $(PYTHON)/packaging:python3-packaging
 FUZZ_TOOLS  := c++:g++
-# All of them, or `make fuzz TARGET=dns_message`.
+# All fuzz targets, unless one is selected with `make fuzz TARGET=dns_message`.
 FUZZ_TARGETS = $(or $(TARGET),$(basename $(notdir $(wildcard fuzz/targets/*.rs))))
 SECONDS ?= 60
 JOBS ?= $(shell nproc)
@@ -33,12 +33,12 @@ SEED ?= 0
 MINUTES ?= 10
 BENCH_TOOLS := dnsperf:dnsperf knotd:knot unbound:unbound etcd:etcd-server haproxy:haproxy
 
-# Tests with this text in their paths are simulations: random histories, regressions, and injected faults.
+# Simulation tests are selected by module path. They include random runs, regression seeds and injected faults.
 SIMULATIONS := simulation::
 
 .PHONY: up build test test-unit test-simulations test-it test-cluster test-upgrade test-matrix last-release dependencies \
-  compile-tests compile-unit compile-it node-image simulate simulate-mutants lint fmt release image deb regenerate bench fuzz \
-  fuzz-build build-tools test-tools test-clients bench-tools fuzz-tools soak soak-simulations soak-storage soak-processes soak-fuzz
+  compile-tests compile-unit compile-it node-image simulate simulate-mutants lint fmt release image deb regenerate screenshot bench \
+  fuzz fuzz-build build-tools test-tools test-clients bench-tools fuzz-tools soak soak-simulations soak-storage soak-processes soak-fuzz
 
 up: build
 	@target/debug/corediscover up $(ARGS)
@@ -52,7 +52,7 @@ test:
 	@tests/run
 
 TEST := cargo test --locked --no-fail-fast
-# Runs tests as root, against the released program.
+# Runs tests as root, against the static release binary.
 PROGRAM_TEST := COREDISCOVER_PROGRAM=$(CURDIR)/$(RELEASE) $(TEST) \
   $(if $(SUDO),--config "target.$(TRIPLE).runner='$(CURDIR)/tests/as-root'")
 
@@ -62,11 +62,11 @@ dependencies: build-tools
 test-unit: test-tools
 	$(TEST) --lib -- --skip $(SIMULATIONS) $(ARGS)
 
-# A few histories of each simulation. `make simulate` runs fifty times as many.
+# Runs each simulation with a few seeds. `make simulate` runs fifty times as many.
 test-simulations: build-tools
 	$(TEST) --lib -- $(SIMULATIONS) $(ARGS)
 
-# py-consul's own tests run against our agents. pip compares the source with the hash in the requirements.
+# py-consul's own tests run against our agents. pip verifies the download against the hash in requirements.txt.
 PY_CONSUL := target/py-consul/PKG-INFO
 $(PY_CONSUL): tests/fixtures/py-consul/requirements.txt | test-tools
 	rm -rf $(@D)
@@ -74,32 +74,32 @@ $(PY_CONSUL): tests/fixtures/py-consul/requirements.txt | test-tools
 	tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1
 	touch $@
 
-# Clients of Consul that Debian does not have, or builds without their part for Consul.
+# Consul clients that Debian does not package, or builds without Consul support.
 CLIENTS := prometheus=2.34.0 traefik=3.7.1
 CLIENTS_INSTALLED := target/clients/$(subst $() ,+,$(subst =,-,$(CLIENTS)))
 test-clients: $(CLIENTS_INSTALLED)
 $(CLIENTS_INSTALLED):
-	@command -v micromamba >/dev/null || { echo 'error: micromamba is missing, which installs $(CLIENTS)' >&2; \
-	  echo 'hint: it is a single program; "Micromamba Installation" in the manual of Mamba tells how to get it' >&2; exit 1; }
+	@command -v micromamba >/dev/null || { echo 'error: micromamba is needed to install $(CLIENTS), but it was not found' >&2; \
+	  echo 'hint: see "Micromamba Installation" in the Mamba documentation' >&2; exit 1; }
 	rm -rf $(@D)
 	micromamba create --quiet --yes --prefix $(CURDIR)/$(@D) --override-channels --channel conda-forge $(CLIENTS)
 	touch $@
 
-# The released program against real etcd, Docker and DNS clients. These tests mostly wait, so more of them run than there are cores.
+# Tests the release binary with real etcd, Docker and DNS clients. The tests mostly wait, so there are more threads than cores.
 test-it: test-tools image $(PY_CONSUL)
 	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(ARGS)
 
-# Clusters of three machines, each with systemd, Docker and etcd. ARGS=--nocapture prints how long each step took.
+# Tests clusters of machines that run in containers, each with systemd, Docker and etcd. ARGS=--nocapture prints how long each step took.
 test-cluster: test-tools deb node-image
 	RUST_TEST_THREADS=4 $(PROGRAM_TEST) --test cluster -- $(ARGS)
 
-# What the gate leaves out: clients from conda-forge, and the upgrade from release 0.1.
+# Runs the tests that CI leaves out: clients from conda-forge, and the upgrade from release 0.1.
 test-matrix: test-tools test-clients release
 	$(PROGRAM_TEST) --test it -- --ignored $(ARGS)
 	@$(MAKE) --no-print-directory test-upgrade LAST_RELEASE=74851b6
 
-# From an earlier release to this one and back, machine by machine. OLD is its binary, packed by xz or not; without it, the
-# commit LAST_RELEASE is built from git. That is release 0.2; release 0.1 is LAST_RELEASE=74851b6.
+# Tests a rolling upgrade from an earlier release, and the downgrade. OLD is that release's binary, optionally compressed with xz.
+# Without OLD, the commit LAST_RELEASE is built from git. The default is release 0.2; for 0.1, set LAST_RELEASE=74851b6.
 LAST_RELEASE := 13085a5
 OLD_PROGRAM  := target/released/$(LAST_RELEASE)/corediscover
 test-upgrade: test-tools release $(if $(OLD),,$(OLD_PROGRAM))
@@ -111,7 +111,7 @@ test-upgrade: test-tools release $(if $(OLD),,$(OLD_PROGRAM))
 last-release:
 	@echo $(LAST_RELEASE)
 
-# The source goes into a temporary directory: below this one, Cargo would take it for a part of our workspace.
+# The source is unpacked outside the repository, because Cargo would otherwise treat it as part of this workspace.
 $(OLD_PROGRAM): | build-tools
 	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && \
 	  git archive --output="$$source/source.tar" $(LAST_RELEASE) && cd "$$source" && tar -xf source.tar && \
@@ -131,10 +131,10 @@ compile-it: build-tools
 
 node-image: test-tools
 	$(SUDO) tests/cluster/node/build $(NODE_IMAGE)
-	@# Debian 13 has another glibc than the one that is linked into the binary.
+	@# Debian 13 checks that the binary runs on a system with a different glibc version.
 	$(SUDO) tests/cluster/node/build $(NODE_IMAGE)-trixie trixie
 
-# The simulations at full length, optimised. crates/histories/src/lib.rs lists their environment variables.
+# Runs the simulations at full length in an optimised build. crates/histories/src/lib.rs lists their environment variables.
 simulate: build-tools
 	$(TEST) --release --lib -- $(SIMULATIONS) $(ARGS)
 
@@ -142,7 +142,7 @@ simulate: build-tools
 simulate-mutants: build-tools
 	CDSIM_PERCENT=0 $(TEST) --release --lib -- $(SIMULATIONS) --nocapture $(ARGS)
 
-# Looks for rare faults with fresh seeds, which it prints, and checks the bounds on wall-clock time, so it needs an idle machine.
+# Searches for rare bugs with random seeds, which it prints. It also checks wall-clock limits, so it needs an idle machine.
 # MINUTES is the length of each random search. Every part runs, even after a failure. docs/guarantees.md has the last results.
 soak: test-tools fuzz-tools
 	@$(MAKE) --no-print-directory --keep-going soak-simulations simulate-mutants soak-storage soak-processes soak-fuzz
@@ -152,7 +152,7 @@ SOAK = COREDISCOVER_SOAK_MINUTES=$(MINUTES) PROPTEST_RNG_SEED=$(shell od -An -N4
 soak-simulations: build-tools
 	CDSIM_MINUTES=$(MINUTES) $(TEST) --release --lib -- $(SIMULATIONS) --test-threads=8
 
-# The crash tests of the log, and the other unit tests.
+# Runs the crash tests of the Raft log, and the other unit tests.
 soak-storage: test-tools
 	$(SOAK) COREDISCOVER_CRASH_RUNS=$$(($(MINUTES) * 10)) \
 	  $(TEST) --release --lib -- --skip $(SIMULATIONS) $(ARGS)
@@ -169,14 +169,14 @@ lint: build-tools
 fmt:
 	cargo fmt --check
 
-# glibc and OpenSSL are linked in, so that the program needs no library where it runs.
+# glibc and OpenSSL are linked in, so that the binary has no run-time dependencies.
 STATIC_BUILD := OPENSSL_STATIC=1 RUSTFLAGS='-C target-feature=+crt-static' \
   cargo build --locked --profile $(PROFILE) --target $(TRIPLE) --package corediscover
 BUILT := $(or $(CARGO_TARGET_DIR),target)/$(TRIPLE)/$(PROFILE)
 
 release: build-tools
 	$(STATIC_BUILD)
-	@# An unchanged program stays in place, because tests may be starting it.
+	@# An unchanged binary is not replaced, because running tests may be executing it.
 	cmp --silent $(BUILT)/corediscover $(RELEASE) || install -D $(BUILT)/corediscover $(RELEASE)
 
 image: release
@@ -191,22 +191,27 @@ image: release
 	cp units/image/Dockerfile target/image/
 	$(SUDO) docker build --quiet --tag $(IMAGE) target/image
 
-# A Debian package of the released binary: target/debian/corediscover_VERSION_ARCHITECTURE.deb.
+# Builds a Debian package of the release binary: target/debian/corediscover_VERSION_ARCHITECTURE.deb.
 deb: release
 	units/debian/build $(RELEASE) target/debian
 
-# Rewrites units/, cloud-config/, vagrant/ and the transcripts; review the difference before committing it.
+# Rewrites units/, cloud-config/, vagrant/ and the transcripts in tests/scenarios. Review the diff before you commit it.
 regenerate: build-tools
 	UPDATE_EXPECT=1 cargo test --locked --lib
-	UPDATE_EXPECT=1 cargo test --locked --test it provision
+	UPDATE_EXPECT=1 cargo test --locked --test it -- provision registrator::scenarios
 
-# Prints the table of docs/benchmarks.md about ten minutes after the build; ARGS='--seconds 1 dns kv' measures less.
+# Rewrites docs/web-ui.png, the picture in the README.
+screenshot: build
+	$(call need,chromium:chromium curl:curl fc-list:fontconfig /usr/share/fonts/truetype/dejavu:fonts-dejavu-core)
+	docs/screenshot target/debug/corediscover docs/web-ui.png
+
+# Prints the table for docs/benchmarks.md, which takes about ten minutes. ARGS='--seconds 1 dns kv' runs a shorter subset.
 bench: bench-tools release
 	$(STATIC_BUILD) --features bench --bin corediscover-bench
 	cmp --silent $(BUILT)/corediscover-bench $(RELEASE)-bench || install $(BUILT)/corediscover-bench $(RELEASE)-bench
 	$(RELEASE)-bench $(ARGS)
 
-# Runs each target for SECONDS with libFuzzer, JOBS of them at once, from its seeds and what was found before. With an empty
+# Runs each target for SECONDS with libFuzzer, JOBS at a time, starting from its seeds and earlier findings. With an empty
 # corpus, the same SEED gives the same inputs. No target reaches unsafe code, so no sanitizer and no nightly toolchain is needed.
 fuzz: fuzz-build
 	@$(MAKE) --no-print-directory --keep-going --output-sync --jobs=$(JOBS) $(addprefix fuzz-,$(FUZZ_TARGETS))
@@ -220,9 +225,9 @@ fuzz-%:
 	echo "fuzzing $* for $(SECONDS) s with SEED=$$seed"; \
 	cd fuzz && target/$(TRIPLE)/release/$* -artifact_prefix=artifacts/$*/ corpus/$* seeds/$* found/$* \
 	  -seed=$$seed -max_total_time=$(SECONDS) -max_len=4096 -timeout=10 -rss_limit_mb=2048 -print_final_stats=1 -verbosity=0 || \
-	  { echo "hint: reduce the input with \`cargo fuzz tmin\`, keep it in fuzz/found/$*, and correct what it shows" >&2; exit 1; }
+	  { echo "hint: reduce the input with \`cargo fuzz tmin\`, keep it in fuzz/found/$*, and fix the bug" >&2; exit 1; }
 
-# Installs the missing packages, or names them if it cannot. The second argument has options for apt-get.
+# Installs missing packages, or lists them if it cannot. The second argument is passed to apt-get as options.
 define need
 	@missing=; for pair in $(1); do case $$pair in /*) ls -d $${pair%%:*};; *) command -v $${pair%%:*};; esac >/dev/null 2>&1 || missing="$$missing $${pair##*:}"; done; \
 	[ -z "$$missing" ] && exit 0; \
@@ -237,12 +242,12 @@ build-tools:
 	$(call need,$(BUILD_TOOLS))
 	@command -v cargo >/dev/null || { echo 'error: cargo is missing' >&2; echo 'hint: install Rust from https://rustup.rs' >&2; exit 1; }
 
-# Debian's PostgreSQL would make a database of its own when it is installed, and serve it.
+# Without this file, installing Debian's PostgreSQL package creates a database cluster and starts it.
 NO_DATABASE := /etc/postgresql-common/createcluster.d/corediscover.conf
 test-tools: build-tools
 	@ls $(POSTGRES) >/dev/null 2>&1 || echo 'create_main_cluster = off' | $(SUDO) install -D -m 644 /dev/stdin $(NO_DATABASE)
 	$(call need,docker:docker.io)
-	@# What the others recommend includes daemons that no test needs: libvirt, Avahi, an exporter of metrics.
+	@# These packages recommend daemons that no test needs: libvirt, Avahi and a Prometheus exporter.
 	$(call need,$(TEST_TOOLS),--no-install-recommends)
 	@[ ! -e $(NO_DATABASE) ] || $(SUDO) rm $(NO_DATABASE)
 

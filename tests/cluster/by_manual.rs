@@ -10,7 +10,7 @@ use crate::ignition::apply;
 use crate::machines::{Machine, Network, PATIENCE};
 use crate::over_ssh::vagrants_key;
 use crate::released::binary;
-use crate::story::{give_image, until_agreed, until_resolved, until_resolver_is};
+use crate::story::{give_image, import_busybox, until_agreed, until_resolved, until_resolver_is};
 use crate::wait::{eventually, tell_failures_at_once};
 
 /// The page with the commands.
@@ -24,7 +24,10 @@ pub(crate) fn commands(section: &str) -> Vec<String> {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE)).unwrap();
     let heading = format!("### {section}\n");
     let (_, text) = page.split_once(&heading).unwrap_or_else(|| panic!("{PAGE} has no {heading:?}"));
-    let text = text.split("\n## ").next().unwrap().split("\n### ").next().unwrap();
+    shell_blocks(text.split("\n## ").next().unwrap().split("\n### ").next().unwrap())
+}
+
+fn shell_blocks(text: &str) -> Vec<String> {
     let blocks = text.split("```sh\n").skip(1).map(|block| block.split("```").next().unwrap().to_owned());
     blocks.collect()
 }
@@ -116,7 +119,10 @@ fn the_manuals_commands_make_a_cluster_of_blank_machines() {
     by_cloud_init();
     let site = by_ignition();
     // The etcd that runs on the desk has no part in this.
-    by_ssh(&site.with_new_machines());
+    let site = site.with_new_machines();
+    by_ssh(&site);
+    // These examples use the same addresses, so they cannot run in parallel with the others.
+    by_getting_started(&site.with_new_machines());
 }
 
 fn by_cloud_init() {
@@ -146,7 +152,8 @@ fn by_ignition() -> Site {
     site
 }
 
-fn by_ssh(site: &Site) {
+/// Boots the machines and waits until they accept SSH connections.
+fn boot_plain_machines(site: &Site) {
     for machine in &site.machines {
         machine.power_on();
     }
@@ -156,6 +163,28 @@ fn by_ssh(site: &Site) {
             machine.answer(&["systemctl", "is-active", "ssh.service"])
         });
     }
+}
+
+fn by_ssh(site: &Site) {
+    boot_plain_machines(site);
     types(&site.desk, &way("Plain machines with SSH"));
     site.is_a_cluster();
+}
+
+/// Runs all commands of docs/getting-started.md in one shell, as a reader would.
+fn by_getting_started(site: &Site) {
+    boot_plain_machines(site);
+    // The previous machines had the same addresses and other host keys.
+    site.desk.run(&["rm", "/root/.ssh/known_hosts"]);
+    for machine in &site.machines {
+        import_busybox(machine, "busybox", &[]);
+    }
+    let page = include_str!("../../docs/getting-started.md");
+    let output = types(&site.desk, &shell_blocks(page).concat());
+    let lines = |start: &str| output.lines().filter(|line| line.starts_with(start)).count();
+    assert_eq!(lines("Hello from the API"), 3, "one direct request and two through the proxy: {output}");
+    assert_eq!(lines("served by "), 2, "{output}");
+    for machine in &site.machines {
+        assert_eq!(machine.answer(&["systemctl", "cat", "corediscover-agent.service"]), None, "{output}");
+    }
 }

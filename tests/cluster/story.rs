@@ -27,17 +27,22 @@ pub(crate) fn until_resolver_is(machine: &Machine, wanted: &str) {
 pub(crate) fn give_image(machine: &Machine, name: &str, port: u16) {
     // This unit restarts dockerd while no container is running.
     until_resolver_is(machine, "active");
+    let command = format!(r#"CMD ["/bin/httpd","-f","-p","{port}"]"#);
+    import_busybox(machine, name, &[&format!("EXPOSE {port}"), &command]);
+}
+
+/// Creates an image from the host's busybox. `changes` are Dockerfile instructions.
+pub(crate) fn import_busybox(machine: &Machine, name: &str, changes: &[&str]) {
     let root = tempfile::tempdir().unwrap();
     let programs = root.path().join("bin");
     fs::create_dir(&programs).unwrap();
     fs::copy("/bin/busybox", programs.join("busybox"))
         .expect("the Debian package busybox-static is installed");
-    for program in ["sh", "httpd", "nslookup", "ping", "sleep"] {
+    for program in ["sh", "httpd", "nslookup", "ping", "sleep", "mkdir", "wget", "hostname"] {
         symlink("busybox", programs.join(program)).unwrap();
     }
     let tar = Command::new("tar").arg("-C").arg(root.path()).args(["-c", "."]).output().unwrap();
-    let command = format!(r#"CMD ["/bin/httpd","-f","-p","{port}"]"#);
-    machine.image(name, &tar.stdout, &[&format!("EXPOSE {port}"), &command]);
+    machine.image(name, &tar.stdout, changes);
 }
 
 /// The addresses of a name according to the machine's own resolver.

@@ -255,6 +255,30 @@ fn links_between_documents_lead_to_files() {
     assert!(broken.is_empty(), "{broken:#?}");
 }
 
+/// The anchors that GitHub generates for the headings of a page.
+fn anchors(page: &str) -> BTreeSet<String> {
+    let headings = page.lines().filter(|line| line.starts_with('#'));
+    let titles = headings.map(|heading| heading.trim_start_matches('#').trim().to_lowercase());
+    let is_kept = |character: &char| character.is_alphanumeric() || "-_".contains(*character);
+    titles.map(|title| title.replace(' ', "-").chars().filter(is_kept).collect()).collect()
+}
+
+#[test]
+fn links_to_sections_match_a_heading() {
+    let mut broken = Vec::new();
+    for (path, text) in documents() {
+        let links = text.split("](").skip(1).filter_map(|rest| rest.split([')', ' ']).next());
+        for link in links.filter(|link| !link.contains("://")) {
+            let Some((file, anchor)) = link.split_once('#') else { continue };
+            let target = if file.is_empty() { path.clone() } else { path.with_file_name(file) };
+            if !anchors(&std::fs::read_to_string(target).unwrap_or_default()).contains(anchor) {
+                broken.push(format!("{}: {link}", path.display()));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+}
+
 #[test]
 fn every_test_that_the_guarantees_name_exists() {
     let page = std::fs::read_to_string(root().join("docs/guarantees.md")).unwrap();

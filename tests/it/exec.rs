@@ -45,7 +45,7 @@ fn the_manuals_commands_for_all_machines_run() {
     let machine = Machine::agent("db1", &[&["-dev"][..], &ALLOWS].concat()).started();
     formed(&[&machine], 1);
     assert!(machine.put("/v1/agent/service/register", r#"{"Name": "web"}"#));
-    let [kernels, disks, script] = lines("Commands on all machines");
+    let [kernels, disks, script] = lines("Remote commands");
     let run = |line: &str, input: &str| {
         let line = line.replace("exec ", &format!("exec {WAIT} "));
         let mut shell = machine.shell(&line);

@@ -1,41 +1,57 @@
-//! docs/operate.md: tests type each of its command lines. They take them from the page, so that no line there is untried.
+//! Reads the shell examples of the operator's manual, so that tests run them exactly as the pages show them.
 
 use std::path::Path;
 
 use crate::docs::{shell_lines, sources};
 
-/// The text of the page.
-pub(crate) fn page() -> String {
-    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operate.md")).unwrap()
+/// The pages in `docs/` whose examples must all be run by a test.
+const PAGES: [&str; 10] = [
+    "automation",
+    "backup",
+    "configuration",
+    "fleet",
+    "machines",
+    "monitoring",
+    "operate",
+    "reboots",
+    "troubleshooting",
+    "upgrading",
+];
+
+/// The content of `docs/NAME.md`.
+pub(crate) fn page(name: &str) -> String {
+    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("docs/{name}.md"))).unwrap()
 }
 
-/// The command lines of a section, without comments. A test names each of them, so it fails when there are more.
+/// The command lines in the section with this heading, without comments. The caller binds each line to a name, so its
+/// test fails when the section gains a line.
 #[track_caller]
 pub(crate) fn lines<const COUNT: usize>(section: &str) -> [String; COUNT] {
-    let page = page();
-    let (_, text) = page.split_once(&format!("\n## {section}\n")).expect("docs/operate.md has the section");
-    let lines = typed(text.split("\n## ").next().unwrap());
-    lines
-        .try_into()
-        .unwrap_or_else(|lines| panic!("{section}: {COUNT} lines are tried, not all of {lines:?}"))
+    let (pages, heading) = (PAGES.map(page), format!("\n## {section}\n"));
+    let found: Vec<&str> = pages.iter().filter_map(|page| Some(page.split_once(&heading)?.1)).collect();
+    let [text] = found[..] else { panic!("{} pages have the section {section:?}", found.len()) };
+    let lines = command_lines(text.split("\n## ").next().unwrap());
+    lines.try_into().unwrap_or_else(|lines| panic!("{section}: expected {COUNT} lines, found {lines:?}"))
 }
 
-fn typed(text: &str) -> Vec<String> {
+fn command_lines(text: &str) -> Vec<String> {
     shell_lines(text).into_iter().filter(|line| !line.is_empty()).collect()
 }
 
 #[test]
-fn every_command_line_of_the_operators_manual_is_typed_by_a_test() {
-    let (page, sources) = (page(), sources());
-    let mut sections = page.split("\n## ");
-    assert_eq!(typed(sections.next().unwrap()), [""; 0], "lines before the first section");
+fn every_example_in_the_operators_manual_is_run_by_a_test() {
+    let sources = sources();
     let mut count = 0;
-    for section in sections {
-        let (name, text) = section.split_once('\n').unwrap();
-        if !typed(text).is_empty() {
-            assert!(sources.contains(&format!("lines({name:?});")), "no test types the lines of {name:?}");
-            count += 1;
+    for page in PAGES.map(page) {
+        let mut sections = page.split("\n## ");
+        assert_eq!(command_lines(sections.next().unwrap()), [""; 0], "commands before the first section");
+        for section in sections {
+            let (name, text) = section.split_once('\n').unwrap();
+            if !command_lines(text).is_empty() {
+                assert!(sources.contains(&format!("lines({name:?});")), "no test runs the commands of {name:?}");
+                count += 1;
+            }
         }
     }
-    assert!(count > 5, "{count} sections have command lines");
+    assert!(count > 5, "only {count} sections have commands");
 }

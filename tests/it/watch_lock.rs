@@ -285,7 +285,7 @@ fn the_manuals_commands_run_under_their_locks() {
     let machine = machine(&[]);
     program(&machine, "backup.sh", "#!/bin/sh\necho backup >> runs\n");
     program(&machine, "convert.sh", "#!/bin/sh\necho convert >> runs\n");
-    let [backup, patient, convert] = manual::lines("Commands under a lock");
+    let [backup, patient, convert] = manual::lines("Locks");
     for line in [backup, patient, convert] {
         let (code, _, errors) = machine.types(&line);
         assert_eq!(code, 0, "{line}: {errors}");
@@ -296,7 +296,7 @@ fn the_manuals_commands_run_under_their_locks() {
 #[test]
 fn the_manuals_watches_tell_changes_to_a_command_and_to_a_url() {
     let machine = machine(&[]);
-    let [now, follow, hook] = manual::lines("Commands on changes");
+    let [now, follow, hook] = manual::lines("Watches");
     assert!(machine.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 8001}"#));
     eventually(PATIENCE, "the service is shown", || {
         let (code, text, _) = machine.types(&now);

@@ -35,7 +35,7 @@ fn an_operators_day_goes_as_the_manual_says() {
 }
 
 fn begins(site: &Site) {
-    let [up, overview, examine, status, members, doctor, servers] = lines("Day one");
+    let [up, overview, examine, status, members, doctor, servers] = lines("Checking a cluster");
     let (table, _) = typed(site, &up);
     assert_eq!(table.matches("  alive   server  ").count(), 3, "{table}");
     let (screen, _) = typed(site, &overview);

@@ -159,7 +159,7 @@ fn prometheus_follows_services_and_reads_the_agents_metrics() {
         (found["result"][0]["value"][1] == "1").then_some(())
     });
 
-    let manual = page();
+    let manual = page("monitoring");
     let (_, table) = manual.split_once("The five graphs that matter:\n\n").unwrap();
     let rows = table.lines().take_while(|line| line.starts_with('|')).skip(2);
     let graphs: Vec<&str> = rows.map(|row| row.split('`').nth(1).unwrap()).collect();

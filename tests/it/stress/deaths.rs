@@ -95,11 +95,11 @@ impl Cluster {
     }
 }
 
-/// Time from `began` until the last of the others stops returning the dead machine.
-fn out_of_dns(cluster: &Cluster, dead: usize, began: Instant) -> Duration {
-    let gone = cluster.machines[dead].address;
+/// The time from `began` until no running machine returns any of the `dead` machines in DNS.
+fn out_of_dns(cluster: &Cluster, dead: &[usize], began: Instant) -> Duration {
+    let gone: &BTreeSet<Ipv4Addr> = &dead.iter().map(|number| cluster.machines[*number].address).collect();
     std::thread::scope(|scope| {
-        let others = (0..cluster.machines.len()).filter(|number| *number != dead);
+        let others = (0..cluster.machines.len()).filter(|number| !dead.contains(number));
         let watchers: Vec<_> = others
             .map(|number| {
                 let (network, server) = (&cluster.network, cluster.machines[number].socket(8600));
@@ -109,7 +109,7 @@ fn out_of_dns(cluster: &Cluster, dead: usize, began: Instant) -> Duration {
                     eventually(PATIENCE, "the dead machine is out of DNS", || {
                         let found = resolver.addresses(SERVICE)?;
                         assert!(!found.is_empty(), "DNS always has the living ones");
-                        (!found.contains(&gone)).then(|| began.elapsed())
+                        found.is_disjoint(gone).then(|| began.elapsed())
                     })
                 })
             })
@@ -133,12 +133,36 @@ fn a_killed_machine_disappears_from_dns_within_three_seconds() {
         } else {
             cluster.kill(victim);
         }
-        let took = out_of_dns(&cluster, victim, began);
+        let took = out_of_dns(&cluster, &[victim], began);
         times.push(Measured::new(took, &clock, lost));
         cluster.back(victim);
         cluster.wait_until_whole();
     }
     assert_99_of_100_within(OUT_OF_DNS, "a killed machine is out of DNS everywhere", &times);
+}
+
+#[test]
+fn a_killed_machine_disappears_from_dns_without_a_quorum() {
+    let _turn = turn();
+    let mut cluster = Cluster::formed(3, 2, fresh_seed());
+    let (clock, mut times) = (FairClock::start(), Vec::new());
+    for round in 0..kills() / 4 {
+        // Autopilot cannot replace a server without a quorum, so machines 0 to 2 remain the servers.
+        cluster.power_off(0);
+        cluster.power_off(1);
+        out_of_dns(&cluster, &[0, 1], Instant::now());
+        // Alternates between the last server and a client.
+        let victim = 2 + round % 2;
+        let (began, lost) = (Instant::now(), clock.lost());
+        cluster.power_off(victim);
+        let took = out_of_dns(&cluster, &[0, 1, victim], began);
+        times.push(Measured::new(took, &clock, lost));
+        for number in [0, 1, victim] {
+            cluster.back(number);
+        }
+        cluster.wait_until_whole();
+    }
+    assert_99_of_100_within(OUT_OF_DNS, "a killed machine is out of DNS without a quorum", &times);
 }
 
 /// Time until a write is confirmed that began after `began`, through the faster of the remaining servers.
