@@ -1,5 +1,5 @@
-//! The cluster key on the machines of `fleet up`: read from those that have it, and brought to new ones. It goes through SSH
-//! alone, never on a command line.
+//! Reads the cluster key from existing machines and copies it to new ones for `fleet up`. The key only
+//! travels over SSH, never on a command line.
 
 use anyhow::ensure;
 use corediscover_model::key_ring::{ClusterKey, KeyRing};
@@ -8,35 +8,35 @@ use serde::Deserialize;
 use super::Machine;
 use crate::model::formation::NEXT_KEY_FILE;
 
-/// File with the key, for the agent's first start. What the agent has later is in its data directory.
+/// Key file for the agent's first start. After that, the agent keeps its keys in its data directory.
 pub const KEY_FILE: &str = "/etc/corediscover/cluster-key";
 const KEY_MODE: &str = "0600";
 
-/// Prints the agent's ring, or the key that was brought before the agent first started. It contains no user input.
+/// Prints the agent's keyring, or the initial key file if the agent has never started. Contains no user input.
 const SCRIPT: &str = r#"for file in /var/lib/private/corediscover/keyring.json /var/lib/corediscover/keyring.json \
   /etc/corediscover/cluster-key; do
   if [ -f "$file" ]; then cat "$file"; exit; fi
 done"#;
 
-/// The part of the agent's file that counts here.
+/// The relevant part of the agent's `keyring.json`.
 #[derive(Deserialize)]
 struct Stored {
     ring: KeyRing,
 }
 
 impl Machine {
-    /// The cluster's keys as this machine has them; `None` if it has none.
+    /// Reads this machine's keyring, or returns `None` if it has no key.
     ///
     /// # Errors
     /// If the connection is lost, or the key cannot be read.
     pub fn key_ring(&self) -> anyhow::Result<Option<KeyRing>> {
         let answer = self.connection.look(&self.words_as_root(&["sh", "-c", SCRIPT]))?;
-        // What was printed may be a part of a key.
+        // The output is left out of the error because it may contain part of a key.
         ensure!(answer.code == 0, "reading the cluster's key failed with code {}", answer.code);
         Ok(read(&answer.text()))
     }
 
-    /// Brings the key to a new machine, for its agent.
+    /// Copies the key to a new machine, for its agent's first start.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -44,7 +44,7 @@ impl Machine {
         self.put_file_if_other(KEY_FILE, line(key).as_bytes(), KEY_MODE)
     }
 
-    /// Brings the key of another cluster, for the command that moves the machine there.
+    /// Copies another cluster's key to the machine, for the command that moves the machine to that cluster.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -71,7 +71,7 @@ mod tests {
     use super::read;
 
     #[test]
-    fn a_ring_and_a_key_are_read_and_anything_else_is_none() {
+    fn parses_keyring_or_single_key_and_nothing_else() {
         let ring = KeyRing::new(ClusterKey::new(&[1; 32]).unwrap());
         let file = serde_json::json!({"format": 1, "ring": ring, "given": "01234567"});
         assert_eq!(read(&file.to_string()), Some(ring.clone()));

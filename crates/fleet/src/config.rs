@@ -12,11 +12,11 @@ use crate::model::machines::Target;
 use crate::model::route::{Here, Route};
 use crate::model::ssh_config::{Line, parse};
 
-/// Folder of the system's configuration.
+/// Directory of the system-wide configuration.
 pub(super) const SYSTEM_FOLDER: &str = "/etc/ssh";
-/// How deep files may include others, as in OpenSSH.
+/// Maximum nesting depth of `Include`, as in OpenSSH.
 const DEPTH_MAX: usize = 16;
-/// Mode bit of a file that everybody may write.
+/// Mode bit of a world-writable file.
 const OTHERS_MAY_WRITE: u32 = 0o002;
 
 /// OpenSSH's client configuration.
@@ -27,10 +27,10 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads the files, if there are any. `user` is the user here, or empty if that is unknown.
+    /// Reads the configuration files that exist. `user` is the local user name, or empty if it is unknown.
     ///
     /// # Errors
-    /// If a file cannot be read, or is not safe because everybody may change it.
+    /// If a file cannot be read or is world-writable.
     pub fn read(home: Option<&Path>, user: &str) -> anyhow::Result<Self> {
         let mut files = Vec::new();
         if let Some(home) = home {
@@ -42,12 +42,12 @@ impl Config {
         Ok(Self { files, home: home.map(Path::to_owned), user: user.to_owned() })
     }
 
-    /// The user's folder with keys and known hosts.
+    /// The user's `~/.ssh` directory.
     pub(super) fn folder(&self) -> Option<PathBuf> {
         self.home.as_ref().map(|home| home.join(".ssh"))
     }
 
-    /// Finds the way to a machine. `user` is the one from the flags.
+    /// Resolves how to connect to a machine. `user` is the value of `--user`.
     pub(super) fn route(&self, target: &Target, user: Option<&str>) -> anyhow::Result<Route> {
         let system = rustix::system::uname();
         let here = Here {
@@ -58,19 +58,19 @@ impl Config {
             variable: &|name| std::env::var(name).ok(),
         };
         let route = Route::find(target, user, &self.files, &here)
-            .with_context(|| format!("cannot follow the SSH configuration for {}", target.host))
-            .hint("change that line; `ssh -G HOST` shows what it means to ssh")?;
+            .with_context(|| format!("cannot apply the SSH configuration for {}", target.host))
+            .hint("change that line; `ssh -G HOST` shows how ssh interprets it")?;
         if route.user.is_empty() {
             return Err(fault(
                 "USER is not set, so the user to log in as is unknown",
-                format!("name one with --user, or as in `core@{}`", target.host),
+                format!("specify a user with --user, or as in `core@{}`", target.host),
             ));
         }
         Ok(route)
     }
 }
 
-/// Reads a file and those that it includes. A missing one has no lines.
+/// Reads a file and the files that it includes. A missing file counts as empty.
 fn load(path: &Path, folder: &Path, home: Option<&Path>, depth: usize) -> anyhow::Result<Vec<Line>> {
     let name = path.display().to_string();
     if depth > DEPTH_MAX {
@@ -79,11 +79,11 @@ fn load(path: &Path, folder: &Path, home: Option<&Path>, depth: usize) -> anyhow
             "remove the `Include` that leads back to it",
         ));
     }
-    // `ssh` also goes on without a file that it may not read.
+    // Like `ssh`, skip files that cannot be read.
     let Ok(found) = std::fs::metadata(path) else { return Ok(Vec::new()) };
     if found.mode() & OTHERS_MAY_WRITE != 0 && found.is_file() {
         return Err(fault(
-            format!("everybody may write {name}, which can name commands to run"),
+            format!("{name} is world-writable, which is unsafe because it can specify commands to run"),
             format!("`chmod go-w {name}`"),
         ));
     }
@@ -101,7 +101,7 @@ fn load(path: &Path, folder: &Path, home: Option<&Path>, depth: usize) -> anyhow
                 _ if pattern.starts_with('/') => pattern.clone(),
                 _ => below(folder, pattern),
             };
-            // As the shell does: `*` finds no hidden files and no folders in between.
+            // As in the shell, `*` matches neither hidden files nor path separators.
             let options = MatchOptions {
                 case_sensitive: true,
                 require_literal_separator: true,
@@ -133,10 +133,10 @@ mod tests {
     }
 
     #[test]
-    fn included_files_are_found_in_the_users_folder() {
+    fn resolves_includes_relative_to_the_ssh_directory() {
         let home = tempfile::tempdir().unwrap();
         let folder = home.path().join(".ssh");
-        // As PowerShell saves it.
+        // PowerShell saves files with a BOM.
         put(&folder.join("config"), "\u{feff}Include config.d/* ~/more\nHost web\nUser core\n", 0o600);
         put(&folder.join("config.d/20"), "Host web\nPort 20\n", 0o600);
         put(&folder.join("config.d/10"), "Host web\nPort 10\n", 0o600);
@@ -148,7 +148,7 @@ mod tests {
         };
         let found = route("web").unwrap();
         assert_eq!((found.host.as_str(), found.port, found.user.as_str()), ("web.example.com", 10, "core"));
-        // Without a user here, only a machine without one of its own is refused.
+        // If the local user is unknown, only hosts without a configured user are rejected.
         let unknown = Config::read(Some(home.path()), "").unwrap();
         let found =
             |spoken: &str| unknown.route(&Target::parse(spoken).unwrap(), None).map(|route| route.user);
@@ -159,6 +159,6 @@ mod tests {
         put(&folder.join("config.d/20"), "", 0o666);
         let path = folder.join("config.d/20");
         std::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o666)).unwrap();
-        assert!(format!("{:#}", route("web").unwrap_err()).contains("everybody may write"));
+        assert!(format!("{:#}", route("web").unwrap_err()).contains("is world-writable"));
     }
 }

@@ -1,4 +1,4 @@
-//! The part of `fleet down` on one machine: runs `corediscover uninstall` there.
+//! The per-machine part of `fleet down`, which runs `corediscover uninstall` on the machine.
 
 use corediscover_host::hint::fault;
 
@@ -8,22 +8,23 @@ use super::up::{BINARY_MODE, NEW_BINARY_PATH};
 use crate::model::formation::architecture_of;
 
 impl Machine {
-    /// Takes corediscover away; returns what was said about it. `program` is used if the machine has none that can.
+    /// Uninstalls corediscover and returns the command's output. Uploads and runs `program` if the machine's
+    /// own binary has no `uninstall` command.
     ///
     /// # Errors
     /// If the machine has to stay in its cluster, or a step fails.
     pub fn uninstall(&self, program: &[u8], flags: &[&str]) -> anyhow::Result<String> {
-        // A release without this command fails.
+        // This fails on releases that lack the command.
         let can = self.run_as_root(&[self.program(), "uninstall", "--help"], &[])?.code == 0;
         let own = can.then(|| self.program());
         if own.is_none() {
             if architecture_of(program) != Some(self.survey.architecture.as_str()) {
                 return Err(fault(
                     format!(
-                        "its program cannot uninstall itself, and ours does not run on {}",
+                        "the installed binary has no `uninstall` command, and the local binary does not run on {}",
                         self.survey.architecture
                     ),
-                    "first bring it this release: `corediscover fleet up` with --binary",
+                    "first install this release there: run `corediscover fleet up` with --binary",
                 ));
             }
             self.put_file(NEW_BINARY_PATH, program, BINARY_MODE)?;
@@ -34,7 +35,7 @@ impl Machine {
         let answer = self.run_as_root(&words, &input);
         if own.is_none() {
             self.run_as_root(&["rm", "-f", "--", NEW_BINARY_PATH], &[])?
-                .expect_success("removing our program")?;
+                .expect_success("removing the uploaded binary")?;
         }
         let answer = answer?;
         if answer.code != 0 {
@@ -46,7 +47,7 @@ impl Machine {
     }
 }
 
-/// The error and the hint in what `uninstall` has printed. Notes may come before them.
+/// Extracts the error and the hint from the output of `uninstall`, skipping any notes before them.
 fn refusal(said: &str) -> (&str, &str) {
     let starts = |line: &str| line.starts_with("error: ") || line.starts_with("Error ");
     let notes: usize = said.split_inclusive('\n').take_while(|line| !starts(line)).map(str::len).sum();
@@ -60,7 +61,7 @@ mod tests {
     use super::refusal;
 
     #[test]
-    fn the_error_is_found_behind_the_notes() {
+    fn extracts_error_and_hint_after_notes() {
         for (said, error, advice) in [
             ("error: no\n -> why\nhint: do it\n", "no\n -> why", "do it"),
             ("a note\nanother\nError leaving: no\nhint: do it\n", "Error leaving: no", "do it"),

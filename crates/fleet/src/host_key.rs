@@ -21,16 +21,16 @@ use crate::model::known_hosts::{
 };
 use crate::model::route::{HostKeys, Route};
 
-/// Machines are checked concurrently; the lock keeps their lines in `known_hosts` apart.
+/// Serialises appends to `known_hosts`, because machines are checked concurrently.
 static ADDING: Mutex<()> = Mutex::new(());
-/// Start of a list of revoked keys in OpenSSH's binary format.
+/// Magic bytes of OpenSSH's binary key revocation list (KRL).
 const BINARY_LIST: &[u8] = b"SSHKRL\n";
 
 /// The `known_hosts` files for a machine, with their content when they were read.
 pub(super) struct KnownFiles<'a> {
     /// The user's files, then the system's.
     files: Vec<(PathBuf, String)>,
-    /// The file for new hosts; `None` if their keys are not kept.
+    /// The file that new hosts are added to; `None` if their keys are not saved.
     added_to: Option<PathBuf>,
     name: &'a str,
     route: &'a Route,
@@ -38,7 +38,7 @@ pub(super) struct KnownFiles<'a> {
 }
 
 impl<'a> KnownFiles<'a> {
-    /// Reads the files; a missing one has no known hosts.
+    /// Reads the files. A missing file counts as empty.
     pub(super) fn read(name: &'a str, route: &'a Route, settings: &Settings) -> anyhow::Result<Self> {
         let usual = |folder: &Path, name: &str| vec![folder.join(name), folder.join(format!("{name}2"))];
         let paths = |listed: &Option<Vec<String>>| {
@@ -52,7 +52,7 @@ impl<'a> KnownFiles<'a> {
                 (None, None, None) => {
                     return Err(fault(
                         "HOME is not set, so there is no ~/.ssh/known_hosts",
-                        "name it with --known-hosts",
+                        "specify the file with --known-hosts",
                     ));
                 }
             };
@@ -64,7 +64,7 @@ impl<'a> KnownFiles<'a> {
             let bytes = read_if_there(&path).hint("choose another file with --known-hosts")?;
             files.push((path, String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()));
         }
-        // As for `ssh`, the system's files may be closed to this user.
+        // Like `ssh`, skip system files that this user cannot read.
         let readable = |path: PathBuf| std::fs::read(&path).ok().map(|bytes| (path, bytes));
         let system = system.into_iter().filter_map(readable);
         files.extend(system.map(|(path, bytes)| (path, String::from_utf8_lossy(&bytes).into_owned())));
@@ -77,28 +77,27 @@ impl<'a> KnownFiles<'a> {
         KnownHosts::parse(&texts)
     }
 
-    /// Requests the kind of key that `known_hosts` has. A host has keys of several kinds, and another kind would look
-    /// unknown.
+    /// Prefers the key type that `known_hosts` has for this host. A host has keys of several types, and any
+    /// other type would appear unknown.
     pub(super) fn prefer_known_kind(&self, session: &Session) -> anyhow::Result<()> {
         let (host, port) = &self.route.known_as;
         let known = self.known();
-        let all = session
-            .supported_algs(MethodType::HostKey)
-            .context("the SSH library lists no kinds of host keys")?;
+        let all =
+            session.supported_algs(MethodType::HostKey).context("the SSH library lists no host key types")?;
         let wanted = preferred_algorithms(&known.kinds(host, *port), known.has_authority(host, *port), &all);
         session
             .method_pref(MethodType::HostKey, &wanted)
-            .context("the SSH library does not accept the preferred kinds of host keys")
+            .context("the SSH library does not accept the preferred host key types")
     }
 
-    /// Refuses a host whose key is not the known one.
+    /// Rejects a host whose key does not match `known_hosts`.
     pub(super) fn check(&self, session: &Session) -> anyhow::Result<()> {
         let sent = session.host_key().map(|(key, _)| key.to_vec()).context("the machine has no host key")?;
         let (host, port) = &self.route.known_as;
         let known = self.known();
-        // Without a valid certificate, its key counts as if it had come alone.
+        // If the certificate is invalid, the key inside it is checked as a plain host key.
         let (key, invalid) = match Certificate::parse(&sent) {
-            // The key inside it could not be compared with the revoked keys.
+            // Reject it, because the key inside cannot be checked against the revoked keys.
             None if kind_of(&sent).is_some_and(|kind| kind.ends_with(SUFFIX)) => {
                 return Err(fault(
                     format!("the host certificate of {} is malformed", self.name),
@@ -109,7 +108,7 @@ impl<'a> KnownFiles<'a> {
             Some(certificate) => match known.certify(host, *port, &certificate, seconds_since_1970()) {
                 Ok(()) => return self.check_revoked(&certificate.key),
                 Err(reason) => {
-                    let invalid = format!("; its certificate does not count: {reason}");
+                    let invalid = format!("; its certificate is not accepted: {reason}");
                     (certificate.key, invalid)
                 }
             },
@@ -125,7 +124,7 @@ impl<'a> KnownFiles<'a> {
                 let line = new_line(host, *port, &key).context("cannot read the host key")?;
                 let add = self.added_to.as_ref().map(|path| {
                     format!(
-                        "if it is the same: `echo {} >>{}`; or ",
+                        "if it matches, run `echo {} >>{}`; or ",
                         quote(&line),
                         quote(&path.display().to_string())
                     )
@@ -133,8 +132,8 @@ impl<'a> KnownFiles<'a> {
                 Err(fault(
                     format!("the host key of {name} is not known: {kind} {print}{invalid}"),
                     format!(
-                        "compare it with `ssh-keygen -lf` of the machine's /etc/ssh/ssh_host_*_key.pub; {}let \
-                         --accept-new add all unknown keys",
+                        "compare it with `ssh-keygen -lf` of the machine's /etc/ssh/ssh_host_*_key.pub; {}pass \
+                         --accept-new to add all unknown keys",
                         add.unwrap_or_default()
                     ),
                 ))
@@ -147,7 +146,7 @@ impl<'a> KnownFiles<'a> {
                     file(place.file)
                 ),
                 format!(
-                    "if the machine was set up anew: `ssh-keygen -R {} -f {}`",
+                    "if the machine was reinstalled, run `ssh-keygen -R {} -f {}`",
                     quote(&entry_name(host, *port)),
                     quote(&file(place.file))
                 ),
@@ -158,7 +157,8 @@ impl<'a> KnownFiles<'a> {
         }
     }
 
-    /// Refuses a key in the file that `RevokedHostKeys` names. As for `ssh`, nothing is accepted without that file.
+    /// Rejects a key that is listed in the `RevokedHostKeys` file. As in `ssh`, every key is rejected if that
+    /// file is unreadable.
     fn check_revoked(&self, key: &[u8]) -> anyhow::Result<()> {
         let Some(path) = &self.route.revoked_keys else { return Ok(()) };
         let advice = "correct `RevokedHostKeys` in the SSH configuration";
@@ -168,7 +168,7 @@ impl<'a> KnownFiles<'a> {
         if bytes.starts_with(BINARY_LIST) {
             return Err(fault(
                 format!("{path} is a binary list of revoked keys, which is not supported"),
-                "name a file with one public key on each line as `RevokedHostKeys`",
+                "set `RevokedHostKeys` to a file with one public key per line",
             ));
         }
         if String::from_utf8_lossy(&bytes).lines().any(|line| blob_of(line).is_some_and(|other| other == key))
@@ -225,13 +225,13 @@ mod tests {
     use crate::model::route::{Here, Route};
 
     #[test]
-    fn a_host_to_which_several_connections_lead_is_added_once() {
+    fn concurrent_connections_add_a_host_only_once() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("known_hosts");
         let here = Here { home: None, user: "me", uid: 0, hostname: "desk", variable: &|_| None };
         let route = Route::find(&Target::parse("gate").unwrap(), None, &[], &here).unwrap();
         let key = blob_of(include_str!("../../../tests/fixtures/ssh/host_ed25519.pub")).unwrap();
-        // Each has read the file before the other one wrote it.
+        // Both connections read the file before either wrote to it.
         let read = || KnownFiles {
             files: Vec::new(),
             added_to: Some(path.clone()),

@@ -1,4 +1,4 @@
-//! Key files with their public halves and certificates.
+//! Loads the user's SSH key files, with their public keys and certificates.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,13 +13,13 @@ use crate::model::route::Route;
 
 /// The user's keys, shared by all machines.
 pub struct Keys {
-    /// The files that the user named; then no other keys are tried.
+    /// Key files that the user specified. If there are any, no other keys are tried.
     named: Vec<PathBuf>,
     /// The files to try if neither the user nor the SSH configuration names any.
     usual: Vec<PathBuf>,
     /// Whether the environment names an SSH agent.
     pub(super) has_agent: bool,
-    /// Passphrases entered so far, so that each is only asked for once.
+    /// Passphrases entered so far, so that the user is prompted only once for each.
     passphrases: Mutex<BTreeMap<PathBuf, String>>,
 }
 
@@ -27,18 +27,18 @@ pub struct Keys {
 pub(super) struct Choice {
     /// The keys in files, in the order in which to try them.
     pub(super) identities: Vec<Identity>,
-    /// Whether the SSH agent may only use these keys.
+    /// Whether the SSH agent is restricted to these keys.
     pub(super) only: bool,
-    /// Whether the user named these files, so that each of them must be usable.
+    /// Whether the user specified these files, in which case each must be usable.
     pub(super) named: bool,
 }
 
 /// A key in a file.
 pub(super) struct Identity {
     pub(super) path: PathBuf,
-    /// The text of the private key.
+    /// The content of the private key file.
     pub(super) private: std::io::Result<String>,
-    /// The public half, if it can be read without a passphrase.
+    /// The public key, if it can be read without a passphrase.
     pub(super) public: Option<Vec<u8>>,
     /// The certificates for this key.
     pub(super) certificates: Vec<CertificateFile>,
@@ -47,7 +47,7 @@ pub(super) struct Identity {
 /// A user's certificate in a file.
 pub(super) struct CertificateFile {
     pub(super) path: PathBuf,
-    /// The text of the file.
+    /// The content of the file.
     pub(super) text: String,
     /// The certificate in it.
     pub(super) blob: Vec<u8>,
@@ -59,8 +59,8 @@ impl Keys {
         Self { named, usual, has_agent, passphrases: Mutex::default() }
     }
 
-    /// The keys for a machine: those that the user named, or else those of the SSH configuration, or else the usual ones. A
-    /// machine that only leads to another one may need other keys than those named.
+    /// Selects the keys for a machine: those that the user specified, else those in the SSH configuration,
+    /// else the defaults. A jump host may need keys other than the specified ones.
     pub(super) fn choose(&self, route: &Route, is_jump: bool) -> Choice {
         let configured = route.identities.iter().map(PathBuf::from);
         let named = !is_jump && !self.named.is_empty();
@@ -73,7 +73,8 @@ impl Keys {
         Choice { identities, only: named || route.only_identities, named }
     }
 
-    /// The passphrase of a key file. The first thread that needs it asks the user; the others wait.
+    /// Returns the passphrase of a key file. The first thread that needs it prompts the user while the others
+    /// wait.
     pub(super) fn passphrase_of(&self, file: &Path) -> anyhow::Result<String> {
         let mut known = self.passphrases.lock();
         if let Some(passphrase) = known.get(file) {
@@ -86,7 +87,8 @@ impl Keys {
 }
 
 impl Identity {
-    /// Reads a key file and what lies beside it. `certificates` are more files, for any key.
+    /// Reads a key file and the `.pub` and `-cert.pub` files next to it. `certificates` are additional
+    /// certificate files, which may belong to any key.
     fn read(path: &Path, certificates: &[String]) -> Self {
         let private = std::fs::read_to_string(path);
         let beside = |end: &str| {
@@ -95,7 +97,7 @@ impl Identity {
             PathBuf::from(name)
         };
         let text = private.as_deref().unwrap_or_default();
-        // The file itself may be the public half of a key that only the SSH agent has.
+        // The file itself may be the public key of a private key that only the SSH agent has.
         let public = public_half(text)
             .or_else(|| blob_of(text))
             .or_else(|| blob_of(&std::fs::read_to_string(beside(".pub")).ok()?));
@@ -120,7 +122,7 @@ impl Identity {
     }
 }
 
-/// The time now.
+/// The current Unix time.
 pub(super) fn seconds_since_1970() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }

@@ -1,5 +1,5 @@
-//! Installs units and the binary on machines over SSH: connects to all machines at once and executes what
-//! [`model`] decides.
+//! Installs units and the binary on machines over SSH. Connects to all machines concurrently and executes the
+//! plans made by [`model`].
 //!
 //! Keeps no state of its own; everything is read from the machines. Only this crate uses the SSH library. The code
 //! is blocking, with one thread per machine.
@@ -45,8 +45,8 @@ use crate::model::machines::Target;
 use crate::model::survey::{self, Survey};
 use crate::model::tables::Place;
 
-/// Where the program may be: `fleet up` and user-data put it in the first place, packages in the second, and user-data for
-/// Fedora CoreOS in the third.
+/// Possible paths of the binary: the first is used by `fleet up` and user-data, the second by packages, and
+/// the third by user-data for Fedora CoreOS.
 const PROGRAMS: [&str; 3] = [BINARY_PATH, "/usr/bin/corediscover", LINK_PATH];
 
 /// A machine with an open connection.
@@ -63,7 +63,7 @@ impl Machine {
     /// Connects to a machine and reads its facts.
     ///
     /// # Errors
-    /// If it cannot be reached, has an unexpected host key, or refuses the login.
+    /// If it cannot be reached, has an unexpected host key, or rejects the login.
     pub fn reach(target: &Target, settings: &Settings) -> anyhow::Result<Self> {
         let connection = Connection::open(target, settings)?;
         let answer = connection.look(&["sh", "-c", survey::SCRIPT])?;
@@ -88,14 +88,15 @@ impl Machine {
         }
     }
 
-    /// The program that the machine's agent runs.
+    /// The path of the binary that the machine's agent runs.
     pub fn program(&self) -> &'static str {
         let unit = self.survey.all_units().find(|unit| unit.name == AGENT);
         let runs = |path: &&str| unit.is_some_and(|unit| unit.text.contains(&format!("={path} ")));
         PROGRAMS.into_iter().find(runs).unwrap_or(BINARY_PATH)
     }
 
-    /// The machine's address: the one that we connected to, or behind another machine, the one on which it was reached.
+    /// The address that we connected to or, behind a jump host, the machine's own address on which the
+    /// connection arrived.
     pub fn address(&self) -> Option<IpAddr> {
         self.connection.address.or(self.survey.reached_at)
     }
@@ -103,7 +104,7 @@ impl Machine {
     /// Runs a program as root: directly, or with sudo if it needs no password.
     ///
     /// # Errors
-    /// If the connection is lost. Errors of the program are in the answer.
+    /// If the connection is lost. A failure of the command itself is reported in the result.
     pub fn run_as_root(&self, words: &[&str], input: &[u8]) -> anyhow::Result<Answer> {
         self.connection.run(&self.words_as_root(words), input)
     }
@@ -122,7 +123,7 @@ impl Machine {
         if self.survey.user == 0 {
             return Ok(());
         }
-        // The answer is read below, so it must not be translated.
+        // The error output is matched below, so it must not be localised.
         let answer = self.connection.look(&["env", "LC_ALL=C", "sudo", "-n", "--", "true"])?;
         let user = &self.connection.user;
         let errors = answer.errors();
@@ -135,7 +136,7 @@ impl Machine {
             _ => Err(fault(
                 format!(
                     "{user} is not root, and sudo {}: {}",
-                    if errors.contains("password") { "requires a password" } else { "refuses" },
+                    if errors.contains("password") { "requires a password" } else { "denies access" },
                     errors.trim()
                 ),
                 format!(
@@ -147,10 +148,10 @@ impl Machine {
     }
 }
 
-/// The command that lets a user run everything with sudo. The file's name is fixed: sudo ignores files with a dot in their
-/// name, as in `first.last`.
+/// Returns the command that grants a user passwordless sudo. The file name is fixed because sudo ignores
+/// files whose name contains a dot, as the user name `first.last` would.
 fn sudo_rule(user: &str, needs_terminal: bool) -> String {
-    // sudoers(5): a backslash, as in DOMAIN\user, needs another one.
+    // sudoers(5): a backslash, as in DOMAIN\user, must be escaped.
     let user = user.replace('\\', r"\\");
     let terminal = if needs_terminal { format!("Defaults:{user} !requiretty\n") } else { String::new() };
     let rule = format!("{terminal}{user} ALL=(ALL) NOPASSWD:ALL");

@@ -1,4 +1,5 @@
-//! Logs in with a key: first those of the SSH agent, then those in files. Passwords are not supported.
+//! SSH public key authentication, trying the SSH agent's keys first and then key files. Passwords are not
+//! supported.
 
 use anyhow::Context as _;
 use corediscover_host::hint::{WithHint as _, advise, fault};
@@ -11,23 +12,23 @@ use crate::model::key_file::is_encrypted;
 use crate::model::known_hosts::kind_of;
 use crate::model::route::{AgentSocket, Route};
 
-/// sshd closes the connection after the sixth refused key (`MaxAuthTries`).
+/// sshd closes the connection after the sixth rejected key (`MaxAuthTries`).
 const TRIES_MAX: usize = 5;
-/// libssh2's error if the server refuses the key (`LIBSSH2_ERROR_AUTHENTICATION_FAILED`).
+/// libssh2's error if the server rejects the key (`LIBSSH2_ERROR_AUTHENTICATION_FAILED`).
 const NOT_WANTED: i32 = -18;
-/// libssh2's error if the server accepts the key but not its signature or not the key alone, and also if there was no
-/// answer (`LIBSSH2_ERROR_PUBLICKEY_UNVERIFIED`).
+/// libssh2's error if the server accepts the key but rejects its signature or requires a second factor, and
+/// also if there was no response (`LIBSSH2_ERROR_PUBLICKEY_UNVERIFIED`).
 const UNVERIFIED: i32 = -19;
 /// libssh2's errors if the connection was lost (`LIBSSH2_ERROR_SOCKET_SEND`, `_SOCKET_DISCONNECT`, `_SOCKET_RECV`).
 const GONE: [i32; 3] = [-7, -13, -43];
 /// libssh2's error after a timeout (`LIBSSH2_ERROR_TIMEOUT`).
 const NO_ANSWER: i32 = -9;
-/// sshd's name for logins with a key.
+/// sshd's name for public key authentication.
 const BY_KEY: &str = "publickey";
-/// How to see which settings of sshd decide about logins.
+/// Command that shows sshd's authentication settings.
 const SETTINGS: &str = "`sshd -T -C user=USER | grep -iE 'pubkeyauth|authenticationmethods'`";
 
-/// Logs in. `is_jump` tells whether the machine only leads to another one.
+/// Logs in. `is_jump` is true if the machine is a jump host.
 ///
 /// # Errors
 /// If no key is accepted; lists the keys that were tried.
@@ -47,7 +48,7 @@ pub(super) fn log_in(session: &Session, route: &Route, keys: &Keys, is_jump: boo
         return Err(fault(
             format!("{user} cannot log in with a key there, only by {methods}"),
             format!(
-                "allow keys alone on that machine, with `PubkeyAuthentication yes` and `AuthenticationMethods \
+                "allow key-only login on that machine, with `PubkeyAuthentication yes` and `AuthenticationMethods \
                  {BY_KEY}` in /etc/ssh/sshd_config; {} there shows both",
                 SETTINGS.replace("USER", user)
             ),
@@ -84,20 +85,22 @@ struct Login<'a> {
     session: &'a Session,
     route: &'a Route,
     keys: &'a Keys,
-    /// The refused keys.
+    /// The rejected keys.
     tried: Vec<String>,
     /// Keys that cannot be used, with the reason.
     unfit: Vec<String>,
     /// Number of keys that were not tried.
     left: usize,
-    /// Other keys would not help: the machine has closed the connection or stopped answering, or wants more than a key.
+    /// Whether trying more keys is pointless: the machine closed the connection, stopped responding or
+    /// requires a second factor.
     ended: bool,
 }
 
 impl Login<'_> {
     /// Tries the SSH agent's keys; with `only`, just those that belong to these files.
     fn with_agent(&mut self, files: &[Identity], only: bool) -> anyhow::Result<bool> {
-        let mut agent = self.session.agent().context("the SSH library has no agent")?;
+        let mut agent =
+            self.session.agent().context("the SSH library cannot initialise its SSH agent client")?;
         match &self.route.agent {
             AgentSocket::Usual if self.keys.has_agent => {}
             AgentSocket::Usual | AgentSocket::Absent => return Ok(false),
@@ -105,14 +108,15 @@ impl Login<'_> {
                 agent.set_identity_path(path.as_ref()).context("the path of the SSH agent is invalid")?;
             }
         }
-        // The address of a stopped SSH agent may still be set; then continue with the files.
+        // The environment may still name an SSH agent that has exited. In that case, continue with the key
+        // files.
         if agent.connect().is_err() || agent.list_identities().is_err() {
             return Ok(false);
         }
         let mut identities = agent.identities().context("the SSH agent does not list its keys")?;
         let is_in_files = |blob: &[u8]| files.iter().any(|file| file.has(blob));
         identities.retain(|identity| !only || is_in_files(identity.blob()));
-        // As in OpenSSH, so that the right key is among the few that the machine hears.
+        // As in OpenSSH, try the likeliest keys first, because the server allows only a few attempts.
         identities.sort_by_key(|identity| {
             (!is_in_files(identity.blob()), Certificate::parse(identity.blob()).is_none())
         });
@@ -154,7 +158,7 @@ impl Login<'_> {
             }
         };
         let Some(encrypted) = is_encrypted(text) else {
-            // A public key stands for one that the SSH agent has.
+            // A public key file refers to a key that the SSH agent holds.
             if !named && identity.public.is_some() {
                 return Ok(false);
             }
@@ -165,7 +169,7 @@ impl Login<'_> {
         };
         if identity.public.as_deref().and_then(kind_of).is_some_and(|kind| kind.starts_with("sk-")) {
             return Err(fault(
-                format!("{file} belongs to a security token, which only an SSH agent can ask"),
+                format!("{file} belongs to a security token, which can only be used through an SSH agent"),
                 format!("add the key to an SSH agent: `ssh-add {file}`"),
             ));
         }
@@ -213,7 +217,7 @@ impl Login<'_> {
         })
     }
 
-    /// Why the machine may refuse a certificate, in brackets.
+    /// Returns, in parentheses, a likely reason for the machine to reject this certificate.
     fn doubt(&self, blob: &[u8]) -> String {
         let certificate = Certificate::parse(blob);
         let doubt = certificate.and_then(|it| it.unfit_for_user(&self.route.user, seconds_since_1970()));
@@ -227,20 +231,21 @@ impl Login<'_> {
         is_enough
     }
 
-    /// Whether the machine refused the key `name`, which is then recorded. If not, the key was never sent.
+    /// Whether the machine rejected the key `name`, which is then recorded. `false` means that the key was
+    /// never sent.
     ///
     /// # Errors
-    /// If the machine no longer answers; then nothing is known about the key.
+    /// If the machine has stopped responding, in which case nothing is known about the key.
     fn was_refused(&mut self, error: &ssh2::Error, name: String) -> anyhow::Result<bool> {
         let ErrorCode::Session(code) = error.code() else { return Ok(false) };
         let end = match code {
             NOT_WANTED => None,
             UNVERIFIED => match self.session.auth_methods(&self.route.user) {
-                // After a key that is not enough, the machine lists what else it wants.
+                // After partial authentication, the server lists the further methods that it requires.
                 Ok(methods) if !has_key_login(methods) => return Err(self.second_factor(&name, methods)),
-                // The machine still answers, so it must have refused the signature.
+                // The machine still responds, so it must have rejected the signature.
                 Ok(_) => {
-                    self.tried.push(format!("{name}: accepted, but not its signature"));
+                    self.tried.push(format!("{name}: key accepted, but signature rejected"));
                     return Ok(true);
                 }
                 Err(error) => Some(error.code()),
@@ -252,14 +257,14 @@ impl Login<'_> {
         end.map_or(Ok(true), |code| Err(self.end(code == ErrorCode::Session(NO_ANSWER))))
     }
 
-    /// The error if the machine ended the login or stopped answering at the last key.
+    /// The error for a machine that closed the connection or stopped responding at the last key.
     fn end(&mut self, is_silent: bool) -> anyhow::Error {
         self.ended = true;
         let (count, tried) = (self.tried.len(), self.tried.join(", "));
         let keys = if count == 1 { "key" } else { "keys" };
         if is_silent {
             return fault(
-                format!("the machine stopped answering after {count} {keys}: {tried}"),
+                format!("the machine stopped responding after {count} {keys}: {tried}"),
                 "use --timeout to wait longer",
             );
         }
@@ -270,14 +275,14 @@ impl Login<'_> {
         )
     }
 
-    /// The error if the machine accepted a key and wants more.
+    /// The error for a machine that accepted a key but requires a second factor.
     fn second_factor(&mut self, name: &str, methods: &str) -> anyhow::Error {
         self.ended = true;
         let user = &self.route.user;
         fault(
             format!(
-                "the machine accepts {name} for {user}, and then wants a second factor ({methods}), which `fleet` cannot \
-                 give"
+                "the machine accepts {name} for {user}, but requires a second factor ({methods}), which `fleet` \
+                 cannot provide"
             ),
             format!(
                 "use a user who needs only a key (--user), or exempt this one there: `Match User {user}` and below it \
@@ -297,7 +302,9 @@ impl Login<'_> {
                     "there is no key to log in with: the SSH agent has none, and none of these files is a key: {}{unfit}",
                     files.join(", ")
                 ),
-                format!("make one with `ssh-keygen -t ed25519`, then `ssh-copy-id -p {port} {user}@{host}`"),
+                format!(
+                    "create one with `ssh-keygen -t ed25519`, then `ssh-copy-id -p {port} {user}@{host}`"
+                ),
             );
         }
         let tried = self.tried.join(", ");

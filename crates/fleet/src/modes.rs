@@ -1,4 +1,4 @@
-//! Restores the terminal's modes however the program ends, including by Ctrl-C, `kill`, or closing the window.
+//! Restores the terminal's modes however the program exits, including on Ctrl-C, `kill` or a closed window.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Once;
@@ -9,36 +9,39 @@ use nix::sys::signal::{SigSet, Signal, raise};
 use parking_lot::Mutex;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 
-/// Signals that end the program by default.
+/// Signals that terminate the process by default.
 const ENDING: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT];
 
-/// The terminal whose modes were changed. There is only one at a time: passphrases are asked for one after the other,
-/// and a shell starts only after that.
-static CHANGED: Mutex<Option<Before>> = Mutex::new(None);
+/// The terminal whose modes were changed. There is only one at a time, because passphrase prompts are
+/// sequential and a shell starts only after them.
+static CHANGED: Mutex<Option<SavedModes>> = Mutex::new(None);
 
 /// The terminal's original modes.
-struct Before {
+struct SavedModes {
     terminal: OwnedFd,
     modes: Termios,
 }
 
-/// Changed modes of a terminal; dropping this restores them.
+/// Guard that restores the terminal's modes when dropped.
 pub(super) struct Changed(());
 
 impl Changed {
-    /// Changes the terminal's modes with `change`. `when` decides whether input typed before is dropped or kept.
+    /// Changes the terminal's modes with `change`. `when` decides whether pending input is discarded.
     pub(super) fn new(
         terminal: impl AsFd,
         when: OptionalActions,
         change: impl FnOnce(&mut Termios),
     ) -> anyhow::Result<Self> {
-        let terminal = terminal.as_fd().try_clone_to_owned().context("cannot share the terminal")?;
-        let modes = tcgetattr(&terminal).context("the terminal does not answer")?;
+        let terminal = terminal
+            .as_fd()
+            .try_clone_to_owned()
+            .context("cannot duplicate the terminal's file descriptor")?;
+        let modes = tcgetattr(&terminal).context("cannot read the terminal's modes")?;
         let mut changed = modes.clone();
         change(&mut changed);
         let mut before = CHANGED.lock();
         tcsetattr(&terminal, when, &changed).context("cannot change the terminal's modes")?;
-        *before = Some(Before { terminal, modes });
+        *before = Some(SavedModes { terminal, modes });
         Ok(Self(()))
     }
 }
@@ -51,14 +54,14 @@ impl Drop for Changed {
 
 /// Restores the modes of the changed terminal, and returns that terminal if there was one.
 fn restore() -> Option<OwnedFd> {
-    let Before { terminal, modes } = CHANGED.lock().take()?;
+    let SavedModes { terminal, modes } = CHANGED.lock().take()?;
     // The terminal may have been closed.
     let _gone = tcsetattr(&terminal, OptionalActions::Now, &modes).is_err();
     Some(terminal)
 }
 
-/// Makes signals that end this program restore the terminal's modes first. Must be called before other threads start,
-/// because those must not receive the signals.
+/// Arranges for terminating signals to restore the terminal's modes first. Must be called before other
+/// threads start, because those must not receive the signals.
 ///
 /// # Errors
 /// If a thread cannot be started.
@@ -79,7 +82,7 @@ fn watch() -> anyhow::Result<()> {
             // Start a new line, so that the shell's prompt does not follow ours.
             let _gone = rustix::io::write(&terminal, b"\r\n").is_err();
         }
-        // Then let the signal end the process as usual, so that the shell sees the reason.
+        // Then let the signal terminate the process as usual, so that the shell sees the reason.
         let only: SigSet = [signal].into_iter().collect();
         let _ends_us = only.thread_unblock().and_then(|()| raise(signal)).is_err();
     };

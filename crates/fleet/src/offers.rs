@@ -1,4 +1,5 @@
-//! Asks a machine for its algorithms, to say why no connection was made. The SSH library does not tell.
+//! Fetches a machine's SSH algorithms to explain a failed negotiation, because the SSH library gives no
+//! details.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -11,15 +12,15 @@ use ssh2::{MethodType, Session};
 use super::transport::Transport;
 use crate::model::offers::{Offers, nothing_in_common};
 
-/// Most bytes before the machine's algorithms: it may greet with some lines.
+/// Maximum size of the banner that a machine may send before its algorithms.
 const GREETING_BYTES_MAX: u64 = 16 << 10;
-/// Longest message with algorithms (RFC 4253 section 6.1).
+/// Maximum size of the message that lists the algorithms (RFC 4253 section 6.1).
 const MESSAGE_BYTES_MAX: u32 = 35_000;
 
 /// Compares the machine's algorithms with ours, over a new connection.
 ///
 /// # Errors
-/// With the kind of algorithm of which the two have none in common.
+/// If the two sides have no key exchange, host key algorithm or cipher in common.
 pub(super) fn explain(session: &Session, transport: &Transport, timeout: Duration) -> anyhow::Result<()> {
     let Ok(message) = ask(transport, timeout) else { return Ok(()) };
     let Some(offers) = Offers::parse(&message) else { return Ok(()) };
@@ -30,16 +31,17 @@ pub(super) fn explain(session: &Session, transport: &Transport, timeout: Duratio
     ] {
         let ours = session.supported_algs(kind).context("the SSH library does not list its algorithms")?;
         if let Some(problem) = nothing_in_common(what, &theirs, &ours) {
-            let advice = format!("allow one of them there too, with `{setting}` in /etc/ssh/sshd_config");
+            let advice =
+                format!("enable a supported one on the machine with `{setting}` in /etc/ssh/sshd_config");
             return Err(fault(problem, advice));
         }
     }
     Ok(())
 }
 
-/// The machine's first message.
+/// Reads the machine's first SSH message.
 fn ask(transport: &Transport, timeout: Duration) -> std::io::Result<Vec<u8>> {
-    // This type has timeouts, which work for all sockets.
+    // `TcpStream` is used for its timeouts, which work on any socket.
     let mut stream = TcpStream::from(transport.socket.try_clone()?);
     stream.set_read_timeout(Some(timeout))?;
     stream.write_all(b"SSH-2.0-corediscover\r\n")?;
@@ -52,7 +54,7 @@ fn ask(transport: &Transport, timeout: Duration) -> std::io::Result<Vec<u8>> {
         }
     }
     let mut input = input.into_inner();
-    // The length of the rest, that of the padding, the message, the padding.
+    // The packet consists of the packet length, the padding length, the payload and the padding.
     let (mut length, mut padding) = ([0; 4], [0]);
     input.read_exact(&mut length)?;
     input.read_exact(&mut padding)?;

@@ -1,4 +1,4 @@
-//! Starts OpenSSL, whose ciphers libssh2 uses.
+//! Initialises OpenSSL, whose ciphers libssh2 uses.
 
 /// From OpenSSL's `crypto.h`; openssl-sys does not declare it.
 const OPENSSL_INIT_NO_LOAD_CONFIG: u64 = 0x80;
@@ -13,7 +13,7 @@ pub(crate) fn init() -> anyhow::Result<()> {
         let options = OPENSSL_INIT_NO_LOAD_CONFIG | openssl_sys::OPENSSL_INIT_NO_ATEXIT;
         // SAFETY: OpenSSL allows a null pointer for the settings, and repeated calls from any thread.
         let status = unsafe { openssl_sys::OPENSSL_init_ssl(options, std::ptr::null()) };
-        anyhow::ensure!(status == 1, "OpenSSL does not start");
+        anyhow::ensure!(status == 1, "cannot initialise OpenSSL");
     }
     Ok(())
 }

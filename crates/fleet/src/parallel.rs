@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::thread;
 
-/// Most machines at the same time; each needs a connection and may transfer the binary.
+/// Maximum number of machines handled concurrently. Each needs a connection and may transfer the binary.
 const THREADS_MAX: usize = 32;
 
 /// Runs `work` for all `items` concurrently. `done` gets each result as it arrives. Returns the results in order.

@@ -1,4 +1,4 @@
-//! Asks for passphrases on the terminal; they are never taken from the command line or the environment.
+//! Prompts for passphrases on the terminal. They are never taken from the command line or the environment.
 
 use std::fs::OpenOptions;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -14,7 +14,7 @@ const TERMINAL: &str = "/dev/tty";
 /// Disables a special character (termios(3), `_POSIX_VDISABLE`).
 const NO_CHARACTER: u8 = 0;
 
-/// Asks for the passphrase of `what` without showing the input.
+/// Prompts for the passphrase of `what` without echoing the input.
 pub(super) fn ask(what: &str) -> anyhow::Result<String> {
     let terminal = OpenOptions::new()
         .read(true)
@@ -25,7 +25,7 @@ pub(super) fn ask(what: &str) -> anyhow::Result<String> {
     let silenced = Changed::new(&terminal, OptionalActions::Flush, |modes| {
         modes.local_modes.remove(LocalModes::ECHO);
         modes.local_modes.insert(LocalModes::ECHONL);
-        // Disable Ctrl-Z: in the background, this program would leave the shell a terminal without echo.
+        // Disable Ctrl-Z, because suspending this program would leave the shell with echo turned off.
         modes.special_codes[SpecialCodeIndex::VSUSP] = NO_CHARACTER;
     })?;
     let mut line = String::new();

@@ -15,13 +15,13 @@ use ssh2::{BlockDirections, Channel, ErrorCode, Session};
 
 use super::{Connection, Machine};
 
-/// Most bytes of a program's output; units and journals are much smaller.
+/// Maximum size of a command's output. Units and journals are much smaller.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// Bytes transferred at once; an SSH packet holds 32 KiB.
 const CHUNK_BYTES: usize = 32 << 10;
-/// Longest wait for the socket before its state is checked again.
+/// Maximum time to wait on the socket before its state is checked again.
 const POLL_WAIT: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
-/// Base of a shell's exit code for a program that was ended by a signal; the signal's number is added.
+/// A shell reports a process killed by a signal as this exit code plus the signal's number.
 const ENDED_BY_SIGNAL: i32 = 128;
 /// The exit code, as in ssh(1), for a signal that sshd does not name, such as SIGBUS.
 const ENDED_BY_UNKNOWN_SIGNAL: i32 = 255;
@@ -32,13 +32,13 @@ const REFUSED: i32 = -21;
 const DENIED: i32 = -22;
 /// libssh2's error if a call has to wait for the machine (`LIBSSH2_ERROR_EAGAIN`).
 const WOULD_BLOCK: i32 = -37;
-/// How long a machine may refuse a channel. With `MaxSessions 1`, sshd needs a moment to forget the one before.
+/// How long to retry a refused channel. With `MaxSessions 1`, sshd needs a moment to release the previous one.
 const REFUSED_MAX: Duration = Duration::from_secs(5);
-/// Pause before a refused channel is tried again.
+/// Delay before a refused channel is retried.
 const REFUSED_WAIT: Duration = Duration::from_millis(20);
 
-/// Writes standard input to the file $1 with mode $2 if its SHA-512 is $3. The file is replaced atomically, and an
-/// incomplete copy is discarded. New folders are readable by all, like the system's.
+/// Writes standard input to the file $1 with mode $2 if its SHA-512 is $3. The file is replaced atomically,
+/// and an incomplete copy is discarded. New directories are world-readable, like system directories.
 const PUT_SCRIPT: &str = r#"set -e
 folder=$(dirname -- "$1")
 umask 022
@@ -48,7 +48,7 @@ trap 'rm -f -- "$new"' EXIT
 umask 077
 cat >"$new"
 set -- "$1" "$2" "$3" "$(sha512sum <"$new")"
-[ "${4%% *}" = "$3" ] || { echo 'the copy was cut short' >&2; exit 1; }
+[ "${4%% *}" = "$3" ] || { echo 'the upload is incomplete' >&2; exit 1; }
 chmod -- "$2" "$new"
 sync -- "$new"
 mv -f -- "$new" "$1"
@@ -118,18 +118,18 @@ impl Connection {
         self.run_within(words, input, None)
     }
 
-    /// As [`Connection::run`], for a program that only reads. Its timeout is [`Connection::patience`].
+    /// Like [`Connection::run`], for a read-only command. Uses the timeout [`Connection::patience`].
     ///
     /// # Errors
-    /// Also after a timeout.
+    /// If the connection is lost, the output is too long or the command times out.
     pub fn look(&self, words: &[&str]) -> anyhow::Result<Answer> {
         self.run_within(words, &[], Some(self.patience))
     }
 
-    /// As [`Connection::run`], with the timeout `limit`.
+    /// Like [`Connection::run`], with the timeout `limit`.
     ///
     /// # Errors
-    /// Also after a timeout.
+    /// If the connection is lost, the output is too long or the command times out.
     pub fn run_within(
         &self,
         words: &[&str],
@@ -141,7 +141,7 @@ impl Connection {
         answer.code = self.pump(&mut channel, input, limit, &mut |from, bytes| {
             let kept = if from == Stream::Stdout { &mut answer.stdout } else { &mut answer.stderr };
             if kept.len() + bytes.len() > ANSWER_BYTES_MAX {
-                bail!("the answer has more than {ANSWER_BYTES_MAX} bytes");
+                bail!("the command's output exceeds {ANSWER_BYTES_MAX} bytes");
             }
             kept.extend_from_slice(bytes);
             Ok(())
@@ -149,7 +149,7 @@ impl Connection {
         Ok(answer)
     }
 
-    /// Runs a command line in the user's shell there, and passes on its output as it arrives.
+    /// Runs a command line in the remote user's shell and streams its output to `sink`.
     ///
     /// # Errors
     /// If the connection is lost or `sink` fails.
@@ -174,9 +174,9 @@ impl Connection {
                 Err(_) if begun.elapsed() < REFUSED_MAX => std::thread::sleep(REFUSED_WAIT),
                 Err(error) => {
                     return Err(error)
-                        .context("the login succeeded, but the machine refuses to run anything")
+                        .context("the login succeeded, but the machine refuses to open a session")
                         .hint(
-                            "allow it with `MaxSessions 10` in /etc/ssh/sshd_config there; 0 allows nothing",
+                            "set `MaxSessions 10` in the machine's /etc/ssh/sshd_config; 0 forbids all sessions",
                         );
                 }
             }
@@ -185,11 +185,11 @@ impl Connection {
 
     pub(super) fn start(&self, command: &str) -> anyhow::Result<Channel> {
         let mut channel = self.open_channel()?;
-        granted(channel.exec(command), "the machine runs no command")?;
+        granted(channel.exec(command), "the machine refused to run the command")?;
         Ok(channel)
     }
 
-    /// Transfers data in both directions until the program ends, for at most `limit`; returns its exit code.
+    /// Transfers data in both directions until the command exits, for at most `limit`; returns its exit code.
     pub(super) fn pump(
         &self,
         channel: &mut Channel,
@@ -228,8 +228,8 @@ impl Connection {
             }
             if let Some(limit) = limit.filter(|limit| begun.elapsed() >= *limit) {
                 return Err(fault(
-                    format!("the login succeeded, but the machine does not answer within {limit:?}"),
-                    "the machine may be busy or have a broken disk; --timeout 1m waits longer",
+                    format!("the login succeeded, but the machine did not respond within {limit:?}"),
+                    "the machine may be busy or have a broken disk; use --timeout 1m to wait longer",
                 ));
             }
             if !moved {
@@ -241,7 +241,8 @@ impl Connection {
     }
 }
 
-/// Whether the program runs on after it has closed its outputs; sshd closes the channel only when it has exited.
+/// Whether the command is still running after closing its outputs. sshd closes the channel only once the
+/// command has exited.
 fn still_runs(channel: &mut Channel) -> bool {
     channel.wait_close().is_err_and(|error| error.code() == ErrorCode::Session(WOULD_BLOCK))
 }
@@ -258,14 +259,14 @@ pub(super) fn granted(reply: Result<(), ssh2::Error>, denial: &'static str) -> a
 /// Closes the channel; returns the exit code of its program.
 pub(super) fn exit_code(channel: &mut Channel) -> anyhow::Result<i32> {
     let closed = channel.close().and_then(|()| channel.wait_close());
-    let signal = channel.exit_signal().context("the machine does not report how the program ended")?;
+    let signal = channel.exit_signal().context("the machine did not report the command's exit status")?;
     if let Some(name) = signal.exit_signal {
         let signal = Signal::from_str(&format!("SIG{name}"));
         return Ok(signal.map_or(ENDED_BY_UNKNOWN_SIGNAL, |signal| ENDED_BY_SIGNAL + signal as i32));
     }
-    let code = channel.exit_status().context("the machine does not report how the program ended")?;
+    let code = channel.exit_status().context("the machine did not report the command's exit status")?;
     if code == 0 {
-        // The exit code is also 0 if the answer never arrived, so check that the channel was closed properly.
+        // The exit code is also 0 if the status never arrived, so check that the channel was closed properly.
         closed.context(Lost).hint(LOST_ADVICE)?;
     }
     Ok(code)
@@ -322,7 +323,7 @@ impl Machine {
     /// Writes a file on the machine as root, atomically. `mode` has chmod(1)'s format.
     ///
     /// # Errors
-    /// If the file cannot be written; names it.
+    /// If the file cannot be written. The error includes the path.
     pub fn put_file(&self, path: &str, bytes: &[u8], mode: &str) -> anyhow::Result<()> {
         let words = ["sh", "-c", PUT_SCRIPT, "sh", path, mode, &sha512(bytes)];
         self.run_as_root(&words, bytes)?
@@ -380,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn every_shell_passes_all_words_on() {
+    fn quoted_arguments_survive_every_shell() {
         let words = ["printf", "%s|", "a\nb", "it's!", r"\x2d\\", "ü", "", "$HOME `x`"];
         let line = command_line(&words);
         // tcsh and fish read these differently in quotes.
@@ -400,7 +401,7 @@ mod tests {
         assert_eq!(std::fs::read(&path).unwrap(), b"new");
         let mode = std::os::unix::fs::PermissionsExt::mode(&std::fs::metadata(&path).unwrap().permissions());
         assert_eq!((mode & 0o7777, std::fs::read_dir(path.parent().unwrap()).unwrap().count()), (0o640, 1));
-        // The folder must be readable by others, whatever the user's umask.
+        // The directory must be readable by others, whatever the user's umask.
         let folder = std::fs::metadata(path.parent().unwrap()).unwrap().permissions();
         assert_eq!(std::os::unix::fs::PermissionsExt::mode(&folder) & 0o7777, 0o755);
     }

@@ -1,4 +1,4 @@
-//! Opens an SSH connection to a machine: finds the way, checks the host key, and logs in.
+//! Opens an SSH connection to a machine: resolves the route, checks the host key and logs in.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -20,31 +20,31 @@ use super::transport::Transport;
 use crate::model::machines::Target;
 use crate::model::route::{HostKeys, Route, Via};
 
-/// Timeout of a program that only reads, as a multiple of the connection timeout; it starts several processes per
-/// unit.
+/// Timeout of a read-only command, as a multiple of the connection timeout. Such a command may start several
+/// processes per unit.
 const LOOK_TIMES: u32 = 6;
-/// Most machines in a row on the way to another one.
+/// Maximum length of a chain of jump hosts.
 const JUMPS_MAX: usize = 8;
 /// libssh2's error if client and server have no algorithm in common (`LIBSSH2_ERROR_KEX_FAILURE`).
 const NOTHING_IN_COMMON: i32 = -5;
 
-/// Logins at machines that lead to others take turns in this many queues: every machine has its own connection through
-/// them, and sshd drops some if more than ten are not logged in yet (`MaxStartups`).
+/// Limits the number of concurrent logins at jump hosts. Every machine has its own connection through the
+/// jump host, and sshd starts dropping connections when more than ten are unauthenticated (`MaxStartups`).
 static JUMP_LOGINS: [Mutex<()>; 4] = [const { Mutex::new(()) }; 4];
-/// The queue for the next login.
+/// Selects the lock for the next login.
 static NEXT_LOGIN: AtomicUsize = AtomicUsize::new(0);
 
 /// Settings for all connections.
 pub struct Settings {
-    /// The user that was named for all machines.
+    /// The user that was specified for all machines.
     pub user: Option<String>,
     /// The keys for the login.
     pub keys: Keys,
-    /// The `known_hosts` file that was named, in place of those of the SSH configuration.
+    /// A `known_hosts` file that overrides those of the SSH configuration.
     pub known_hosts: Option<PathBuf>,
     /// Whether to add the keys of unknown hosts to that file.
     pub accept_new: bool,
-    /// Timeout for connecting, for the handshake and for the login, each.
+    /// Timeout that applies separately to connecting, the handshake and the login.
     pub timeout: Duration,
     /// OpenSSH's configuration.
     pub config: Config,
@@ -55,13 +55,13 @@ pub struct Settings {
 /// An SSH connection after the login.
 pub struct Connection {
     pub(super) session: Session,
-    /// What carries the connection.
+    /// The underlying transport.
     pub(super) transport: Transport,
     /// The machine's address, if the connection goes straight to it or the user wrote an address.
     pub address: Option<IpAddr>,
     /// The user on the machine.
     pub user: String,
-    /// Timeout of a program that only reads.
+    /// Timeout of a read-only command.
     pub(super) patience: Duration,
     /// See [`Settings::token`].
     pub(super) token: Secret,
@@ -76,7 +76,7 @@ impl Connection {
         Self::open_after(&[], target, settings, 0)
     }
 
-    /// Connects through the machines `before`, or if there are none, by the way that the SSH configuration names.
+    /// Connects through the jump hosts `before` or, if there are none, as the SSH configuration specifies.
     /// `depth` is the number of machines that are reached through this one.
     pub(super) fn open_after(
         before: &[Target],
@@ -86,11 +86,11 @@ impl Connection {
     ) -> anyhow::Result<Self> {
         if depth > JUMPS_MAX {
             return Err(fault(
-                "the SSH configuration reaches it through itself",
-                format!("below `Host {}`, write `ProxyJump none`", target.host),
+                "the SSH configuration makes this host its own jump host",
+                format!("under `Host {}`, add `ProxyJump none`", target.host),
             ));
         }
-        // As for `ssh`, the flags are about the machines that they name, not about those on the way.
+        // As in `ssh`, flags apply to the destination and not to jump hosts.
         let user = settings.user.as_deref().filter(|_| depth == 0);
         let mut route = settings.config.route(target, user)?;
         if !before.is_empty() {
@@ -99,9 +99,10 @@ impl Connection {
         let opened = Self::open_by(&route, &target.name, settings, depth);
         opened.map_err(|error| match route.unread.as_slice() {
             [] => error,
-            unread => {
-                advise(error, format!("`ssh` also follows what `fleet` does not read: {}", unread.join(", ")))
-            }
+            unread => advise(
+                error,
+                format!("`fleet` ignores these settings, which `ssh` would apply: {}", unread.join(", ")),
+            ),
         })
     }
 
@@ -113,22 +114,22 @@ impl Connection {
         });
         let transport = way.connect(route, settings.timeout)?;
         crate::openssl::init()?;
-        let mut session = Session::new().context("the SSH library does not start")?;
+        let mut session = Session::new().context("cannot initialise the SSH library")?;
         // A timeout of 0 would mean none.
         session.set_timeout(u32::try_from(settings.timeout.as_millis()).unwrap_or(u32::MAX).max(1));
-        session.set_tcp_stream(transport.socket.try_clone().context("cannot share the connection")?);
+        session.set_tcp_stream(transport.socket.try_clone().context("cannot duplicate the socket")?);
         let known = KnownFiles::read(name, route, settings)?;
         if route.host_keys != HostKeys::Unchecked {
             known.prefer_known_kind(&session)?;
         }
         if let Err(error) = session.handshake() {
-            // What follows may need turns of its own.
+            // Release the lock, because the second connection below may need it.
             drop(turn);
             if error.code() == ErrorCode::Session(NOTHING_IN_COMMON) {
                 let again = Transport::prepare(route, settings, depth)?.connect(route, settings.timeout)?;
                 offers::explain(&session, &again, settings.timeout)?;
             }
-            return Err(error).with_context(|| format!("{} does not speak SSH with us", transport.peer)).hint(
+            return Err(error).with_context(|| format!("the SSH handshake with {} failed", transport.peer)).hint(
                 "check that sshd listens there; for a machine that is still booting, use a longer --timeout",
             );
         }

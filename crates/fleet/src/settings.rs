@@ -12,9 +12,9 @@ use crate::model::survey::SYSTEM;
 
 /// Mode of the settings file and the drop-ins. They have no secrets, and the units' users must be able to read them.
 const MODE: &str = "0644";
-/// Puts the settings $1 in the place of $2 and restarts the units that follow; then those in $3, for which nobody waits. It is one
-/// command, so that a machine whose connection breaks has no settings without an agent that uses them: the next run would find
-/// nothing to change.
+/// Moves the settings file $1 to $2, restarts the units in the remaining arguments, and then restarts those
+/// in $3 without waiting. This is a single command so that a broken connection cannot leave new settings that
+/// the agent does not use, in which case the next run would find nothing to change.
 const CHANGE_SCRIPT: &str = r#"mv -f -- "$1" "$2" || exit 1
 sync -- "${2%/*}"
 later=$3
@@ -22,14 +22,14 @@ shift 3
 systemctl daemon-reload || exit 1
 systemctl restart -- "$@" || exit
 if [ -n "$later" ]; then systemctl --no-block restart -- $later; fi"#;
-/// The flag by which an agent of this release or a later one is recognised.
+/// A flag whose presence in `--help` shows that the agent supports the settings file.
 const FLAG: &str = "--settings";
 
 impl Machine {
     /// Reads the settings that the machine runs with, without changing anything.
     ///
     /// # Errors
-    /// If they cannot be changed there, with the reason.
+    /// If the settings of this machine cannot be changed.
     pub fn settings(&self) -> anyhow::Result<State> {
         self.check_root()?;
         let answer = self
@@ -41,19 +41,19 @@ impl Machine {
         let help = self.connection.look(&[state.program.as_str(), "agent", "--help"])?;
         if !help.text().contains(FLAG) {
             return Err(fault(
-                format!("{} is of an earlier release, which reads no settings file", state.program),
+                format!("{} is from an earlier release that does not support a settings file", state.program),
                 "upgrade the machine first, for example with `corediscover fleet up` and the same machines",
             ));
         }
         Ok(state)
     }
 
-    /// Writes the settings file, and tells the units to read it when they start. Returns whether anything changed.
+    /// Writes the settings file, and configures the units to read it when they start. Returns whether anything changed.
     ///
     /// # Errors
     /// If a file cannot be written.
     pub fn put_settings(&self, settings: &InForce) -> anyhow::Result<bool> {
-        // The file first: without it, a unit that starts meanwhile takes its flags.
+        // Write the file first. Without it, a unit that starts in the meantime would use its flags.
         let mut changed = self.put_file_if_other(FILE, settings.text().as_bytes(), MODE)?;
         changed |= self.put_drop_ins()?;
         if changed {
@@ -71,8 +71,8 @@ impl Machine {
         Ok(changed)
     }
 
-    /// Gives the agent and these other units new settings by a restart; waits up to `limit` until the first of them are ready, but
-    /// not for those in the second list.
+    /// Writes new settings and restarts the agent and the given units. Waits up to `limit` for the agent and
+    /// the units in the first list, but not for those in the second.
     ///
     /// # Errors
     /// If a file cannot be written, or one of the units does not start.
@@ -83,7 +83,7 @@ impl Machine {
         limit: Duration,
     ) -> anyhow::Result<()> {
         self.put_file(NEW_FILE, settings.text().as_bytes(), MODE)?;
-        // A unit that starts before the file is there takes its flags.
+        // A unit that starts before the file exists uses its flags.
         self.put_drop_ins()?;
         let later = later.join(" ");
         let mut words = vec!["sh", "-c", CHANGE_SCRIPT, "sh", NEW_FILE, FILE, &later, AGENT];
@@ -92,6 +92,6 @@ impl Machine {
         answer
             .expect_success("the restart")
             .map(|_| ())
-            .hint("`journalctl -u 'corediscover-*'` on that machine shows what the units wrote")
+            .hint("`journalctl -u 'corediscover-*'` on that machine shows the units' logs")
     }
 }

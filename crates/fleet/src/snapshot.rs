@@ -44,7 +44,7 @@ impl Machine {
             Ok(())
         })?;
         let errors = String::from_utf8_lossy(&errors);
-        // A hint from there is about flags that `fleet down` does not have.
+        // Drop the remote hint, which refers to flags that `fleet down` does not have.
         let error = errors.split("\nhint: ").next().unwrap_or_default().trim();
         ensure!(code == 0, "`snapshot save` exited with status {code}: {error}");
         Ok(snapshot)

@@ -12,15 +12,15 @@ use super::Connection;
 use super::modes::Changed;
 use super::remote::{Unblocked, directions, exit_code, granted, ready};
 
-/// Kind of terminal if `TERM` is not set.
+/// Terminal type if `TERM` is not set.
 const TERMINAL_DEFAULT: &str = "xterm";
-/// Longest time between two checks of the window's size.
+/// Maximum interval between two checks of the window size.
 const LOOK_WAIT: Timespec = Timespec { tv_sec: 0, tv_nsec: 250_000_000 };
 /// Bytes transferred at once.
 const CHUNK_BYTES: usize = 16 << 10;
 
 impl Connection {
-    /// Runs a login shell until it ends; returns its exit code. `terminal` is the kind of terminal (`TERM`).
+    /// Runs a login shell until it exits, and returns its exit code. `terminal` is the terminal type (`TERM`).
     ///
     /// # Errors
     /// If there is no terminal here, or the connection is lost.
@@ -41,8 +41,8 @@ impl Connection {
         let (columns, rows) = (size.ws_col.into(), size.ws_row.into());
         let terminal = terminal.unwrap_or(TERMINAL_DEFAULT);
         let reply = channel.request_pty(terminal, None, Some((columns, rows, 0, 0)));
-        granted(reply, "the machine gives no terminal")?;
-        granted(channel.shell(), "the machine starts no shell")?;
+        granted(reply, "the machine refused to allocate a terminal")?;
+        granted(channel.shell(), "the machine refused to start a shell")?;
         // Pass on every key, including Ctrl-C.
         let raw = Changed::new(&stdin, OptionalActions::Now, rustix::termios::Termios::make_raw)?;
         let unblocked = Unblocked::new(&self.session);
@@ -79,7 +79,7 @@ impl Connection {
             }
             if !ready_to[1].revents().is_empty() {
                 // Read directly: poll does not see data in the standard library's buffer.
-                let count = rustix::io::read(&stdin, &mut buffer).context("cannot read what is typed")?;
+                let count = rustix::io::read(&stdin, &mut buffer).context("cannot read from the terminal")?;
                 if count == 0 {
                     ready(channel.send_eof().map_err(Into::into))?;
                 }

@@ -1,4 +1,4 @@
-//! What carries an SSH connection: TCP, another machine (`ProxyJump`), or a command (`ProxyCommand`).
+//! Transports for an SSH connection: TCP, a jump host (`ProxyJump`) or a command (`ProxyCommand`).
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -23,9 +23,9 @@ use crate::model::route::{Route, Via};
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(15);
 /// Time without a reply after which the connection is closed.
 const UNANSWERED_MAX: Duration = Duration::from_secs(30);
-/// Bytes transferred at once through another machine; an SSH packet holds 32 KiB.
+/// Bytes transferred at once through a jump host; an SSH packet holds 32 KiB.
 const CHUNK_BYTES: usize = 32 << 10;
-/// Longest wait for data before the state of both sides is checked again.
+/// Maximum time to wait for data before the state of both sides is checked again.
 const POLL_WAIT: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 
 /// An open stream to sshd.
@@ -38,45 +38,45 @@ pub(super) struct Transport {
     _command: Option<Running>,
 }
 
-/// A way to a machine, open up to the last step.
-pub(super) enum Way<'a> {
+/// A route to a machine in which every hop except the last is connected.
+pub(super) enum LastHop<'a> {
     Direct,
     Through(Box<Connection>, &'a str),
     Command(&'a str),
 }
 
-/// The command of `ProxyCommand`; dropping this ends it.
+/// The `ProxyCommand` process, which is killed on drop.
 struct Running(Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _gone = self.0.kill().and_then(|()| self.0.wait()).is_err();
     }
 }
 
 impl Transport {
-    /// Logs in to the machine through which the way leads, if there is one.
+    /// Logs in to the route's last jump host, if there is one.
     pub(super) fn prepare<'a>(
         route: &'a Route,
         settings: &Settings,
         depth: usize,
-    ) -> anyhow::Result<Way<'a>> {
+    ) -> anyhow::Result<LastHop<'a>> {
         match &route.via {
-            Via::Direct => Ok(Way::Direct),
-            Via::Command(command) => Ok(Way::Command(command)),
+            Via::Direct => Ok(LastHop::Direct),
+            Via::Command(command) => Ok(LastHop::Command(command)),
             Via::Jumps(jumps) => {
-                let Some((last, before)) = jumps.split_last() else { return Ok(Way::Direct) };
+                let Some((last, before)) = jumps.split_last() else { return Ok(LastHop::Direct) };
                 let jump = Connection::open_after(before, last, settings, depth + 1)
-                    .with_context(|| format!("the way leads through {}, which cannot be used", last.name))?;
-                Ok(Way::Through(Box::new(jump), &last.name))
+                    .with_context(|| format!("cannot use the jump host {}", last.name))?;
+                Ok(LastHop::Through(Box::new(jump), &last.name))
             }
         }
     }
 }
 
-impl Way<'_> {
-    /// Takes the last step.
+impl LastHop<'_> {
+    /// Connects the last hop.
     pub(super) fn connect(self, route: &Route, timeout: Duration) -> anyhow::Result<Transport> {
         let (host, port) = (route.host.as_str(), route.port);
         match self {
@@ -89,12 +89,12 @@ impl Way<'_> {
                 let channel = jump
                     .session
                     .channel_direct_tcpip(host, port, None)
-                    .with_context(|| format!("{name} does not connect us to {host}:{port}"))
+                    .with_context(|| format!("the jump host {name} cannot forward a connection to {host}:{port}"))
                     .hint(format!(
                         "check that the machine is on, and that {name} reaches it and allows `AllowTcpForwarding`"
                     ))?;
-                let (ours, theirs) = UnixStream::pair().context("cannot make a pair of sockets")?;
-                theirs.set_nonblocking(true).context("cannot make a pair of sockets")?;
+                let (ours, theirs) = UnixStream::pair().context("cannot create a socket pair")?;
+                theirs.set_nonblocking(true).context("cannot create a socket pair")?;
                 let work = move || drop(carry(&jump, channel, theirs));
                 thread::Builder::new()
                     .name("jump".to_owned())
@@ -104,9 +104,9 @@ impl Way<'_> {
                 Ok(Transport { socket: ours.into(), address: None, peer, _command: None })
             }
             Self::Command(line) => {
-                let (ours, theirs) = UnixStream::pair().context("cannot make a pair of sockets")?;
+                let (ours, theirs) = UnixStream::pair().context("cannot create a socket pair")?;
                 let input: OwnedFd = theirs.into();
-                let output = input.try_clone().context("cannot share a socket")?;
+                let output = input.try_clone().context("cannot duplicate a socket")?;
                 let command = Command::new("sh")
                     .args(["-c", &format!("exec {line}")])
                     .stdin(input)
@@ -120,7 +120,7 @@ impl Way<'_> {
     }
 }
 
-/// Passes on all bytes between a machine and our end of the stream until one of them ends.
+/// Copies bytes in both directions between the jump host's channel and the local stream until either closes.
 fn carry(jump: &Connection, mut channel: Channel, mut stream: UnixStream) -> anyhow::Result<()> {
     let _unblocked = Unblocked::new(&jump.session);
     let mut buffer = vec![0; CHUNK_BYTES];
@@ -161,7 +161,7 @@ fn carry(jump: &Connection, mut channel: Channel, mut stream: UnixStream) -> any
         let mut wanted = if there.is_empty() { PollFlags::IN } else { PollFlags::empty() };
         let mut expected = directions(&jump.session);
         if !back.is_empty() {
-            // What arrives meanwhile has to wait.
+            // Stop reading from the jump host until the buffer has been written.
             wanted |= PollFlags::OUT;
             expected.remove(PollFlags::IN);
         }
@@ -191,11 +191,11 @@ fn connect(host: &str, port: u16, timeout: Duration) -> anyhow::Result<(TcpStrea
         return Err(fault(format!("cannot resolve `{host}`"), "check the name, or use an IP address"));
     };
     Err(error).with_context(|| format!("cannot connect to {address}")).hint(
-        "check that the machine is on, sshd listens on that port and no firewall blocks it; --timeout waits longer",
+        "check that the machine is on, sshd listens on that port and no firewall blocks it; use --timeout to wait longer",
     )
 }
 
-/// Without this we would wait forever for a machine that has lost power.
+/// Enables keep-alive, without which we would wait forever for a machine that has lost power.
 fn keep_alive(stream: &TcpStream) -> std::io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_tcp_nodelay(true)?;

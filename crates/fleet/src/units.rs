@@ -1,4 +1,4 @@
-//! Changes units on a machine. Every step can be repeated without further effect.
+//! Changes units on a machine. Every step is idempotent.
 
 use anyhow::Context as _;
 use corediscover_host::hint::{WithHint as _, fault};

@@ -1,4 +1,4 @@
-//! The part of `fleet up` that changes one machine: installs the binary and units, and starts them. Existing ones are
+//! The per-machine part of `fleet up`: installs the binary and the units, and starts them. Existing ones are
 //! kept.
 
 use std::net::IpAddr;
@@ -27,19 +27,20 @@ pub(super) const BINARY_MODE: &str = "0755";
 const UNIT_MODE: &str = "0644";
 /// Lines of the agent's journal that are shown if it does not join the cluster.
 pub const JOURNAL_LINES: &str = "15";
-/// Pause between two checks whether the machines have formed a cluster.
+/// Interval between checks of whether the machines have formed a cluster.
 pub const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Puts the program at $1 on the PATH by a link at $2, unless it is there already, the name is taken, or the system keeps
-/// that folder read-only. Such systems have `/opt/bin` on the PATH.
+/// Puts the binary $1 on the PATH with a symlink at $2, unless it is already on the PATH, the name is taken
+/// or that directory is read-only. Systems where it is read-only have `/opt/bin` on the PATH.
 const LINK_SCRIPT: &str = r#"case ":$PATH:" in *":${1%/*}:"*) exit 0 ;; esac
 if [ -e "$2" ] || [ -L "$2" ] || ! [ -w "${2%/*}" ]; then exit 0; fi
 ln -s -- "$1" "$2""#;
 
-/// Our units beside the agent's whose program goes on running. The resolver's follows the agent's by itself.
+/// Our long-running units other than the agent's. The resolver's unit restarts with the agent's automatically.
 const OTHERS: [&str; 4] = [REGISTRATOR, PROXY, TEMPLATE, REBOOT];
-/// Restarts the agent $1, and when it is ready, those of the other units that run. Nobody waits for these: templates may wait for
-/// a key for ever. A unit that is not installed would be an error. `--value` of systemctl only exists since systemd 230.
+/// Restarts the agent $1 and, once it is ready, the other units that are running. It does not wait for those,
+/// because a template may block forever on a KV entry. Restarting a unit that is not installed would be an
+/// error. systemctl's `--value` is avoided because it only exists since systemd 230.
 const RESTART_SCRIPT: &str = r#"systemctl try-restart -- "$1" || exit
 shift
 running=
@@ -58,7 +59,7 @@ pub enum Units {
         units: Vec<UnitFile>,
         /// The settings that are in a file, and not in the units.
         settings: Option<InForce>,
-        /// The cluster's key, which the agent's unit names.
+        /// The cluster key, whose file the agent's unit refers to.
         key: Option<ClusterKey>,
     },
     /// Only the missing units: the machine is a member and keeps its others.
@@ -78,9 +79,9 @@ pub struct Done {
     pub started: bool,
     /// Other units that were down and were started.
     pub revived: Vec<&'static str>,
-    /// Units that were just starting.
+    /// Units that were already starting.
     pub starting: Vec<&'static str>,
-    /// Whether it keeps a program that differs from the one that was brought.
+    /// Whether the machine keeps a binary that differs from the one being installed.
     pub keeps: bool,
     /// Whether its units still run the old binary and have to be restarted.
     pub to_restart: bool,
@@ -95,7 +96,7 @@ impl Machine {
     pub fn facts(&self, architecture: &str) -> anyhow::Result<Facts> {
         if !self.survey.systemd {
             return Err(fault(
-                "systemd does not run there",
+                "systemd is not running on the machine",
                 "`fleet up` is for machines with systemd; `corediscover cmd:run` starts an agent with Docker alone",
             ));
         }
@@ -127,11 +128,11 @@ impl Machine {
         Ok(facts)
     }
 
-    /// Installs the binary, unless the machine keeps its own, and the units, enables and starts them. A member keeps its
-    /// units and data, and those of its units that are down are started.
+    /// Installs the binary, unless the machine keeps its own, and installs, enables and starts the units. An
+    /// existing member keeps its units and data, and any of its units that are down are started.
     ///
     /// # Errors
-    /// If a step fails; names the step.
+    /// If a step fails. The error identifies the step.
     pub fn set_up(&self, binary: &[u8], keeps: bool, units: &Units, facts: &Facts) -> anyhow::Result<Done> {
         let mut done = Done::default();
         if keeps {
@@ -144,7 +145,7 @@ impl Machine {
         if facts.selinux {
             // systemd may not execute files in /opt that have the label of plain data, as on Fedora CoreOS.
             self.run_as_root(&["chcon", "-t", "bin_t", "--", BINARY_PATH], &[])?
-                .expect_success("the binary's label")?;
+                .expect_success("setting the binary's SELinux label")?;
         }
         match units {
             Units::All { units, settings, key } => {
@@ -153,7 +154,8 @@ impl Machine {
                     settings.as_ref().map(|settings| self.put_settings(settings)).transpose()?;
                 done.units = self.put_units(units)?;
                 let is_other = done.units > 0 || has_settings == Some(true) || is_new_key;
-                // Also if nothing was written this time: an earlier run may have been interrupted before this step.
+                // Do this even if nothing was written this time, because an earlier run may have been
+                // interrupted before this step.
                 let verb = if is_other || done.binary || facts.stale { "restart" } else { "start" };
                 self.enable(units, verb)?;
                 done.started = !facts.runs;
@@ -209,21 +211,22 @@ impl Machine {
         self.put_file(NEW_BINARY_PATH, binary, BINARY_MODE)?;
         let tried = self
             .run_as_root(&[NEW_BINARY_PATH, "version"], &[])?
-            .expect_success("the binary")
+            .expect_success("running the binary")
             .context("the new binary does not run there; the old one was kept")
-            .hint("use a release's binary, which needs no libraries, with --binary");
+            .hint("pass a release binary, which is statically linked, with --binary");
         if let Err(error) = tried {
-            self.run_as_root(&["rm", "-f", "--", NEW_BINARY_PATH], &[])?.expect_success("removing it")?;
+            self.run_as_root(&["rm", "-f", "--", NEW_BINARY_PATH], &[])?
+                .expect_success("removing the new binary")?;
             return Err(error);
         }
         self.run_as_root(&["mv", "-f", "--", NEW_BINARY_PATH, BINARY_PATH], &[])?
-            .expect_success("the binary")
+            .expect_success("moving the binary")
             .context("cannot replace the old binary")
             .hint("check that the file system is writable")?;
         Ok(true)
     }
 
-    /// Restarts the units that run the binary, the agent first; waits up to `limit` until that is ready.
+    /// Restarts the units that run the binary, the agent first. Waits up to `limit` for the agent to be ready.
     ///
     /// # Errors
     /// If systemd reports an error.
@@ -233,10 +236,10 @@ impl Machine {
         answer
             .expect_success("the restart")
             .map(|_| ())
-            .hint(format!("`journalctl -u {AGENT}` on that machine shows what the agent wrote"))
+            .hint(format!("`journalctl -u {AGENT}` on that machine shows the agent's log"))
     }
 
-    /// Whether its program has the command that moves it to another cluster. That of release 0.1 has not.
+    /// Whether the machine's binary has the command for moving to another cluster. Release 0.1 does not.
     ///
     /// # Errors
     /// If the connection is lost.
@@ -245,7 +248,7 @@ impl Machine {
         Ok(help.text().contains("--encrypt"))
     }
 
-    /// What people type on the machine to run the program.
+    /// The command that a user types on the machine to run corediscover.
     ///
     /// # Errors
     /// If the connection is lost.

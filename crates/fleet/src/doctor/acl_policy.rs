@@ -9,27 +9,27 @@ use corediscover_model::catalog::tables::acl::AclEnforcement;
 
 use super::Finding;
 
-/// A member that is alive.
+/// A live gossip member.
 #[derive(Debug, Clone, Copy)]
 pub struct Member<'a> {
     /// Its node name.
     pub name: &'a str,
     /// Whether it is a server.
     pub is_server: bool,
-    /// Its protocol number.
+    /// Its protocol version.
     pub protocol: u32,
     /// Its tag [`corediscover_model::acl::TAG_ACL_POLICY`].
     pub tag: Option<&'a str>,
 }
 
 impl Member<'_> {
-    /// Whether its release has no cluster policy.
+    /// Whether the member's release predates the cluster-wide ACL policy.
     pub fn is_old(&self) -> bool {
         self.protocol < AclEnforcement::PROTOCOL
     }
 
     fn configured(&self) -> Option<Enforcement> {
-        // An agent that waits for the first token has a warning of its own.
+        // There is a separate warning for an agent that is waiting for the first token.
         Announcement::in_effect(self.tag, true)
     }
 }
@@ -39,7 +39,8 @@ impl Member<'_> {
 pub enum Problem {
     /// These members run release 0.2 or earlier, and follow only their own configuration.
     OldMembers(Vec<String>),
-    /// These members enforce less than others, because the servers have not agreed on a policy that binds them.
+    /// These members enforce less than the others, because the servers have not agreed on a cluster-wide
+    /// policy.
     WeakMembers(Vec<String>),
     /// The servers' configurations differ, so the cluster keeps its policy.
     ServersDisagree {
@@ -50,7 +51,8 @@ pub enum Problem {
     },
 }
 
-/// Compares the members with the cluster's `policy`. `uses_acls`: the queried agent enforces ACLs, or has found tokens.
+/// Compares the members with the cluster's `policy`. `uses_acls` is true if the queried agent enforces ACLs
+/// or has found tokens.
 pub fn problems(members: &[Member<'_>], policy: Enforcement, uses_acls: bool) -> Vec<Problem> {
     let servers: Vec<&Member<'_>> = members.iter().filter(|member| member.is_server).collect();
     let configured: Vec<Option<Enforcement>> = servers.iter().map(|server| server.configured()).collect();
@@ -87,16 +89,12 @@ impl fmt::Display for Problem {
         match self {
             Self::OldMembers(names) => write!(
                 f,
-                "these members may be open to requests without a token, because releases before 0.3 enforce only the `acl` \
+                "these members may accept requests without a token, because releases before 0.3 enforce only the `acl` \
                  block of their own configuration: {}",
                 names.join(", ")
             ),
             Self::WeakMembers(names) => {
-                write!(
-                    f,
-                    "these members are open to requests that other members refuse: {}",
-                    names.join(", ")
-                )
+                write!(f, "these members accept requests that other members reject: {}", names.join(", "))
             }
             Self::ServersDisagree { policy, servers } => write!(
                 f,
@@ -108,19 +106,20 @@ impl fmt::Display for Problem {
 }
 
 impl Problem {
-    /// The finding of `doctor`.
+    /// The corresponding `doctor` finding.
     pub(super) fn finding(&self) -> Finding {
-        let configure = "systemctl restart corediscover-agent.service # on one server after the other, with the same `acl` block \
+        let configure = "systemctl restart corediscover-agent.service # on one server at a time, with the same `acl` block \
                          in the configuration of each";
         match self {
             Self::OldMembers(_) => Finding::warning(
                 self.to_string(),
                 "they neither announce their ACL settings nor learn the cluster's policy",
-                "systemctl restart corediscover-agent.service # on each of them, after you installed this release",
+                "systemctl restart corediscover-agent.service # on each of them, after installing this release",
             ),
             Self::WeakMembers(_) => Finding::error(
                 self.to_string(),
-                "the cluster's policy binds all members only once every server runs release 0.3 or later and has it in its `acl` block",
+                "the cluster's policy applies to all members only once every server runs release 0.3 or later and \
+                 sets that policy in its `acl` block",
                 configure,
             ),
             Self::ServersDisagree { .. } => Finding::warning(
@@ -156,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn every_member_that_may_be_open_is_named() {
+    fn reports_every_member_that_may_not_enforce_acls() {
         for (members, policy, uses_acls, expected) in [
             ("s1:2 s2:3 c1:2", "off", false, ""),
             ("s1:3:deny s2:3 c1:3", "deny", true, ""),

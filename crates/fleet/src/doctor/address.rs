@@ -1,4 +1,4 @@
-//! The advertised address: the one that the agent uses, against the one that would be chosen now.
+//! Checks the agent's advertised address and compares it with the address that would be chosen now.
 
 use std::net::IpAddr;
 
@@ -21,7 +21,7 @@ const ENVIRONMENT: &str = "/etc/environment";
 pub enum Advertise {
     /// This address.
     Fixed(IpAddr),
-    /// The address that this source gives.
+    /// The address that this source resolves to.
     Source(AddressSource),
 }
 
@@ -30,7 +30,7 @@ pub enum Advertise {
 pub struct Facts {
     /// The agent's `-advertise` setting.
     pub advertise: Advertise,
-    /// The address that the agent advertises, or why that is not known.
+    /// The address that the agent advertises, or the reason why it is unknown.
     pub advertised: Result<IpAddr, String>,
     /// This machine's addresses.
     pub machine: Machine,
@@ -40,7 +40,7 @@ pub struct Facts {
     pub show: String,
 }
 
-/// Judges the facts.
+/// Runs the check on the collected facts.
 pub fn judge(facts: &Facts) -> Check {
     let mut findings = Vec::new();
     let chosen = match &facts.advertise {
@@ -86,8 +86,8 @@ pub fn judge(facts: &Facts) -> Check {
     Check::of(NAME, findings)
 }
 
-/// Finds an address that other machines cannot use, or that this machine does not have. A public address on no
-/// interface is allowed: many clouds translate addresses (NAT).
+/// Reports an address that other machines cannot use, or that is not assigned to this machine. An unassigned
+/// public address is allowed, because many clouds use NAT.
 fn unusable(address: IpAddr, facts: &Facts, statement: &str) -> Option<Finding> {
     let is_here = facts.machine.interface_of(address).is_some();
     let against = objection(address, &facts.machine)
@@ -192,19 +192,19 @@ mod tests {
     }
 
     #[test]
-    fn an_advertised_address_that_would_be_chosen_again_is_fine() {
+    fn accepts_advertised_address_that_would_be_chosen_again() {
         assert!(judge(&facts("10.0.0.1", "10.0.0.1")).is_fine());
     }
 
     #[test]
-    fn a_changed_choice_asks_for_a_restart() {
+    fn suggests_restart_when_another_address_would_be_chosen() {
         let found = judge(&facts("10.1.0.1", "10.0.0.1"));
         assert!(found.findings[0].symptom.contains("advertises 10.0.0.1"), "{found:?}");
         assert_eq!(found.findings[0].fix, "systemctl restart corediscover-agent.service");
     }
 
     #[test]
-    fn loopback_and_container_networks_are_refused_and_the_fix_has_a_usable_address() {
+    fn rejects_loopback_and_container_addresses_and_suggests_a_usable_one() {
         for bad in ["127.0.0.1", "172.17.0.1", "", "0.0.0.0"] {
             let found = judge(&facts(bad, "10.0.0.1"));
             assert!(found.findings[0].symptom.contains("find no address"), "{found:?}");
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fixed_address_is_checked_too_and_a_public_one_may_belong_to_the_router() {
+    fn checks_fixed_address_but_allows_public_one_behind_nat() {
         let fixed = |address: &str| Facts {
             advertise: Advertise::Fixed(address.parse().unwrap()),
             unit: Some("/etc/systemd/system/corediscover-agent.service".to_owned()),
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_running_agent_the_next_choice_is_still_checked() {
+    fn checks_next_address_even_without_a_running_agent() {
         let found =
             judge(&Facts { advertised: Err("no agent".to_owned()), ..facts("127.0.0.1", "10.0.0.1") });
         assert_eq!((found.findings.len(), found.not_checked.len()), (1, 1));

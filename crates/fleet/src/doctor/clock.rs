@@ -1,10 +1,11 @@
-//! The machine's clock: whether NTP keeps it right, and how far it is from the clocks of other machines.
+//! Checks that the clock is synchronised by NTP, and measures its skew against other machines.
 
 use super::{Check, Finding};
 
 /// The check's name.
 pub const NAME: &str = "clock";
-/// Tolerated difference between two clocks, in seconds. HTTP dates have whole seconds, and an answer takes a moment.
+/// Maximum tolerated clock skew, in seconds. HTTP dates have a resolution of one second, and responses take
+/// time.
 const DIFFERENCE_SECONDS_MAX: i64 = 5;
 /// Turns on the machine's NTP client.
 const FIX: &str = "timedatectl set-ntp true";
@@ -21,15 +22,15 @@ pub struct Other {
 /// The facts for this check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
-    /// Whether the kernel's clock is synchronised, or why that is not known.
+    /// Whether the kernel's clock is synchronised, or the reason why that is unknown.
     pub synchronised: Result<bool, String>,
-    /// This is a container: it has the host's clock and may not set it.
+    /// Whether this is a container, which shares the host's clock and cannot set it.
     pub container: bool,
     /// The clocks of other machines.
     pub others: Vec<Other>,
 }
 
-/// Judges the facts.
+/// Runs the check on the collected facts.
 pub fn judge(facts: &Facts) -> Check {
     let mut findings = Vec::new();
     for other in facts.others.iter().filter(|other| other.ahead_seconds.abs() > DIFFERENCE_SECONDS_MAX) {
@@ -42,7 +43,7 @@ pub fn judge(facts: &Facts) -> Check {
     }
     let check = match &facts.synchronised {
         _ if facts.container => Check::of(NAME, findings)
-            .but_not("whether it is synchronised: a container has the host's clock; run this on the host"),
+            .but_not("clock synchronisation: a container shares the host's clock; run this on the host"),
         Ok(true) => Check::of(NAME, findings),
         Ok(false) => {
             findings.push(Finding::warning(
@@ -52,11 +53,10 @@ pub fn judge(facts: &Facts) -> Check {
             ));
             Check::of(NAME, findings)
         }
-        Err(why) => Check::of(NAME, findings).but_not(format!("whether it is synchronised: {why}")),
+        Err(why) => Check::of(NAME, findings).but_not(format!("clock synchronisation: {why}")),
     };
     if facts.others.is_empty() {
-        return check
-            .but_not("the difference from other clocks: no etcd on another machine answered with its time");
+        return check.but_not("clock skew: no etcd on another machine reported its time");
     }
     check
 }
@@ -72,12 +72,12 @@ mod tests {
     }
 
     #[test]
-    fn a_small_difference_is_fine() {
+    fn tolerates_small_skew() {
         assert!(judge(&facts(-2)).is_fine());
     }
 
     #[test]
-    fn a_large_difference_is_an_error_and_names_the_other_machine() {
+    fn large_skew_is_an_error_that_names_the_other_machine() {
         let found = judge(&facts(90));
         assert_eq!(found.findings[0].level, Level::Error);
         assert_eq!(found.findings[0].symptom, "the clock is 90 s ahead of that of http://10.0.0.2:2379");

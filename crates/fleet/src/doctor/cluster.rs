@@ -1,4 +1,4 @@
-//! Contradictions between the agent, gossip and raft. Used by `status` and `doctor`.
+//! Finds inconsistencies between the agent, gossip and Raft. Used by `status` and `doctor`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,58 +13,58 @@ use super::{Check, Finding, acl_policy};
 
 /// The check's name.
 pub const NAME: &str = "cluster";
-/// Longest time without a message from the leader, in milliseconds. The leader sends several a second.
+/// Maximum time without a message from the leader, in milliseconds. The leader sends several per second.
 const LAG_MILLIS_MAX: u64 = 10_000;
 
-/// A member of the gossip.
+/// A gossip member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
     /// Its node name.
     pub name: String,
     /// Its RPC address: `10.0.0.1:8300`.
     pub rpc: String,
-    /// Whether gossip sees it alive.
+    /// Whether gossip reports it as alive.
     pub alive: bool,
     /// The cluster id in its gossip tag.
     pub cluster: Option<String>,
 }
 
-/// A contradiction or another problem of the cluster.
+/// An inconsistency or other problem in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Disagreement {
     /// The cluster has no leader.
     NoLeader,
-    /// A server is a raft voter, but gossip does not see it alive.
+    /// A server is a Raft voter, but is not alive in gossip.
     Voter {
         /// Its RPC address.
         address: String,
-        /// Its node name, if gossip knows it.
+        /// Its node name, if it is a gossip member.
         name: Option<String>,
     },
-    /// Number of clusters whose members see each other. Only agents of release 0.1 let this happen.
+    /// Members of this many different clusters share one gossip pool. Only release 0.1 agents allow this.
     Clusters(usize),
     /// The agent is configured to join another cluster.
     OtherCluster(OtherCluster),
-    /// Message of a server whose disk is full.
+    /// The message reported by a server whose disk is full.
     Disk(String),
-    /// The leader did not report on the servers, for this reason.
+    /// The leader's server health report is unavailable, for this reason.
     NoReport(String),
-    /// The token of the command may not read all machines.
+    /// The command's token lacks read access to some nodes.
     Hidden,
-    /// The agent's configuration asks for protection that it does not get, by these keys.
+    /// The agent's configuration has these security settings, which are not supported and are ignored.
     Open(String),
-    /// The agent's configuration asks for ACLs, and the cluster has none yet.
+    /// The agent's configuration enables ACLs, but they have not been bootstrapped yet.
     WaitsForAcls,
-    /// A firewall keeps a machine out of gossip.
+    /// A firewall blocks a machine's gossip traffic.
     CutOff(CutOff),
-    /// The loss of one machine can end the cluster, though it has enough machines for three servers.
+    /// Losing one machine can cost the cluster its quorum, although it has enough machines for three servers.
     FewServers {
         /// How many machines are servers or could become one.
         machines: usize,
-        /// How many of them vote.
+        /// How many of them are voters.
         voters: usize,
     },
-    /// Alarm about a machine that does not come back from its reboot.
+    /// Alert about a machine that has not come back from a reboot.
     Reboot(String),
     /// Members may not enforce the ACLs that the cluster has.
     Acls(acl_policy::Problem),
@@ -74,41 +74,42 @@ pub enum Disagreement {
 impl fmt::Display for Disagreement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoLeader => f.write_str("there is no leader: writes and fresh reads fail"),
+            Self::NoLeader => f.write_str("there is no leader: writes and non-stale reads fail"),
             Self::Voter { address, .. } => {
-                write!(f, "{address} is a raft voter, but gossip does not see it alive")
+                write!(f, "{address} is a Raft voter, but is not alive in gossip")
             }
             Self::Clusters(count) => {
-                write!(f, "members of {count} different clusters see each other")
+                write!(f, "members of {count} different clusters share one gossip pool")
             }
             Self::OtherCluster(other) => f.write_str(&other_cluster::symptom(other)),
             Self::Disk(text) | Self::Reboot(text) => f.write_str(text),
-            Self::NoReport(why) => write!(f, "the leader does not report on the servers: {why}"),
+            Self::NoReport(why) => write!(f, "cannot get the server health report from the leader: {why}"),
             Self::Hidden => f.write_str(
-                "the token may not read all machines (`node` read), so some are missing here, and servers may seem to fail",
+                "the token lacks `node` read for some machines, so they are missing here and servers may appear \
+                 to have failed",
             ),
             Self::Open(keys) => write!(
                 f,
-                "this agent is open to everybody who reaches it: its configuration asks for {keys}, which is not \
+                "anyone who can reach this agent has access to it: its configuration sets {keys}, which is not \
                  supported"
             ),
             Self::WaitsForAcls => f.write_str(
-                "this agent is open to everybody who reaches it: its configuration asks for ACLs, which begin with the \
-                 first management token",
+                "anyone who can reach this agent has access to it: its configuration enables ACLs, but they are not \
+                 enforced until the first management token exists",
             ),
             Self::Acls(problem) => problem.fmt(f),
             Self::CutOff(found) => f.write_str(&found.text),
             Self::FewServers { machines, voters } => write!(
                 f,
-                "{} for {machines} machines: if a server is lost, nothing can be written. `corediscover operator servers set 3` makes \
-                 it three, and `corediscover operator servers set {voters}` keeps the number",
+                "{} for {machines} machines: if a server is lost, writes fail. Run `corediscover operator servers set 3` \
+                 for three servers, or `corediscover operator servers set {voters}` to keep the current number",
                 counted(*voters, "server")
             ),
         }
     }
 }
 
-/// Compares raft's voters with the gossip members.
+/// Compares the Raft voters with the gossip members.
 pub fn disagreements(leader: &str, voters: &[String], peers: &[Peer]) -> Vec<Disagreement> {
     let mut found = Vec::new();
     if leader.is_empty() {
@@ -134,7 +135,7 @@ pub fn disagreements(leader: &str, voters: &[String], peers: &[Peer]) -> Vec<Dis
 pub struct Told {
     /// The problems found in it.
     pub disagreements: Vec<Disagreement>,
-    /// Number of raft voters.
+    /// Number of Raft voters.
     pub voters: usize,
     /// The agent's cluster.
     pub cluster: Option<String>,
@@ -144,21 +145,21 @@ pub struct Told {
     pub heard_millis_ago: Option<u64>,
 }
 
-/// Why an agent has told nothing.
+/// The reason why the agent's view is unavailable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Untold {
-    /// It does not answer.
+    /// The agent does not respond.
     Silent(String),
-    /// The command lacks a token, a certificate or a file for its questions.
+    /// The command lacks a token, certificate or file that its requests need.
     Refused(String),
 }
 
 impl Untold {
-    /// The reason for checks that need the agent too.
+    /// A short reason, for other checks that also need the agent.
     pub fn in_short(&self) -> String {
         match self {
-            Self::Silent(_) => "no agent answers".to_owned(),
-            Self::Refused(_) => "the agent tells this command nothing".to_owned(),
+            Self::Silent(_) => "no agent responds".to_owned(),
+            Self::Refused(_) => "this command cannot access the agent".to_owned(),
         }
     }
 }
@@ -168,9 +169,9 @@ impl Untold {
 pub struct Facts {
     /// URL of the agent.
     pub agent: String,
-    /// The agent's answer, or why there is none.
+    /// The agent's view, or the reason why it is unavailable.
     pub told: Result<Told, Untold>,
-    /// Whether its unit is running, so that no answer is an error.
+    /// Whether the agent's unit is running, in which case a missing response is an error.
     pub should_answer: bool,
     /// Where the agent runs.
     pub place: Place,
@@ -178,28 +179,28 @@ pub struct Facts {
     pub here: Here,
 }
 
-/// Judges the facts.
+/// Runs the check on the collected facts.
 pub fn judge(facts: &Facts) -> Check {
     let told = match &facts.told {
         Ok(told) => told,
         Err(Untold::Refused(why)) => {
             let text = format!(
-                "the agent at {} tells this command nothing: {why}; -token-file names a file with a token that has `agent`, \
-                 `node` and `operator` read, and -ca-file, -client-cert and -client-key the files for HTTPS",
+                "cannot access the agent at {}: {why}; -token-file takes a file with a token that has `agent`, \
+                 `node` and `operator` read; for HTTPS, pass -ca-file, -client-cert and -client-key",
                 facts.agent
             );
             return Check::not_checked(NAME, text);
         }
         Err(Untold::Silent(why)) if facts.should_answer => {
             let finding = Finding::error(
-                format!("the agent does not answer at {}: {why}", facts.agent),
-                "its unit is running: it still waits for other machines (see `systemctl status`), or it hangs",
+                format!("the agent does not respond at {}: {why}", facts.agent),
+                "its unit is running, so the agent is still waiting for other machines (see `systemctl status`) or is hung",
                 "systemctl restart corediscover-agent.service",
             );
             return Check::of(NAME, vec![finding]);
         }
         Err(Untold::Silent(why)) => {
-            return Check::not_checked(NAME, format!("no agent answers at {}: {why}", facts.agent));
+            return Check::not_checked(NAME, format!("no agent responds at {}: {why}", facts.agent));
         }
     };
     let known = told.disagreements.iter().filter(|disagreement| !is_explained(disagreement, told, facts));
@@ -215,8 +216,8 @@ pub fn judge(facts: &Facts) -> Check {
     Check::of(NAME, findings)
 }
 
-/// Whether a server only seems dead because a firewall keeps it or this machine out of gossip. To start or restart it would
-/// not help.
+/// Whether a server only appears dead because a firewall blocks its gossip traffic or this machine's.
+/// Starting or restarting the server would not help.
 fn is_explained(disagreement: &Disagreement, told: &Told, facts: &Facts) -> bool {
     let Disagreement::Voter { name, .. } = disagreement else { return false };
     told.disagreements.iter().any(|other| match other {
@@ -259,7 +260,7 @@ fn finding(disagreement: &Disagreement, told: &Told, facts: &Facts) -> Finding {
                     format!("the agent of {name} is not running, or gossip cannot reach it (port 8301)")
                 }
                 None => {
-                    "gossip does not know it: its address changed, or gossip never reached it (port 8301)"
+                    "it is not a gossip member: its address changed, or gossip never reached it (port 8301)"
                         .to_owned()
                 }
             };
@@ -271,13 +272,13 @@ fn finding(disagreement: &Disagreement, told: &Told, facts: &Facts) -> Finding {
             let foreign = alive.filter(|peer| peer.cluster.is_some() && peer.cluster.as_ref() != own);
             let names: Vec<&str> = foreign.map(|peer| peer.name.as_str()).collect();
             let cause = format!(
-                "agents of release 0.1 accept members of other clusters, here {}; later releases refuse them",
+                "agents of release 0.1 accept members of other clusters, here {}; later releases reject them",
                 names.join(", ")
             );
             Finding::error(
                 symptom,
                 cause,
-                "systemctl restart corediscover-agent.service # on each machine, with this version of the program",
+                "systemctl restart corediscover-agent.service # on each machine, after installing this release",
             )
         }
         Disagreement::OtherCluster(other) => other_cluster::finding(other, place),
@@ -288,15 +289,17 @@ fn finding(disagreement: &Disagreement, told: &Told, facts: &Facts) -> Finding {
         ),
         Disagreement::Open(_) => Finding::error(
             symptom,
-            "release 0.1 accepted this with a warning, so machines that it ran still start; new ones refuse it",
-            "systemctl cat corediscover-agent.service # names the configuration files: remove the keys there, and let a \
-             firewall close the ports 8300, 8301 and 8500",
+            "release 0.1 accepted these settings with a warning, so machines upgraded from it still start; new \
+             machines reject them",
+            "systemctl cat corediscover-agent.service # shows the configuration files: remove the settings there, \
+             and use a firewall to block ports 8300, 8301 and 8500",
         ),
         Disagreement::WaitsForAcls => Finding::error(
             symptom,
-            "release 0.1 accepted these keys and had no ACLs; so an upgrade locks nobody out",
+            "release 0.1 accepted these settings but had no ACLs; enforcement is deferred so that an upgrade does not \
+             lock out clients",
             format!(
-                "{} acl bootstrap # then every program needs a token, or a policy of the anonymous one",
+                "{} acl bootstrap # then every client needs a token, or the anonymous token needs a policy",
                 place.program
             ),
         ),
@@ -304,13 +307,13 @@ fn finding(disagreement: &Disagreement, told: &Told, facts: &Facts) -> Finding {
         Disagreement::CutOff(found) => gossip_port::finding(found, &facts.here, &place.program),
         Disagreement::FewServers { .. } => Finding::warning(
             symptom,
-            "the cluster was founded with fewer than three machines; only servers have the keys",
+            "the cluster was bootstrapped with fewer than three machines, and only servers store the KV entries",
             format!("{} operator servers set 3", place.program),
         ),
         Disagreement::Reboot(_) => Finding::warning(
             symptom,
-            "an update may have broken it: look at that machine before the next one reboots",
-            format!("{} reboot release # when the others may go on", place.program),
+            "an update may have broken that machine: inspect it before the next one reboots",
+            format!("{} reboot release # lets the other machines continue to reboot", place.program),
         ),
         Disagreement::NoReport(why) if why.contains("lacks permission") => lacks_token(symptom, place),
         Disagreement::Hidden => lacks_token(symptom, place),
@@ -369,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_behind_a_firewall_is_named_and_no_healthy_agent_is_to_be_restarted() {
+    fn reports_firewalled_machine_without_suggesting_a_restart() {
         for (cut_off, fix) in [("b", "/opt/bin/corediscover doctor # on b"), ("a", "")] {
             let mut dead = peers();
             dead[1].alive = false;
@@ -387,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn three_machines_with_one_server_are_told_how_to_get_three() {
+    fn suggests_three_servers_for_three_machines_with_one_server() {
         let mut facts = told("10.0.0.1:8300", &["10.0.0.1:8300"], peers());
         facts.place.program = "/opt/bin/corediscover".to_owned();
         let Ok(told) = &mut facts.told else { panic!() };
@@ -398,26 +401,23 @@ mod tests {
     }
 
     #[test]
-    fn raft_and_gossip_that_agree_are_fine() {
+    fn passes_when_raft_and_gossip_agree() {
         assert!(judge(&told("10.0.0.1:8300", &["10.0.0.1:8300", "10.0.0.2:8300"], peers())).is_fine());
     }
 
     #[test]
-    fn a_voter_that_is_dead_or_unknown_in_gossip_is_named_with_its_machine() {
+    fn reports_voter_that_is_dead_or_unknown_in_gossip() {
         let mut dead = peers();
         dead[1].alive = false;
         let found = judge(&told("10.0.0.1:8300", &["10.0.0.1:8300", "10.0.0.2:8300"], dead));
-        assert_eq!(
-            found.findings[0].symptom,
-            "10.0.0.2:8300 is a raft voter, but gossip does not see it alive"
-        );
+        assert_eq!(found.findings[0].symptom, "10.0.0.2:8300 is a Raft voter, but is not alive in gossip");
         assert_eq!(found.findings[0].fix, "systemctl start corediscover-agent.service # on b (10.0.0.2)");
         let found = judge(&told("10.0.0.1:8300", &["10.0.0.9:8300"], peers()));
-        assert!(found.findings[0].cause.contains("gossip does not know it"));
+        assert!(found.findings[0].cause.contains("not a gossip member"));
     }
 
     #[test]
-    fn a_missing_leader_is_explained_by_the_voters_that_are_down() {
+    fn attributes_missing_leader_to_voters_that_are_down() {
         let mut dead = peers();
         dead[1].alive = false;
         let found = judge(&told("", &["10.0.0.1:8300", "10.0.0.2:8300"], dead));
@@ -427,17 +427,17 @@ mod tests {
     }
 
     #[test]
-    fn members_of_another_cluster_are_named() {
+    fn reports_members_of_another_cluster() {
         let mut two = peers();
         two[1].cluster = Some("y".to_owned());
         let found = judge(&told("10.0.0.1:8300", &["10.0.0.1:8300"], two));
-        assert_eq!(found.findings[0].symptom, "members of 2 different clusters see each other");
+        assert_eq!(found.findings[0].symptom, "members of 2 different clusters share one gossip pool");
         assert!(found.findings[0].cause.contains("here b;"), "{found:?}");
         assert!(!found.findings[0].fix.contains("rm "), "{found:?}");
     }
 
     #[test]
-    fn an_old_replica_and_a_full_disk_are_found() {
+    fn reports_stale_replica_full_disk_and_ignored_security_settings() {
         let mut facts = told("10.0.0.1:8300", &["10.0.0.1:8300"], peers());
         let Ok(told) = &mut facts.told else { panic!() };
         told.heard_millis_ago = Some(31_000);
@@ -445,13 +445,13 @@ mod tests {
         told.disagreements.push(Disagreement::Open("acl".to_owned()));
         let mut found = judge(&facts);
         let open = found.findings.remove(1);
-        assert!(open.level == Level::Error && open.symptom.contains("asks for acl"), "{open:?}");
+        assert!(open.level == Level::Error && open.symptom.contains("sets acl"), "{open:?}");
         assert_eq!(found.findings[0].symptom, "the disk of a is full");
         assert_eq!(found.findings[1].symptom, "this machine's copy of the catalog is 31 s old");
     }
 
     #[test]
-    fn commands_of_this_program_have_its_full_path() {
+    fn suggested_commands_use_the_full_binary_path() {
         let mut facts = told("10.0.0.1:8300", &["10.0.0.1:8300"], peers());
         facts.place.program = "/opt/bin/corediscover".to_owned();
         let Ok(told) = &mut facts.told else { panic!() };
@@ -464,15 +464,15 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_agent_is_an_error_only_if_its_unit_is_running() {
+    fn unresponsive_agent_is_an_error_only_if_its_unit_is_running() {
         let facts = told("", &[], Vec::new());
         let silent = Facts { told: Err(Untold::Silent("refused".to_owned())), ..facts };
-        assert!(judge(&silent).findings[0].symptom.contains("does not answer"));
+        assert!(judge(&silent).findings[0].symptom.contains("does not respond"));
         assert!(judge(&Facts { should_answer: false, ..silent }).findings.is_empty());
     }
 
     #[test]
-    fn an_agent_that_wants_a_token_is_not_to_be_restarted() {
+    fn permission_denied_suggests_a_token_instead_of_a_restart() {
         let facts = told("", &[], Vec::new());
         let check = judge(&Facts { told: Err(Untold::Refused("Permission denied".to_owned())), ..facts });
         assert!(check.findings.is_empty(), "{check:?}");

@@ -1,44 +1,44 @@
-//! What `doctor` remarks about the cluster key: who can read it, and who needs none. A cluster works without a key, so these are no
-//! findings.
+//! Notes from `doctor` on who can read the cluster key and who can join without it. They are not findings,
+//! because a cluster works without a key.
 
 use corediscover_model::key_ring::{PlainText, RingState};
 
-/// What the agent knows about its cluster's key.
+/// The agent's view of gossip encryption.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gossip {
-    /// The port of gossip.
+    /// The gossip port.
     pub port: u16,
-    /// The state of its ring; `None` without a key.
+    /// The state of the agent's keyring; `None` without a key.
     pub ring: Option<RingState>,
-    /// The living members that have no key.
+    /// Live members that have no key.
     pub keyless: Vec<String>,
 }
 
-/// The facts.
+/// Facts for the notes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// What the agent knows; `None` if no agent answers.
+    /// The agent's view; `None` if no agent responds.
     pub gossip: Option<Gossip>,
-    /// The URL of an etcd that has the key and gave it to us without a password and a client certificate.
+    /// The URL of an etcd that returned the key without requiring a password or client certificate.
     pub open_etcd: Option<String>,
     /// Containers run on this machine, and it was set up from user-data.
     pub user_data: bool,
 }
 
-/// One sentence for each thing that an operator should know.
+/// Returns the notes for the operator.
 pub fn remarks(facts: &Facts) -> Vec<String> {
     let ring = facts.gossip.as_ref().and_then(|gossip| gossip.ring.as_ref());
     let of_gossip = facts.gossip.as_ref().and_then(gossip);
     let of_etcd = facts.open_etcd.as_ref().map(|url| {
         format!(
-            "the etcd at {url} has the cluster's key and answers everybody who reaches it: give it users or client \
-             certificates, then change the key with `corediscover keyring`"
+            "the etcd at {url} has the cluster's key and serves it to anyone who can connect: enable etcd users \
+             or client certificates, then rotate the key with `corediscover keyring`"
         )
     });
     let has_secret = ring.is_some() || facts.open_etcd.is_some();
     let of_containers = (has_secret && facts.user_data).then(|| {
-        "this machine was set up from user-data: in a cloud, containers can read it through the metadata service. A key or a \
-         password for etcd in there is known to all of them, unless the firewall keeps them from that service"
+        "this machine was set up from user-data: in a cloud, containers can read user-data from the metadata \
+         service. Unless a firewall blocks that service, every container can read any key or etcd password in it"
             .to_owned()
     });
     of_gossip.into_iter().chain(of_etcd).chain(of_containers).collect()
@@ -47,8 +47,8 @@ pub fn remarks(facts: &Facts) -> Vec<String> {
 fn gossip(gossip: &Gossip) -> Option<String> {
     let Some(ring) = &gossip.ring else {
         return Some(format!(
-            "this cluster has no key: whoever reaches port {} of a machine can join it. `corediscover keygen` makes a key, and \
-             agents take it from a file (`-encrypt-file FILE`), one machine after the other",
+            "this cluster has no key: anyone who can reach port {} of a machine can join. Create a key with \
+             `corediscover keygen` and pass it to the agents with `-encrypt-file FILE`, one machine at a time",
             gossip.port
         ));
     };
@@ -59,10 +59,11 @@ fn gossip(gossip: &Gossip) -> Option<String> {
     match ring.plain() {
         PlainText::Refused => None,
         PlainText::Ending => Some(format!(
-            "machines without the cluster's key are served until all have it; without it: {keyless}"
+            "machines without the cluster's key are accepted until all machines have it; still without it: {keyless}"
         )),
         PlainText::Allowed => Some(format!(
-            "machines without the cluster's key are served until `corediscover keyring -plain-text refuse`; without it: {keyless}"
+            "machines without the cluster's key are accepted until you run `corediscover keyring -plain-text refuse`; \
+             still without it: {keyless}"
         )),
     }
 }
@@ -81,18 +82,18 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_without_a_key_is_named_and_one_that_keeps_its_key_is_not() {
+    fn notes_missing_key_but_not_enforced_key() {
         let key = ClusterKey::new(&[7; 32]).unwrap();
-        assert_eq!(remarks(&Facts::default()), Vec::<String>::new(), "no agent answers");
+        assert_eq!(remarks(&Facts::default()), Vec::<String>::new(), "no agent responds");
         assert!(remarks(&told(None, &[]))[0].contains("port 8301"));
         let whole = KeyRing::new(key.clone());
         assert_eq!(remarks(&told(Some(&whole), &[])), Vec::<String>::new());
         let said = remarks(&told(Some(&KeyRing::for_moving(key)), &["n2", "n3"]));
-        assert!(said[0].ends_with("until all have it; without it: n2, n3"), "{said:?}");
+        assert!(said[0].ends_with("until all machines have it; still without it: n2, n3"), "{said:?}");
     }
 
     #[test]
-    fn whoever_else_can_read_the_key_is_named() {
+    fn notes_key_exposure_through_etcd_and_user_data() {
         let ring = KeyRing::new(ClusterKey::new(&[7; 32]).unwrap());
         let open = Some("http://10.0.0.1:2379".to_owned());
         let said = remarks(&Facts { open_etcd: open, user_data: true, ..told(Some(&ring), &[]) });

@@ -58,7 +58,7 @@ mod tests {
     use super::{commands, variable, words};
 
     #[test]
-    fn a_line_is_split_as_systemd_does() {
+    fn splits_command_line_like_systemd() {
         assert_eq!(words("a  'b c' \"d\" e\\ f '' 100%% $$x"), ["a", "b c", "d", "e f", "", "100%", "$x"]);
         assert_eq!(
             words(r#"--advertise '{{ GetInterfaceIP "eth0" }}' --expect 3"#)[1],

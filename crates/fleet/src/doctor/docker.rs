@@ -1,4 +1,4 @@
-//! Docker as the registrator needs it: running, accessible, and with an API version that we support.
+//! Checks that Docker is usable by the registrator: running, accessible, and with a supported API version.
 
 pub use corediscover_model::host_facts::Socket;
 use corediscover_model::shell::quote;
@@ -7,7 +7,7 @@ use super::{Check, Finding};
 
 /// The check's name.
 pub const NAME: &str = "docker";
-/// Oldest supported API version (engine 1.12): earlier answers lack fields that the registrator reads.
+/// Oldest supported API version (engine 1.12). Older responses lack fields that the registrator reads.
 const OLDEST: (u32, u32) = (1, 24);
 /// The group that the registrator's unit runs in.
 pub const GROUP: &str = "docker";
@@ -15,18 +15,18 @@ pub const GROUP: &str = "docker";
 /// Result of a request to the engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Engine {
-    /// It answered: its version, and its API's.
+    /// The engine responded.
     Answers {
         /// The engine's version.
         version: String,
-        /// The newest version of the API that it speaks.
+        /// The newest API version that it supports.
         api: String,
     },
     /// There is no dockerd process.
     Stopped,
     /// This user may not open the socket.
     Denied,
-    /// It did not answer, with the reason.
+    /// The engine did not respond, for this reason.
     Silent(String),
 }
 
@@ -39,16 +39,17 @@ pub struct Facts {
     pub socket: Option<Socket>,
     /// Result of the request.
     pub engine: Engine,
-    /// Docker is installed: its program or its unit exists.
+    /// Whether Docker is installed, meaning that its binary or its unit exists.
     pub installed: bool,
-    /// The registrator's unit is installed, so that Docker is needed.
+    /// Whether Docker is required because the registrator's unit is installed.
     pub needed: bool,
     /// The machine has the group `docker`. Docker's snap and Podman do not create it.
     pub has_group: bool,
 }
 
-/// The command that creates the missing group `docker` and gives it the engine's socket. Docker does the latter itself at later
-/// starts; Podman's socket and its folder are root's alone unless its unit says otherwise.
+/// Returns a command that creates the `docker` group and gives it access to the engine's socket. On later
+/// starts, Docker grants that access itself. Podman's socket and its directory are root-only unless its unit
+/// overrides that.
 pub fn make_group(socket: &str, podman: bool) -> String {
     let group = format!("groupadd --system {GROUP}");
     if podman {
@@ -62,7 +63,7 @@ pub fn make_group(socket: &str, podman: bool) -> String {
     format!("{group} && chgrp {GROUP} {socket} && chmod 0660 {socket}")
 }
 
-/// Judges the facts.
+/// Runs the check on the collected facts.
 pub fn judge(facts: &Facts) -> Check {
     if !facts.installed && facts.socket.is_none() && facts.host.starts_with("unix:") {
         return if facts.needed {
@@ -81,7 +82,7 @@ pub fn judge(facts: &Facts) -> Check {
     if let Some(socket) = facts.socket.as_ref().filter(|_| facts.needed && !facts.has_group) {
         findings.push(Finding::error(
             format!("the registrator cannot start: this machine has no group `{GROUP}`"),
-            "its unit runs in this group, which Docker's packages create, but neither its snap nor Podman",
+            "its unit runs in this group, which Docker's packages create but the Docker snap and Podman do not",
             make_group(&socket.path, socket.podman),
         ));
     }
@@ -92,16 +93,17 @@ pub fn judge(facts: &Facts) -> Check {
             findings.extend(closed.filter_map(closed_socket));
         }
         Engine::Stopped => findings.push(Finding::error(
-            "the Docker daemon does not run",
+            "the Docker daemon is not running",
             "there is no dockerd process; containers are neither run nor registered",
             "systemctl start docker.service",
         )),
         Engine::Denied => {
             let check = Check::of(NAME, findings);
-            return check.but_not(format!("this user may not open {path}: run this command as root"));
+            return check
+                .but_not(format!("this user lacks permission to open {path}: run this command as root"));
         }
         Engine::Silent(why) => findings.push(Finding::error(
-            format!("Docker does not answer at {}", facts.host),
+            format!("Docker does not respond at {}", facts.host),
             why.clone(),
             "systemctl restart docker.service",
         )),
@@ -114,14 +116,17 @@ fn old(version: &str, api: &str) -> Option<Finding> {
     let found: (u32, u32) = (major.parse().ok()?, minor.parse().ok()?);
     (found < OLDEST).then(|| {
         Finding::error(
-            format!("Docker {version} speaks API {api}, but the registrator needs {}.{}", OLDEST.0, OLDEST.1),
+            format!(
+                "Docker {version} supports API {api}, but the registrator needs {}.{}",
+                OLDEST.0, OLDEST.1
+            ),
             "the engine is too old for the registrator",
             "apt-get install -y --only-upgrade docker.io",
         )
     })
 }
 
-/// Every user may open the socket. Access to Docker's API is as good as root.
+/// Reports a world-writable socket. Access to Docker's API is equivalent to root access.
 fn open_socket(socket: &Socket) -> Option<Finding> {
     (socket.mode & 0o002 != 0).then(|| {
         Finding::error(
@@ -132,12 +137,12 @@ fn open_socket(socket: &Socket) -> Option<Finding> {
     })
 }
 
-/// The registrator, which runs in the group `docker`, may not open the socket.
+/// Reports a socket that the registrator, which runs in the `docker` group, cannot open.
 fn closed_socket(socket: &Socket) -> Option<Finding> {
     let may = socket.group == GROUP && socket.mode & 0o060 == 0o060 || socket.mode & 0o006 == 0o006;
     (!may).then(|| {
         Finding::error(
-            format!("the registrator may not open {}", socket.path),
+            format!("the registrator lacks permission to open {}", socket.path),
             format!(
                 "it runs in the group {GROUP}, but the socket has group {} and mode {:04o}",
                 socket.group, socket.mode
@@ -180,33 +185,36 @@ mod tests {
     }
 
     #[test]
-    fn an_engine_that_answers_is_fine() {
+    fn passes_when_engine_responds() {
         assert!(judge(&facts()).is_fine());
     }
 
     #[test]
-    fn an_engine_that_is_stopped_silent_or_too_old_is_an_error() {
-        assert_eq!(symptom(&Facts { engine: Engine::Stopped, ..facts() }), "the Docker daemon does not run");
+    fn stopped_unresponsive_or_outdated_engine_is_an_error() {
+        assert_eq!(
+            symptom(&Facts { engine: Engine::Stopped, ..facts() }),
+            "the Docker daemon is not running"
+        );
         let silent = Facts { engine: Engine::Silent("no answer".to_owned()), ..facts() };
-        assert!(symptom(&silent).contains("does not answer at unix://"));
+        assert!(symptom(&silent).contains("does not respond at unix://"));
         let old = Engine::Answers { version: "1.11.2".to_owned(), api: "1.23".to_owned() };
         assert_eq!(
             symptom(&Facts { engine: old, ..facts() }),
-            "Docker 1.11.2 speaks API 1.23, but the registrator needs 1.24"
+            "Docker 1.11.2 supports API 1.23, but the registrator needs 1.24"
         );
     }
 
     #[test]
-    fn a_socket_closed_to_the_registrator_or_open_to_everybody_is_an_error() {
+    fn inaccessible_or_world_writable_socket_is_an_error() {
         for (mode, group) in [(0o600, "docker"), (0o660, "root"), (0o640, "docker")] {
-            assert_eq!(symptom(&with_socket(mode, group)), "the registrator may not open /s");
+            assert_eq!(symptom(&with_socket(mode, group)), "the registrator lacks permission to open /s");
         }
         assert!(symptom(&with_socket(0o666, "root")).contains("become root"));
         assert!(judge(&Facts { needed: false, ..with_socket(0o600, "root") }).is_fine());
     }
 
     #[test]
-    fn a_missing_group_is_one_error_with_a_command_that_creates_it() {
+    fn missing_group_is_one_error_whose_fix_creates_it() {
         let without = Facts { has_group: false, ..with_socket(0o660, "root") };
         assert!(symptom(&without).contains("no group `docker`"));
         let fix = &judge(&without).findings[0].fix;
@@ -218,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn without_permission_it_asks_for_root_and_without_registrator_docker_is_optional() {
+    fn suggests_root_when_denied_and_requires_docker_only_for_registrator() {
         assert!(judge(&Facts { engine: Engine::Denied, ..facts() }).not_checked[0].contains("root"));
         let none =
             Facts { socket: None, installed: false, needed: false, engine: Engine::Stopped, ..facts() };

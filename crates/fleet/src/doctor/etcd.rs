@@ -1,4 +1,5 @@
-//! etcd: whether each endpoint answers, its version, and whether the machines use the same of etcd's two key spaces.
+//! Checks that each etcd endpoint responds, that the versions match, and that all machines use the same key
+//! space (v2 or v3).
 
 use corediscover_model::shell::quote;
 
@@ -12,22 +13,22 @@ pub const NAME: &str = "etcd";
 pub struct Endpoint {
     /// Its URL.
     pub url: String,
-    /// Its etcd version, or why it did not answer.
+    /// Its etcd version, or the reason why it did not respond.
     pub version: Result<String, String>,
     /// Whether it is on this machine.
     pub here: bool,
 }
 
-/// etcd's v2 and v3 APIs have separate keys. What the machines of this cluster have in each.
+/// This cluster's entries in etcd's v2 and v3 key spaces, which are separate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Spaces {
-    /// The one that this machine uses: `v2` or `v3`.
+    /// The key space that this machine uses: `v2` or `v3`.
     pub used: String,
-    /// What the other one has below the prefix: a certificate or claims.
+    /// Description of the entries under the prefix in the other key space: a bootstrap certificate or claims.
     pub foreign: Option<String>,
     /// The command that removes the certificate from the other key space.
     pub removal: String,
-    /// Whether the cluster has formed, so that the other keys cannot start a second one.
+    /// Whether the cluster has formed, in which case those entries cannot bootstrap a second cluster.
     pub formed: bool,
 }
 
@@ -42,7 +43,7 @@ pub struct Facts {
     pub unit: Option<String>,
 }
 
-/// Judges the facts.
+/// Runs the check on the collected facts.
 pub fn judge(facts: &Facts) -> Check {
     if facts.endpoints.is_empty() {
         return Check::not_checked(NAME, "no etcd endpoint is known; pass --etcd");
@@ -51,14 +52,14 @@ pub fn judge(facts: &Facts) -> Check {
     let mut findings = Vec::new();
     for endpoint in &facts.endpoints {
         let Err(why) = &endpoint.version else { continue };
-        let symptom = format!("etcd at {} does not answer: {why}", endpoint.url);
+        let symptom = format!("etcd at {} does not respond: {why}", endpoint.url);
         let fix = fix(endpoint, facts);
         findings.push(if answering == 0 {
-            Finding::error(symptom, "no etcd answers: machines that start now cannot join", fix)
+            Finding::error(symptom, "no etcd endpoint responds: machines that start now cannot join", fix)
         } else {
             Finding::warning(
                 symptom,
-                "the others still answer, but if one more fails, etcd may lose its quorum",
+                "the other endpoints still respond, but if one more fails, etcd may lose its quorum",
                 fix,
             )
         });
@@ -69,7 +70,7 @@ pub fn judge(facts: &Facts) -> Check {
     versions.dedup();
     if let [one, .., other] = versions[..] {
         findings.push(Finding::warning(
-            format!("the endpoints are etcd {one} and etcd {other}"),
+            format!("the endpoints run different etcd versions: {one} and {other}"),
             "an upgrade is in progress, or they belong to different etcd clusters",
             facts
                 .endpoints
@@ -104,10 +105,10 @@ fn fix(endpoint: &Endpoint, facts: &Facts) -> String {
 fn two_spaces(spaces: &Spaces) -> Option<Finding> {
     let foreign = spaces.foreign.as_ref()?;
     let symptom = format!(
-        "this cluster uses etcd's {} keys, but the keys of its other API contain {foreign}",
+        "this cluster uses etcd's {} key space, but the other key space contains {foreign}",
         spaces.used
     );
-    let cause = "some machines have another --etcd-api, or etcd was upgraded from 2 to 3";
+    let cause = "some machines use a different --etcd-api, or etcd was upgraded from 2 to 3";
     Some(if spaces.formed {
         Finding::warning(symptom, cause, &spaces.removal)
     } else {
@@ -135,14 +136,14 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_of_the_same_version_are_fine() {
+    fn passes_when_endpoints_run_the_same_version() {
         let both =
             vec![endpoint("http://a:1", Ok("3.4.0"), true), endpoint("http://b:1", Ok("3.4.0"), false)];
         assert!(judge(&facts(both)).is_fine());
     }
 
     #[test]
-    fn one_silent_endpoint_is_a_warning_and_no_answer_at_all_an_error() {
+    fn one_endpoint_down_is_a_warning_and_all_down_an_error() {
         let one =
             vec![endpoint("http://a:1", Ok("3.4.0"), true), endpoint("http://b:1", Err("refused"), false)];
         let found = judge(&facts(one));
@@ -150,7 +151,7 @@ mod tests {
         assert_eq!(found.findings[0].fix, "systemctl restart etcd.service # on b:1");
         let found = judge(&facts(vec![endpoint("http://a:1", Err("refused"), true)]));
         assert_eq!(found.findings[0].level, Level::Error);
-        assert_eq!(found.findings[0].symptom, "etcd at http://a:1 does not answer: refused");
+        assert_eq!(found.findings[0].symptom, "etcd at http://a:1 does not respond: refused");
         assert_eq!(found.findings[0].fix, "systemctl restart etcd.service");
     }
 
@@ -158,11 +159,14 @@ mod tests {
     fn different_versions_are_reported() {
         let both =
             vec![endpoint("http://a:1", Ok("3.4.0"), true), endpoint("http://b:1", Ok("2.3.0"), false)];
-        assert_eq!(judge(&facts(both)).findings[0].symptom, "the endpoints are etcd 2.3.0 and etcd 3.4.0");
+        assert_eq!(
+            judge(&facts(both)).findings[0].symptom,
+            "the endpoints run different etcd versions: 2.3.0 and 3.4.0"
+        );
     }
 
     #[test]
-    fn keys_of_the_other_api_are_found() {
+    fn reports_entries_in_the_other_key_space() {
         let mut facts = facts(vec![endpoint("http://a:1", Ok("3.4.0"), true)]);
         let Ok(spaces) = facts.spaces.clone() else { panic!() };
         facts.spaces = Ok(Spaces { foreign: Some("a certificate".to_owned()), ..spaces.clone() });
@@ -176,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn without_an_etcd_nothing_is_checked() {
+    fn skips_check_without_endpoints() {
         assert!(judge(&facts(Vec::new())).not_checked[0].contains("--etcd"));
     }
 }

@@ -1,4 +1,4 @@
-//! Files and folders that every user may change or read, but should not.
+//! Finds files and directories that are world-writable or world-readable but should not be.
 
 pub use corediscover_model::host_facts::{Entry, Purpose};
 use corediscover_model::shell::quote;
@@ -9,12 +9,12 @@ use super::{Check, Finding};
 pub const NAME: &str = "files";
 /// Permission bit: every user may write.
 const OTHERS_WRITE: u32 = 0o002;
-/// Permission bit: only a file's owner may remove it from this folder.
+/// The sticky bit: only a file's owner may remove it from this directory.
 const STICKY: u32 = 0o1000;
 /// Permission bit: every user may read.
 const OTHERS_READ: u32 = 0o004;
 
-/// Judges the entries. `unread` has those that could not be examined, and why.
+/// Checks the entries' permissions. `unread` lists the entries that could not be examined, with the reasons.
 pub fn judge(entries: &[Entry], unread: &[String]) -> Check {
     let mut findings = Vec::new();
     for entry in entries {
@@ -24,7 +24,7 @@ pub fn judge(entries: &[Entry], unread: &[String]) -> Check {
                 Purpose::Runs => "the units run it, so every user could run any program as the units' user",
                 Purpose::Unit => "units can run programs as root, so every user could become root",
                 Purpose::State => "the agent trusts this data",
-                Purpose::Secret => "with another text there, this machine cannot log in to etcd",
+                Purpose::Secret => "if its content is changed, this machine cannot log in to etcd",
             };
             findings.push(Finding::error(
                 format!("every user of this machine may write to {}", entry.path),
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_only_their_owner_may_change_are_fine() {
+    fn accepts_files_writable_only_by_their_owner() {
         let entries = [
             entry("/opt/bin/corediscover", Purpose::Runs, 0o100_755, false),
             entry("/tmp", Purpose::Runs, 0o041_777, true),
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_every_user_may_change_is_an_error_with_its_mode_and_fix() {
+    fn world_writable_file_is_an_error_with_mode_and_fix() {
         for purpose in [Purpose::Runs, Purpose::Unit, Purpose::State, Purpose::Secret] {
             let found = judge(&[entry("/a b", purpose, 0o100_602, false)], &[]);
             let [finding] = &found.findings[..] else { panic!("{found:?}") };
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_that_every_user_may_read_is_an_error() {
+    fn world_readable_secret_is_an_error() {
         let found = judge(&[entry("/k", Purpose::Secret, 0o100_644, false)], &[]);
         assert_eq!(found.findings[0].fix, "chmod o-r /k");
     }

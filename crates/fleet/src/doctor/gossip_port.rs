@@ -1,4 +1,4 @@
-//! The firewall rules that let a machine take part in gossip again.
+//! Suggests firewall rules that unblock a machine's gossip traffic.
 
 use std::net::IpAddr;
 
@@ -7,12 +7,12 @@ use corediscover_resolver::model::firewall::Firewall;
 
 use super::Finding;
 
-/// A machine that reports that a firewall keeps it out of gossip.
+/// A machine that reports that a firewall blocks its gossip traffic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CutOff {
     /// Its node name.
     pub node: String,
-    /// The packets that do not pass.
+    /// The direction that is blocked.
     pub blocked: Blocked,
     /// Its report.
     pub text: String,
@@ -21,13 +21,13 @@ pub struct CutOff {
 /// Facts about the machine that `doctor` examines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Here {
-    /// Its node name; empty if no agent answers.
+    /// Its node name; empty if no agent responds.
     pub node: String,
-    /// The port of gossip.
+    /// The gossip port.
     pub port: u16,
     /// Its firewall.
     pub firewall: Firewall,
-    /// The other machines: one network that has them all (`10.0.0.0/24`), or each address.
+    /// The other machines, as one network that contains them all (`10.0.0.0/24`) or as individual addresses.
     pub others: Vec<String>,
 }
 
@@ -37,9 +37,10 @@ impl Default for Here {
     }
 }
 
-/// The finding, here or on another machine.
+/// Builds the finding for a blocked machine, which may be this one or another.
 pub(super) fn finding(found: &CutOff, here: &Here, program: &str) -> Finding {
-    let cause = "it reaches the servers on port 8300, so it runs; without gossip, others take it for dead, or it them";
+    let cause = "the machine is running, since it reaches the servers on port 8300; but with gossip blocked, the \
+                 other machines mark it as failed, or it marks them as failed";
     let fix = if found.node == here.node {
         here.allow(found.blocked)
     } else {
@@ -49,7 +50,7 @@ pub(super) fn finding(found: &CutOff, here: &Here, program: &str) -> Finding {
 }
 
 impl Here {
-    /// The command that lets these packets pass, from and to other machines of the cluster only.
+    /// Returns a command that allows the blocked traffic, but only to and from the cluster's other machines.
     fn allow(&self, blocked: Blocked) -> String {
         let mut rules = Vec::new();
         for other in &self.others {
@@ -76,7 +77,7 @@ impl Here {
                         "nft 'insert rule {place} {family} saddr {other} meta l4proto {{ tcp, udp }} th dport {port} accept'"
                     )
                 };
-                // A table for the other family never sees these packets, and refuses the rule.
+                // A table of the other address family never sees these packets and would reject the rule.
                 let chains = chains.iter().filter(|chain| chain.sees(is_v6));
                 let mut rules: Vec<String> = chains.map(|chain| rule(chain.to_string())).collect();
                 if *iptables || rules.is_empty() {
@@ -97,7 +98,7 @@ impl Here {
     }
 }
 
-/// The network of `prefix` bits around `own` if it has all the others, else the address of each.
+/// Returns the network `own/prefix` if it contains all the other addresses, or else the individual addresses.
 pub fn others(own: IpAddr, prefix: Option<u8>, others: &[IpAddr]) -> Vec<String> {
     let network =
         prefix.map(|prefix| (prefix, corediscover_model::address::networks::Network::of(own, prefix)));
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rules_let_only_other_machines_of_the_cluster_pass() {
+    fn rules_allow_only_other_cluster_machines() {
         let net = ["10.0.0.0/24"];
         for (firewall, blocked, want) in [
             (Firewall::Ufw, Blocked::Incoming, "ufw prepend allow from 10.0.0.0/24 to any port 8301"),
@@ -161,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn on_another_machine_doctor_is_to_be_run_there() {
+    fn suggests_running_doctor_on_the_blocked_machine() {
         let elsewhere = Here { node: "m2".to_owned(), ..here(Firewall::Iptables, &[]) };
         let fix = fix(Blocked::Incoming, &elsewhere);
         assert!(fix.starts_with("/opt/bin/corediscover doctor # on m1"), "{fix}");
     }
 
     #[test]
-    fn the_machines_own_network_stands_for_all_others_if_it_has_them() {
+    fn uses_own_network_when_it_contains_all_other_machines() {
         let all = ["10.0.0.2".parse().unwrap(), "10.0.0.3".parse().unwrap()];
         let own = "10.0.0.1".parse().unwrap();
         assert_eq!(others(own, Some(24), &all), ["10.0.0.0/24"]);

@@ -1,4 +1,4 @@
-//! This machine's identity: its machine-id and its data directory must not be copies of another machine's.
+//! Checks that this machine's machine-id and data directory are not copies of another machine's.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use super::{Check, Finding};
 
 /// The check's name.
 pub const NAME: &str = "machine-id";
-/// systemd writes this into an image whose machines make their id at the first boot.
+/// The placeholder that systemd writes into images whose machines generate their id at first boot.
 const UNINITIALISED: &str = "uninitialized";
 
 /// Content of the machine-id file.
@@ -21,18 +21,18 @@ pub enum File {
     Missing,
     /// It cannot be read, for this reason.
     Unreadable(String),
-    /// Its text.
+    /// The file's content.
     Text(String),
 }
 
-/// A member of the gossip.
+/// A gossip member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
     /// Its node name.
     pub name: String,
     /// Its address.
     pub address: String,
-    /// Whether gossip sees it alive.
+    /// Whether gossip reports it as alive.
     pub alive: bool,
     /// The incarnation of its data directory, from its gossip tag.
     pub disk: Option<String>,
@@ -49,19 +49,19 @@ pub struct Facts {
     pub file: File,
     /// The command that runs this program.
     pub program: String,
-    /// Where the agent keeps its state.
+    /// The agent's data directory.
     pub data_dir: String,
     /// The incarnation of this machine's data directory, if there is one.
     pub own_disk: Option<Incarnation>,
     /// This machine's own addresses.
     pub own_addresses: Vec<IpAddr>,
-    /// The claims in etcd, or why they are not known.
+    /// The claims in etcd, or the reason why they are unavailable.
     pub claims: Result<Vec<Claim>, String>,
-    /// The members that the agent knows, or why they are not known.
+    /// The agent's member list, or the reason why it is unavailable.
     pub members: Result<Vec<Member>, String>,
 }
 
-/// Judges the facts.
+/// Runs the check on the collected facts.
 pub fn judge(facts: &Facts) -> Check {
     let mut findings = Vec::new();
     let restart = "systemctl restart corediscover-agent.service";
@@ -71,7 +71,7 @@ pub fn judge(facts: &Facts) -> Check {
     match &facts.file {
         File::Missing => findings.push(Finding::error(
             format!("{} is missing", facts.path),
-            "the image was made without one, or the file was removed; the next start of the agent fails",
+            "the image was built without it, or the file was removed; the agent's next start will fail",
             make.clone(),
         )),
         File::Unreadable(why) => findings.push(Finding::error(
@@ -82,18 +82,18 @@ pub fn judge(facts: &Facts) -> Check {
         File::Text(text) => match text.trim() {
             "" => findings.push(Finding::error(
                 format!("{} is empty", facts.path),
-                "the image was made without an id, and none was made at boot; the next start of the agent fails",
+                "the image was built without an id, and none was generated at boot; the agent's next start will fail",
                 make.clone(),
             )),
             UNINITIALISED => findings.push(Finding::error(
-                format!("{} says `{UNINITIALISED}`", facts.path),
-                "systemd did not make an id at the first boot, or could not write it",
+                format!("{} contains `{UNINITIALISED}`", facts.path),
+                "systemd did not generate an id at first boot, or could not write it",
                 make.clone(),
             )),
             text => match text.parse() {
                 Ok(parsed) => id = Some(parsed),
                 Err(error) => findings.push(Finding::error(
-                    format!("{} holds no machine-id", facts.path),
+                    format!("{} does not contain a valid machine-id", facts.path),
                     error.to_string(),
                     make.clone(),
                 )),
@@ -118,8 +118,8 @@ pub fn judge(facts: &Facts) -> Check {
     check
 }
 
-/// Finds another machine that claims with our machine-id. A claim from one of our own addresses is ours, made before the
-/// data directory was lost.
+/// Finds a claim that another machine made with this machine's id. A claim from one of this machine's
+/// addresses is its own, made before the data directory was lost.
 fn cloned_id(facts: &Facts, id: &MachineId, claims: &[Claim], make: &str) -> Option<Finding> {
     let claim = claims.iter().find(|claim| claim.machine_id == *id)?;
     let is_ours = facts.own_disk.as_ref() == Some(&claim.details.incarnation)
@@ -127,13 +127,13 @@ fn cloned_id(facts: &Facts, id: &MachineId, claims: &[Claim], make: &str) -> Opt
     (!is_ours).then(|| {
         Finding::error(
             format!("machine-id {id} is used twice: {} ({}) has it too", claim.details.name, claim.address),
-            "one machine is a copy of the other's disk; only one of them can join the cluster",
+            "one machine was cloned from the other's disk; only one of them can join the cluster",
             make,
         )
     })
 }
 
-/// Finds machine-ids that claim with the same data directory.
+/// Finds claims with different machine-ids but the same data directory.
 fn cloned_disks_of_claims(claims: &[Claim], facts: &Facts) -> Vec<Finding> {
     let mut disks: BTreeMap<&Incarnation, Vec<String>> = BTreeMap::new();
     for claim in claims {
@@ -159,10 +159,10 @@ fn several(disks: impl Iterator<Item = Vec<String>>, facts: &Facts) -> Vec<Findi
         .map(|machines| {
             Finding::error(
                 format!("{} have the same data directory", machines.join(" and ")),
-                "one machine is a copy of the other's disk, including the agent's data",
+                "one machine was cloned from the other's disk, including the agent's data",
                 format!(
                     "systemctl stop corediscover-agent.service && {} operator reset --data-dir {}; \
-                     systemctl start corediscover-agent.service # on the copy",
+                     systemctl start corediscover-agent.service # on the clone",
                     facts.program,
                     quote(&facts.data_dir)
                 ),
@@ -220,7 +220,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_machine_with_its_own_id_and_disk_is_fine() {
+    fn passes_with_unique_id_and_data_directory() {
         assert!(judge(&facts(&format!("{ID}\n"))).is_fine());
     }
 
@@ -229,8 +229,8 @@ pub(super) mod tests {
         for (text, symptom) in [
             ("", "/etc/machine-id is empty"),
             ("\n", "/etc/machine-id is empty"),
-            ("uninitialized\n", "/etc/machine-id says `uninitialized`"),
-            ("a b", "/etc/machine-id holds no machine-id"),
+            ("uninitialized\n", "/etc/machine-id contains `uninitialized`"),
+            ("a b", "/etc/machine-id does not contain a valid machine-id"),
         ] {
             let found = judge(&facts(text));
             assert_eq!(found.findings[0].symptom, symptom);
@@ -243,7 +243,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_claim_of_another_machine_with_our_id_is_a_clone() {
+    fn reports_another_machine_claiming_the_same_id() {
         let clone = Facts { claims: Ok(vec![claim(ID, "10.0.0.9", 9)]), ..facts(ID) };
         let found = judge(&clone);
         assert_eq!(
@@ -257,7 +257,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn two_machines_with_one_data_directory_are_found_in_etcd_and_among_the_members() {
+    fn detects_cloned_data_directory_in_etcd_and_in_gossip() {
         let twice =
             Facts { claims: Ok(vec![claim(ID, "10.0.0.1", 1), claim("b", "10.0.0.2", 1)]), ..facts(ID) };
         assert!(judge(&twice).findings[0].symptom.ends_with("have the same data directory"));

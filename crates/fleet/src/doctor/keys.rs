@@ -1,4 +1,4 @@
-//! Stale keys in etcd, from machines that are gone, other programs or other clusters.
+//! Finds stale etcd keys left by removed machines, other programs or other clusters.
 
 use corediscover_model::election::{Claim, InitialMember, View};
 use corediscover_model::names::ClusterId;
@@ -13,11 +13,11 @@ pub const NAME: &str = "keys";
 /// The facts for this check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
-    /// The claims and the certificate in etcd, or why they are not known.
+    /// The claims and the bootstrap certificate in etcd, or the reason why they are unavailable.
     pub view: Result<View, String>,
-    /// The members that the agent knows, or why they are not known.
+    /// The agent's member list, or the reason why it is unavailable.
     pub members: Result<Vec<Member>, String>,
-    /// This machine's cluster, as its agent or else its data directory says.
+    /// This machine's cluster id, from its agent or else from its data directory.
     pub cluster: Option<ClusterId>,
     /// Prefix of the keys in etcd, without a slash at the end.
     pub prefix: String,
@@ -26,13 +26,14 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// The command that removes this key below the prefix. Anybody who may write to etcd chooses its name.
+    /// Returns the command that removes `key` under the prefix. The key is quoted because anyone with write
+    /// access to etcd can choose its name.
     fn removal(&self, key: &str) -> String {
         format!("{} {}", self.remove, quote(&format!("{}/{key}", self.prefix)))
     }
 }
 
-/// Judges the facts.
+/// Runs the check on the collected facts.
 pub fn judge(facts: &Facts) -> Check {
     let view = match &facts.view {
         Ok(view) => view,
@@ -64,9 +65,9 @@ fn stale(claim: &Claim, members: &[Member], facts: &Facts) -> Option<Finding> {
     let cause = match member {
         Some(member) if member.alive => return None,
         Some(member) => {
-            format!("gossip does not see {} alive, but its claim has not expired yet", member.name)
+            format!("{} is not alive in gossip, but its claim has not expired yet", member.name)
         }
-        None => "that machine is still waiting, cannot reach the others, or is gone".to_owned(),
+        None => "that machine is still waiting to join, cannot reach the others, or is gone".to_owned(),
     };
     let (id, prefix) = (&claim.machine_id, &facts.prefix);
     Some(Finding::warning(
@@ -87,7 +88,7 @@ fn certificate(facts: &Facts, view: &View) -> Option<Finding> {
     let (certificate, _) = view.certificate.as_ref()?;
     let own = facts.cluster.as_ref().filter(|own| certificate.cluster_id != **own)?;
     let (named, prefix) = (&certificate.cluster_id, &facts.prefix);
-    let symptom = format!("{prefix}/cluster names cluster {named}, and this machine belongs to {own}");
+    let symptom = format!("{prefix}/cluster names cluster {named}, but this machine belongs to {own}");
     let is_member = |server: &InitialMember| {
         let members = facts.members.iter().flatten();
         members.filter_map(|member| member.disk.as_deref()).any(|disk| disk == server.incarnation.as_str())
@@ -95,17 +96,17 @@ fn certificate(facts: &Facts, view: &View) -> Option<Finding> {
     Some(if certificate.initial.iter().any(is_member) {
         Finding::error(
             symptom,
-            "etcd was restored from a backup: the servers that it names are members of this cluster; new machines would wait \
-             for the old one",
-            // Safe: the leader writes the certificate of its formed cluster again.
+            "etcd was restored from a backup: the servers listed in that key are members of this cluster; new \
+             machines would wait for the old cluster",
+            // This is safe because the leader rewrites the certificate of its formed cluster.
             facts.removal("cluster"),
         )
     } else {
-        // Never advise to remove this certificate: without it, its cluster could be founded a second time.
+        // Never suggest removing this certificate: without it, its cluster could be bootstrapped a second time.
         Finding::error(
             symptom,
-            "two clusters use the same prefix, and new machines join the one that etcd names; give each its own --prefix, or \
-             move the machines of one to the other",
+            "two clusters use the same prefix, and new machines join the cluster recorded in etcd; give each cluster \
+             its own --prefix, or move the machines of one cluster to the other",
             "systemctl cat corediscover-agent.service # shows this machine's --etcd and --prefix",
         )
     })
@@ -148,12 +149,12 @@ mod tests {
     }
 
     #[test]
-    fn claims_of_members_and_our_certificate_are_fine() {
+    fn accepts_claims_of_members_and_own_certificate() {
         assert!(judge(&facts()).is_fine());
     }
 
     #[test]
-    fn a_claim_without_an_alive_member_is_stale() {
+    fn claim_without_a_live_member_is_stale() {
         let gone = judge(&Facts { members: Ok(Vec::new()), ..facts() });
         assert_eq!(gone.findings[0].level, Level::Warning);
         assert_eq!(
@@ -167,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_another_program_is_found_with_the_command_that_removes_it() {
+    fn suggests_removing_a_key_written_by_another_program() {
         let mut facts = facts();
         let Ok(view) = &mut facts.view else { panic!() };
         view.strangers.push("old".parse().unwrap());
@@ -175,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_certificate_is_removed_only_if_its_servers_are_our_members() {
+    fn suggests_removing_foreign_certificate_only_if_its_servers_are_members() {
         let mut facts = Facts { cluster: Some(ClusterId::from_random(2)), ..facts() };
         let found = judge(&facts);
         assert_eq!(found.findings[0].level, Level::Error);

@@ -1,5 +1,5 @@
-//! The units that a machine should have, and the command that writes the missing ones. It takes the settings from the
-//! existing units and never overwrites those.
+//! Determines which units a machine should have, and builds the command that writes the missing ones. The
+//! command reuses the settings of the existing units and never overwrites them.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -11,7 +11,7 @@ use corediscover_provision::model::spec::{DnsPort, Domain};
 use corediscover_provision::model::system::Systemd;
 use corediscover_provision::model::units::{AGENT, Manager, has_use, unit_files};
 
-/// Folder for the administrator's units.
+/// Directory for units installed by the administrator.
 const FOLDER: &str = "/etc/systemd/system";
 
 /// The settings found in this machine's units.
@@ -23,13 +23,13 @@ pub struct Known {
     pub binary: Option<String>,
     /// The domain that DNS serves.
     pub domain: String,
-    /// The port of the agent's DNS; `None` if it serves no DNS.
+    /// The agent's DNS port; `None` if DNS is disabled.
     pub dns_port: Option<u16>,
     /// Addresses that the agent listens on.
     pub client: Vec<IpAddr>,
-    /// The flags that say how the machines find each other, such as `--etcd`.
+    /// The discovery flags, such as `--etcd`.
     pub meet: Vec<(&'static str, String)>,
-    /// Whether the units are fleet's.
+    /// Whether the units are managed by fleet.
     pub fleet: bool,
     /// Whether Docker is installed.
     pub docker: bool,
@@ -57,7 +57,8 @@ impl Known {
         Ok(names.filter(|name| has_use(name, self.docker, self.resolver)).collect())
     }
 
-    /// The command that writes these units and no others. Flags that only the agent's unit uses are added only if it is written.
+    /// Returns the command that writes exactly these units. Agent-only flags are added only if the agent's
+    /// unit is among them.
     pub fn command(&self, names: &[&str]) -> String {
         let mut words = vec!["units".to_owned(), "--systemd".to_owned()];
         let mut add = |flag: &str, value: String| words.extend([flag.to_owned(), value]);

@@ -1,7 +1,8 @@
-//! The checks of `corediscover doctor`: common problems of a machine, and the command that fixes each.
+//! The checks of `corediscover doctor`, which finds common problems on a machine and suggests a command to
+//! fix each.
 //!
-//! Each check has one file, with the facts that it needs and the function that judges them. Where a fact could not be
-//! read, the check reports "not checked" and the reason.
+//! Each check has its own file, with the facts that it needs and a `judge` function that evaluates them. If a
+//! fact could not be collected, the check reports "not checked" with the reason.
 
 pub mod acl_policy;
 pub mod address;
@@ -52,21 +53,22 @@ impl fmt::Display for Level {
 pub struct Finding {
     /// Its severity.
     pub level: Level,
-    /// What the operator can observe.
+    /// The problem as the operator observes it.
     pub symptom: String,
-    /// Why it happens.
+    /// The reason for the problem.
     pub cause: String,
-    /// Shell command that repairs it. A comment at its end names the machine, if it has to run on another one.
+    /// Shell command that fixes the problem. If it must run on another machine, a trailing comment names that
+    /// machine.
     pub fix: String,
 }
 
 impl Finding {
-    /// Something broken, or a security hole.
+    /// Creates a finding at [`Level::Error`].
     pub fn error(symptom: impl Into<String>, cause: impl Into<String>, fix: impl Into<String>) -> Self {
         Self { level: Level::Error, symptom: symptom.into(), cause: cause.into(), fix: fix.into() }
     }
 
-    /// Something that works at present.
+    /// Creates a finding at [`Level::Warning`].
     pub fn warning(symptom: impl Into<String>, cause: impl Into<String>, fix: impl Into<String>) -> Self {
         Self { level: Level::Warning, ..Self::error(symptom, cause, fix) }
     }
@@ -77,9 +79,9 @@ impl Finding {
 pub struct Check {
     /// Its name.
     pub name: &'static str,
-    /// What is wrong.
+    /// The problems found.
     pub findings: Vec<Finding>,
-    /// What could not be checked, and why.
+    /// The parts that could not be checked, with the reasons.
     pub not_checked: Vec<String>,
 }
 
@@ -94,7 +96,7 @@ impl Check {
         Self { name, findings: Vec::new(), not_checked: vec![why.into()] }
     }
 
-    /// Adds something that could not be checked.
+    /// Records a part that could not be checked.
     #[must_use]
     pub fn but_not(mut self, why: impl Into<String>) -> Self {
         self.not_checked.push(why.into());
@@ -114,12 +116,13 @@ pub struct Report {
     pub settings: Vec<String>,
     /// The checks, in a fixed order.
     pub checks: Vec<Check>,
-    /// What the operator should know although nothing is wrong, one sentence each.
+    /// Informational notes for the operator, one sentence each.
     pub notes: Vec<String>,
 }
 
 impl Report {
-    /// Rewrites every fix for a user who is not root: the whole line runs under sudo, not just its first command.
+    /// Rewrites every fix for a non-root user, so that the whole line runs under sudo and not just its first
+    /// command.
     #[must_use]
     pub fn with_sudo(mut self) -> Self {
         for finding in self.checks.iter_mut().flat_map(|check| &mut check.findings) {
@@ -128,14 +131,14 @@ impl Report {
         self
     }
 
-    /// How many findings of this level there are.
+    /// Counts the findings of this level.
     pub fn count(&self, level: Level) -> usize {
         let findings = self.checks.iter().flat_map(|check| &check.findings);
         findings.filter(|finding| finding.level == level).count()
     }
 }
 
-/// The text for the terminal: the sources of the settings, one line per check that is fine, one block per finding.
+/// Terminal output: the sources of the settings, one line per passed check and one block per finding.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for source in &self.settings {
@@ -165,7 +168,8 @@ impl fmt::Display for Report {
     }
 }
 
-/// Runs the command under sudo. The comment at its end, which names the machine to run it on, stays outside the quotes.
+/// Wraps the command in sudo. The trailing comment, which names the machine to run it on, stays outside the
+/// quotes.
 fn with_sudo(line: &str) -> String {
     let (command, comment) = split_comment(line);
     let command = format!("sudo sh -c {}", quote(command));
@@ -191,7 +195,7 @@ mod tests {
     use super::{Check, Finding, Level, Report, with_sudo};
 
     #[test]
-    fn a_user_who_is_not_root_runs_the_whole_line_with_sudo() {
+    fn with_sudo_wraps_the_whole_line() {
         for (line, wanted) in [
             ("systemctl restart a", "sudo sh -c 'systemctl restart a'"),
             ("a && b; c # on n1", "sudo sh -c 'a && b; c' # on n1"),
@@ -203,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_has_a_line_for_what_is_fine_and_a_block_for_each_finding() {
+    fn report_has_a_line_per_passed_check_and_a_block_per_finding() {
         let report = Report {
             settings: vec!["from corediscover-agent.service".to_owned()],
             checks: vec![

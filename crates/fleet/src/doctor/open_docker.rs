@@ -1,4 +1,4 @@
-//! A Docker API that is open to the network without TLS: every client of it has root access.
+//! Detects a Docker API that is exposed to the network without TLS, which gives every client root access.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -19,7 +19,7 @@ const ENGINE: &str = "dockerd";
 pub struct Setting {
     /// The file.
     pub path: String,
-    /// Its text.
+    /// Its content.
     pub text: String,
 }
 
@@ -28,22 +28,22 @@ pub struct Setting {
 pub struct Asked {
     /// The listener's address.
     pub at: SocketAddr,
-    /// Whether it answered as Docker does, or why that is not known.
+    /// Whether it responded like Docker, or the reason why that is unknown.
     pub answers: Result<bool, String>,
 }
 
 /// Facts for this check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
-    /// The listeners that may be Docker's, and their answers.
+    /// The listeners that may belong to Docker, with their probe results.
     pub asked: Vec<Asked>,
-    /// Files of Docker's settings and units.
+    /// Docker's configuration files and units.
     pub settings: Vec<Setting>,
     /// Socket units of this machine.
     pub sockets: Vec<Setting>,
 }
 
-/// The listeners to probe: not on loopback, and Docker's by port or process.
+/// Returns the non-loopback listeners that may belong to Docker, judging by their port or process.
 pub fn candidates(listeners: &[Listener]) -> Vec<SocketAddr> {
     let is_docker = |listener: &&Listener| {
         listener.port == PORT || listener.holder.as_ref().is_some_and(|holder| holder.name == ENGINE)
@@ -54,7 +54,7 @@ pub fn candidates(listeners: &[Listener]) -> Vec<SocketAddr> {
     open.map(|listener| SocketAddr::new(listener.address, listener.port)).collect()
 }
 
-/// Judges the facts.
+/// Runs the check on the collected facts.
 pub fn judge(facts: &Facts) -> Check {
     let mut check = Check::of(NAME, Vec::new());
     for asked in &facts.asked {
@@ -81,7 +81,7 @@ fn fix(at: SocketAddr, facts: &Facts) -> String {
     {
         return format!("systemctl disable --now {} && systemctl restart docker.service", quote(unit));
     }
-    // Replace the address by loopback where it is set; the rest of the file stays as it is.
+    // Replace the address with loopback in the file that sets it, and leave the rest of the file unchanged.
     let words = facts.settings.iter().find_map(|setting| {
         let word = tcp_words(&setting.text).into_iter().find(|word| word.ends_with(&format!(":{port}")))?;
         Some((&setting.path, word))
@@ -100,7 +100,7 @@ fn fix(at: SocketAddr, facts: &Facts) -> String {
     }
 }
 
-/// The words of a text that begin with `tcp://`.
+/// Returns the words in `text` that begin with `tcp://`.
 fn tcp_words(text: &str) -> Vec<String> {
     let starts = text.match_indices("tcp://").map(|(at, _)| &text[at..]);
     let ends = |c: char| !(c.is_ascii_alphanumeric() || ":/.[]-".contains(c));
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn only_listeners_beyond_loopback_that_may_be_docker_are_probed() {
+    fn probes_only_non_loopback_listeners_that_may_be_docker() {
         let listener = |address: &str, port, name: &str| Listener {
             protocol: Protocol::Tcp,
             address: address.parse().unwrap(),
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn another_program_on_that_port_and_one_that_wants_tls_are_fine() {
+    fn ignores_non_docker_listener_and_reports_failed_probe_as_not_checked() {
         let asked = vec![Asked { at: "0.0.0.0:2375".parse().unwrap(), answers: Ok(false) }];
         assert!(judge(&Facts { asked, settings: Vec::new(), sockets: Vec::new() }).is_fine());
         let asked = vec![Asked { at: "0.0.0.0:2375".parse().unwrap(), answers: Err("no answer".to_owned()) }];

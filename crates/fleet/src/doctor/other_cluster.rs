@@ -1,4 +1,4 @@
-//! The finding for an agent that is told to join another cluster.
+//! The finding for an agent that is configured to join another cluster.
 
 use corediscover_model::membership::OtherCluster;
 pub use corediscover_model::other_cluster::{
@@ -8,14 +8,13 @@ use corediscover_model::shell::quote;
 
 use super::Finding;
 
-/// The agent is configured to join another cluster.
 pub(super) fn finding(other: &OtherCluster, place: &Place) -> Finding {
     let symptom = symptom(other);
-    let cause = "the clusters were founded separately, while they could not reach each other; two clusters cannot be merged";
+    let cause = "the clusters were bootstrapped separately while they could not reach each other; two clusters cannot be merged";
     let fix = moving_command(other, place).unwrap_or_else(|| {
         let unit = place.unit.as_deref().unwrap_or("corediscover-agent.service");
         format!(
-            "systemctl cat {} # tells the agent to join {}: remove that, then restart the unit",
+            "systemctl cat {} # this unit makes the agent join {}: remove that setting, then restart the unit",
             quote(unit),
             other.address.ip()
         )

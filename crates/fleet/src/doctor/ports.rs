@@ -1,4 +1,4 @@
-//! The agent's ports that another program uses.
+//! Finds other programs that use the agent's ports.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,7 @@ use super::{Check, Finding};
 
 /// The check's name.
 pub const NAME: &str = "ports";
-/// Docker's program that listens on the published ports of containers.
+/// The Docker process that listens on the published ports of containers.
 const DOCKER_PROXY: &str = "docker-proxy";
 
 /// A port that the agent needs.
@@ -25,7 +25,8 @@ pub struct Needed {
     pub port: u16,
 }
 
-/// Judges the ports. If an agent answers on its HTTP port, `docker-proxy` may hold the ports: the agent runs in a container.
+/// Checks the ports for conflicts. If an agent responds on its HTTP port, `docker-proxy` is allowed to hold
+/// the ports, because the agent then runs in a container.
 pub fn judge(needed: &[Needed], listeners: &[Listener], agent_answers: bool) -> Check {
     let mut findings: Vec<Finding> = Vec::new();
     let mut unknown = Vec::new();
@@ -61,7 +62,8 @@ pub fn judge(needed: &[Needed], listeners: &[Listener], agent_answers: bool) -> 
     unknown.into_iter().fold(check, Check::but_not)
 }
 
-/// Whether this is a process of this program. The executable counts, because the process may be named `consul`.
+/// Whether the process is corediscover. Checks the executable's name, because the process may be named
+/// `consul`.
 pub fn is_ours(holder: &Holder) -> bool {
     let file = holder.program.as_deref().and_then(|path| path.rsplit('/').next());
     file.map_or(holder.name == "corediscover", |file| file.starts_with("corediscover"))
@@ -102,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn another_program_on_our_port_is_named_with_the_command_that_stops_it() {
+    fn reports_conflicting_program_and_the_command_that_stops_it() {
         let found = judge(
             &[needed("127.0.0.1", 8500)],
             &[listener("0.0.0.0", 8500, "nginx", Some("/usr/sbin/nginx"))],
@@ -116,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn our_own_agent_another_address_and_another_protocol_are_fine() {
+    fn ignores_own_agent_and_other_addresses_protocols_and_ports() {
         let listeners = [
             listener("127.0.0.1", 8500, "consul", Some("/opt/bin/corediscover (deleted)")),
             listener("10.0.0.1", 8500, "nginx", None),
@@ -127,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_may_hold_the_port_for_an_agent_that_answers() {
+    fn docker_proxy_may_hold_the_port_if_the_agent_responds() {
         let listeners = [listener("0.0.0.0", 8500, "docker-proxy", Some("/usr/bin/docker-proxy"))];
         assert!(judge(&[needed("127.0.0.1", 8500)], &listeners, true).is_fine());
         let found = judge(&[needed("127.0.0.1", 8500)], &listeners, false);
@@ -142,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn hashicorps_consul_agent_is_another_program() {
+    fn hashicorp_consul_counts_as_a_conflict() {
         let listeners = [listener("127.0.0.1", 8500, "consul", Some("/usr/bin/consul"))];
         assert_eq!(judge(&[needed("127.0.0.1", 8500)], &listeners, true).findings.len(), 1);
     }

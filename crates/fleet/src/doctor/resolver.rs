@@ -1,4 +1,4 @@
-//! Whether this machine's programs and its containers can resolve names in the cluster's domain.
+//! Checks that programs and containers on this machine can resolve names in the cluster's domain.
 
 use std::net::IpAddr;
 
@@ -10,7 +10,7 @@ use super::{Check, Finding};
 
 /// The check's name.
 pub const NAME: &str = "resolved";
-/// Tells the resolver to ask the agent.
+/// Configures systemd-resolved to forward queries to the agent.
 const APPLY_BY_UNIT: &str = "systemctl restart corediscover-resolved.service";
 /// The C library must read this file to use systemd-resolved.
 const STUB: &str = "/run/systemd/resolve/stub-resolv.conf";
@@ -20,7 +20,7 @@ const STUB: &str = "/run/systemd/resolve/stub-resolv.conf";
 pub enum Answer {
     /// The name has an address.
     Found,
-    /// The server says that the name does not exist.
+    /// The name does not exist.
     Unknown,
     /// An error from the server, or the query could not be sent.
     Failed(String),
@@ -33,11 +33,12 @@ pub enum Answer {
 pub struct Inside {
     /// The container's name.
     pub container: String,
-    /// The DNS server that the container asks.
+    /// The DNS server that the container uses.
     pub server: IpAddr,
     /// The outcome.
     pub answer: Answer,
-    /// The resolver's own answer, if the container asks Docker's built-in DNS server and that did not find the name.
+    /// The answer from systemd-resolved itself, if the container uses Docker's embedded DNS server and that
+    /// did not resolve the name.
     pub behind: Option<Answer>,
 }
 
@@ -48,27 +49,27 @@ pub struct Facts {
     pub name: String,
     /// Whether systemd-resolved is running.
     pub runs: bool,
-    /// Whether it is configured to ask the agent.
+    /// Whether systemd-resolved is configured to forward queries to the agent.
     pub applied: bool,
-    /// Answer of the agent.
+    /// The agent's answer.
     pub agent: Answer,
-    /// Answer of systemd-resolved.
+    /// The answer from systemd-resolved.
     pub resolver: Answer,
-    /// Answer of the C library, as programs get it, or why it was not asked.
+    /// The answer that programs get through the C library, or the reason why it was not queried.
     pub library: Result<Answer, String>,
-    /// Answer of systemd-resolved at the address for containers; `None` if it does not serve them.
+    /// The answer from systemd-resolved at the address for containers; `None` if it does not serve containers.
     pub for_containers: Option<Answer>,
-    /// Answer inside a running container, or why it is not known.
+    /// The answer inside a running container, or the reason why it is unavailable.
     pub inside: Result<Inside, String>,
     /// Whether systemd-resolved is installed.
     pub installed: bool,
     /// Whether Docker is installed.
     pub docker: bool,
-    /// Whether the unit shall make the resolver serve containers.
+    /// Whether the unit is configured to make the resolver serve containers.
     pub wanted: bool,
     /// Whether Docker gives containers the resolver's address.
     pub told: bool,
-    /// The error of the unit's last start.
+    /// The error from the unit's last start.
     pub said: Option<String>,
     /// The firewall that filters incoming queries.
     pub firewall: Firewall,
@@ -76,11 +77,11 @@ pub struct Facts {
     pub unit: bool,
     /// The command that configures the resolver without the unit.
     pub apply: String,
-    /// The command that says why the agent does not have the name.
+    /// The command that explains why the agent cannot resolve the name.
     pub explain: String,
 }
 
-/// Judges the facts.
+/// Runs the check on the collected facts.
 pub fn judge(facts: &Facts) -> Check {
     let mut findings = Vec::new();
     let apply = if facts.unit { APPLY_BY_UNIT.to_owned() } else { facts.apply.clone() };
@@ -104,15 +105,18 @@ pub fn judge(facts: &Facts) -> Check {
     } else if !facts.applied {
         findings.push(Finding::error(
             format!("programs on this machine cannot resolve {name}"),
-            "systemd-resolved is not configured to ask the agent",
+            "systemd-resolved is not configured to forward queries to the agent",
             apply.clone(),
         ));
     } else if let Some(agent) = told(&facts.agent) {
         let (cause, fix) = if facts.agent == Answer::Unknown {
-            ("it has not found a server yet, or ACLs hide the servers from DNS", facts.explain.as_str())
+            (
+                "the agent has not found a server yet, or ACLs hide the servers from DNS",
+                facts.explain.as_str(),
+            )
         } else {
             (
-                "it is not running, or its DNS listens on another address",
+                "the agent is not running, or its DNS server listens on another address",
                 "systemctl restart corediscover-agent.service",
             )
         };
@@ -120,7 +124,7 @@ pub fn judge(facts: &Facts) -> Check {
     } else if let Some(resolver) = told(&facts.resolver) {
         findings.push(Finding::error(
             format!("systemd-resolved cannot resolve {name}: {resolver}"),
-            "the agent can; the resolver asks another DNS server, or lost its settings",
+            "the agent resolves the name, but systemd-resolved queries another DNS server or has lost its settings",
             apply.clone(),
         ));
     } else if let Ok(library) = &facts.library
@@ -129,14 +133,15 @@ pub fn judge(facts: &Facts) -> Check {
         findings.push(Finding::error(
             format!("programs on this machine cannot resolve {name}: {library}"),
             format!(
-                "systemd-resolved can, but /etc/resolv.conf does not point to it (it should be a link to {STUB})"
+                "systemd-resolved resolves the name, but /etc/resolv.conf does not point to it (the file should be \
+                 a link to {STUB})"
             ),
             format!("{KEEP_SERVERS} && systemctl restart {RESOLVER} && ln -sf {STUB} /etc/resolv.conf"),
         ));
     }
     let mut check = Check::of(NAME, findings);
     if let (Err(why), true) = (&facts.library, check.findings.is_empty()) {
-        check = check.but_not(format!("the answer that programs get: {why}"));
+        check = check.but_not(format!("resolution through the C library: {why}"));
     }
     containers(facts, &apply, check)
 }
@@ -151,7 +156,7 @@ fn containers(facts: &Facts, apply: &str, mut check: Check) -> Check {
     if let Some(said) = facts.for_containers.as_ref().and_then(told) {
         check.findings.push(Finding::error(
             format!("containers cannot resolve {name}: {said}"),
-            "systemd-resolved does not answer on the address that containers ask",
+            "systemd-resolved does not answer on the address that containers use",
             serve,
         ));
         return check;
@@ -167,7 +172,7 @@ fn containers(facts: &Facts, apply: &str, mut check: Check) -> Check {
     if facts.for_containers.is_some() && !facts.told && facts.docker {
         check.findings.push(Finding::error(
             format!("new containers cannot resolve {name}: Docker does not give them the DNS server {LINK_ADDRESS}"),
-            said_or(facts, &format!("`dns` of {DAEMON_FILE} does not have it as the first server: the file was changed later")),
+            said_or(facts, &format!("it is not the first `dns` entry in {DAEMON_FILE}: the file was changed after setup")),
             after_said(facts, format!("{serve} && systemctl restart docker.service")),
         ));
         return check;
@@ -183,10 +188,10 @@ fn containers(facts: &Facts, apply: &str, mut check: Check) -> Check {
 
 /// The error of the unit's last start, or else the usual cause.
 fn said_or(facts: &Facts, usually: &str) -> String {
-    facts.said.as_ref().map_or_else(|| usually.to_owned(), |said| format!("the unit says `{said}`"))
+    facts.said.as_ref().map_or_else(|| usually.to_owned(), |said| format!("the unit reported `{said}`"))
 }
 
-/// If the unit failed, its error has to be solved before the fix can work.
+/// If the unit failed, adds a reminder that its error must be resolved before the fix can work.
 fn after_said(facts: &Facts, fix: String) -> String {
     if facts.said.is_some() { format!("{fix} # after solving the cause above") } else { fix }
 }
@@ -195,15 +200,16 @@ fn judge_inside(facts: &Facts, inside: &Inside) -> Option<Finding> {
     let said = told(&inside.answer)?;
     let (name, container) = (&facts.name, &inside.container);
     let symptom = format!("the container {container} cannot resolve {name}: {said}");
-    // The resolver's address answers the machine itself, as checked before. Silence for containers means a firewall.
+    // An earlier step showed that the resolver's address answers this machine, so a timeout in a container
+    // means a firewall.
     let ours = if inside.server == LINK_ADDRESS { Some(&inside.answer) } else { inside.behind.as_ref() };
     if let Some(Answer::Silent(_)) = ours {
         let kept = facts.firewall.kept().map_or_else(String::new, |how| format!("; after the fix, {how}"));
         return Some(Finding::error(
             symptom,
             format!(
-                "this machine's firewall drops DNS queries from containers: the resolver answers the machine \
-                 itself{kept}"
+                "this machine's firewall drops DNS queries from containers, since queries from the machine \
+                 itself are answered{kept}"
             ),
             facts.firewall.allow(),
         ));
@@ -212,7 +218,8 @@ fn judge_inside(facts: &Facts, inside: &Inside) -> Option<Finding> {
     Some(Finding::error(
         symptom,
         format!(
-            "it asks {server}; the container or Docker itself has not been restarted since Docker got our resolver's address"
+            "the container queries {server}; the container or Docker has not been restarted since Docker was \
+             configured with the resolver's address"
         ),
         format!("systemctl restart docker.service && docker restart {container}"),
     ))
@@ -266,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_every_step_resolves_are_fine() {
+    fn passes_when_every_step_resolves_the_name() {
         assert!(judge(&facts()).is_fine());
     }
 
@@ -314,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_resolver_is_installed() {
+    fn suggests_installing_a_missing_resolver() {
         let found = judge(&Facts { runs: false, installed: false, resolver: failed(), ..facts() });
         let [finding] = &found.findings[..] else { panic!("{found:?}") };
         assert_eq!(finding.symptom, "systemd-resolved is not installed");
@@ -327,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn containers_that_should_be_served_but_are_not_are_reported() {
+    fn reports_containers_that_the_resolver_should_serve_but_does_not() {
         let unserved = Facts { for_containers: None, inside: Err("not told".to_owned()), ..facts() };
         let found = judge(&unserved);
         let [finding] = &found.findings[..] else { panic!("{found:?}") };
@@ -345,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_docker_that_lost_the_dns_setting_is_found_even_if_old_containers_still_work() {
+    fn detects_lost_docker_dns_setting_even_if_old_containers_work() {
         let found = judge(&Facts { told: false, ..facts() });
         let [finding] = &found.findings[..] else { panic!("{found:?}") };
         assert!(finding.cause.contains("/etc/docker/daemon.json"), "{finding:?}");
@@ -359,11 +366,12 @@ mod tests {
     }
 
     #[test]
-    fn silence_for_containers_only_is_blamed_on_the_firewall() {
+    fn attributes_container_only_timeouts_to_the_firewall() {
         let Ok(inside) = facts().inside else { panic!() };
         let silent = Answer::Silent("no answer from 169.254.53.1:53".to_owned());
         let behind = Facts { inside: Ok(Inside { answer: silent.clone(), ..inside.clone() }), ..facts() };
-        // In a user-defined network, containers ask Docker's built-in DNS server. That one asks our resolver.
+        // In a user-defined network, containers query Docker's embedded DNS server, which forwards to our
+        // resolver.
         let docker = "127.0.0.11".parse().unwrap();
         let asks_docker = |behind| Facts {
             inside: Ok(Inside { server: docker, answer: failed(), behind, ..inside.clone() }),
@@ -378,7 +386,7 @@ mod tests {
         }
         let found = judge(&asks_docker(Some(Answer::Found)));
         assert!(found.findings[0].fix.starts_with("systemctl restart docker.service"), "{found:?}");
-        // Our firewall does not matter for a container that asks another DNS server.
+        // The local firewall is irrelevant for a container that uses another DNS server.
         let server = "10.0.0.2".parse().unwrap();
         let found =
             judge(&Facts { inside: Ok(Inside { server, answer: silent, ..inside.clone() }), ..facts() });

@@ -1,4 +1,4 @@
-//! This machine's systemd units: each must be installed, enabled and running, without a restart loop.
+//! Checks that this machine's systemd units are installed, enabled, running and not in a restart loop.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,11 @@ use super::{Check, Finding};
 
 /// The check's name.
 pub const NAME: &str = "units";
-/// From this many restarts by systemd on, it is a restart loop.
+/// Number of restarts by systemd at which a unit counts as being in a restart loop.
 const RESTARTS_MAX: u32 = 3;
 /// A unit that has run for this many seconds has left its restart loop.
 const RUNS_SECONDS: u64 = 60;
-/// The properties to ask systemd for.
+/// The properties to request from systemd.
 pub const PROPERTIES: &str = "Id,LoadState,ActiveState,SubState,UnitFileState,Result,NRestarts,NeedDaemonReload,\
      ConditionResult,ConditionTimestampMonotonic,Job,ActiveEnterTimestampMonotonic,FragmentPath,UpheldBy";
 
@@ -36,12 +36,12 @@ impl Unit {
         self.get("Id")
     }
 
-    /// Whether systemd knows its file.
+    /// Whether systemd has found its unit file.
     pub fn is_installed(&self) -> bool {
         !matches!(self.get("LoadState"), "" | "not-found")
     }
 
-    /// Whether machines get it without being asked for.
+    /// Whether this is one of the units that machines get by default.
     fn is_usual(&self) -> bool {
         ALL.contains(&self.name())
     }
@@ -83,7 +83,7 @@ pub fn read(text: &str) -> Vec<Unit> {
 pub struct Facts {
     /// The units that systemd reports.
     pub units: Vec<Unit>,
-    /// Whether an agent answers, even if no unit started it.
+    /// Whether an agent responds, even if no unit started it.
     pub agent_answers: bool,
     /// Seconds since boot.
     pub uptime_seconds: u64,
@@ -105,7 +105,7 @@ impl Facts {
     }
 }
 
-/// What does not work without this unit.
+/// Describes the consequence of this unit being missing.
 fn lack(name: &str) -> &'static str {
     match name {
         AGENT => {
@@ -119,7 +119,7 @@ fn lack(name: &str) -> &'static str {
     }
 }
 
-/// Judges the facts.
+/// Runs the check on the collected facts.
 pub fn judge(facts: &Facts) -> Check {
     let installed = |name: &str| facts.units.iter().any(|unit| unit.name() == name && unit.is_installed());
     if !facts.units.iter().any(|unit| unit.is_installed() && unit.is_usual() && unit.name() != INSTALL) {
@@ -135,7 +135,7 @@ pub fn judge(facts: &Facts) -> Check {
     let mut findings: Vec<Finding> = missing
         .map(|name| Finding::warning(format!("{name} is not installed"), lack(name), facts.install(&[name])))
         .collect();
-    // The others, such as the proxy's, come with a package too, and only count where somebody has enabled them.
+    // Packages also install optional units, such as the proxy's. Those are only checked if they are enabled.
     let counts = |unit: &&Unit| unit.is_usual() || unit.get("UnitFileState") == "enabled";
     for unit in facts.units.iter().filter(|unit| unit.is_installed()).filter(counts) {
         findings.extend(judge_one(unit, facts.uptime_seconds));
@@ -184,7 +184,7 @@ fn judge_one(unit: &Unit, uptime_seconds: u64) -> Option<Finding> {
     if unit.get("NeedDaemonReload") == "yes" {
         let fix = format!("systemctl daemon-reload && systemctl restart {name}");
         return Some(Finding::warning(
-            format!("{name} still runs with the old version of its file"),
+            format!("{name} is still running with the old version of its unit file"),
             "systemd has not reloaded the changed file",
             fix,
         ));
@@ -216,7 +216,7 @@ mod tests {
         Facts { units, uptime_seconds: 1000, wanted, known, ..Facts::default() }
     }
 
-    /// All units of this program as running; `agent` has more properties for the agent's unit.
+    /// `systemctl show` output in which all units are running. `agent` adds properties to the agent's unit.
     fn shown(agent: &str) -> String {
         let all = unit_files(&Spec::default(), Manager::Systemd).unwrap().into_iter();
         let text = |file: UnitFile| text(file.name, if file.name == AGENT { agent } else { "" });
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn units_that_run_and_are_enabled_are_fine() {
+    fn passes_when_units_are_running_and_enabled() {
         assert!(judge(&facts(units(""))).is_fine());
         assert!(judge(&facts(units("NRestarts=9\nActiveEnterTimestampMonotonic=1000000"))).is_fine());
     }
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn the_proxy_has_to_run_where_it_is_enabled() {
+    fn proxy_must_be_running_if_it_is_enabled() {
         let with = |more: &str| {
             judge(&facts(read(&format!("{}\n{}", shown(""), text("corediscover-proxy.service", more)))))
         };

@@ -1,5 +1,5 @@
-//! Reads OpenSSH's certificates (PROTOCOL.certkeys of OpenSSH): a key that an authority has signed for some names and a
-//! time.
+//! Parses and verifies OpenSSH certificates (see OpenSSH's PROTOCOL.certkeys). A certificate is a key that an
+//! authority has signed for a set of principals and a validity period.
 //!
 //! `ssh_key` decodes the fields, keys and signatures, and `ring` verifies the signatures. `ssh_key::Certificate` is not used,
 //! because it rejects certificates that OpenSSH accepts: those with a key id that is not UTF-8, or with extensions that are
@@ -18,7 +18,7 @@ use ssh_key::{Algorithm, EcdsaCurve, HashAlg, Signature};
 
 use super::wire;
 
-/// End of the type of a certificate; before it is the type of its key.
+/// Suffix that turns a key type into the corresponding certificate type.
 pub const SUFFIX: &str = "-cert-v01@openssh.com";
 
 /// A certificate.
@@ -38,11 +38,11 @@ pub struct Certificate<'a> {
 }
 
 impl<'a> Certificate<'a> {
-    /// Reads a certificate; `None` if `blob` is none, such as a plain key.
+    /// Parses a certificate. Returns `None` if `blob` is something else, such as a plain key.
     pub fn parse(blob: &'a [u8]) -> Option<Self> {
         let mut decoder = Decoder::from_bytes(blob).ok()?;
         let algorithm = Algorithm::new_certificate(wire::text(&mut decoder, blob)?).ok()?;
-        // DSA is obsolete, and the fields of an unknown key type cannot be told from the fields that follow them.
+        // DSA is obsolete, and the fields of an unknown key type cannot be separated from those that follow.
         if matches!(algorithm, Algorithm::Dsa | Algorithm::Other(_)) {
             return None;
         }
@@ -62,11 +62,11 @@ impl<'a> Certificate<'a> {
         Some(Self { key, authority, kind, names, after, before, has_conditions, signed, signature })
     }
 
-    /// Checks everything but the authority's key: that it signed this for the host `name`, for the time `now` in seconds
-    /// since 1970.
+    /// Checks that the certificate is correctly signed and valid for the host `name` at Unix time `now`. Does
+    /// not check whether the authority is trusted.
     ///
     /// # Errors
-    /// With the reason.
+    /// Returns the reason why the certificate is invalid.
     pub fn check_host(&self, name: &str, now: u64) -> Result<(), String> {
         if self.is_signed() != Some(true) {
             return Err("its signature is wrong or of a kind that is not supported".to_owned());
@@ -75,12 +75,12 @@ impl<'a> Certificate<'a> {
             return Err("it is not for hosts".to_owned());
         }
         if self.has_conditions {
-            return Err("it has conditions that are not supported".to_owned());
+            return Err("it has critical options that are not supported".to_owned());
         }
         self.check_names_and_time(name, now)
     }
 
-    /// Why a machine may have refused this certificate for the user `name`.
+    /// Returns a likely reason for a machine to reject this certificate for the user `name`.
     pub fn unfit_for_user(&self, name: &str, now: u64) -> Option<String> {
         if !self.kind.is_user() {
             return Some("it is not for users".to_owned());
@@ -88,7 +88,7 @@ impl<'a> Certificate<'a> {
         self.check_names_and_time(name, now).err()
     }
 
-    /// Without names a certificate is for all.
+    /// A certificate without principals is valid for every name.
     fn check_names_and_time(&self, name: &str, now: u64) -> Result<(), String> {
         if now < self.after {
             return Err("it is not valid yet".to_owned());
@@ -135,7 +135,7 @@ impl<'a> Certificate<'a> {
     }
 }
 
-/// The two numbers of an ECDSA signature, each with `length` bytes.
+/// Converts an ECDSA signature to its two integers, each padded to `length` bytes.
 fn pair(made: &[u8], length: usize) -> Option<Vec<u8>> {
     let mut decoder = Decoder::from_bytes(made).ok()?;
     let mut bytes = vec![0; 2 * length];
@@ -180,7 +180,7 @@ mod tests {
     const DURING: u64 = 1_780_272_000;
 
     #[test]
-    fn a_host_certificate_holds_for_its_names_and_time() {
+    fn host_certificate_is_valid_only_for_its_principals_and_period() {
         for (text, key) in OF_HOSTS {
             let mut blob = blob_of(text).unwrap();
             let certificate = Certificate::parse(&blob).unwrap();
@@ -195,7 +195,7 @@ mod tests {
                 assert_eq!(certificate.check_host(name, now), want.map_err(str::to_owned), "{name} {now}");
             }
             assert_eq!(certificate.unfit_for_user("root", DURING).as_deref(), Some("it is not for users"));
-            // One changed byte, here in the random value.
+            // Change one byte, here in the nonce.
             blob[50] ^= 1;
             let changed = Certificate::parse(&blob).unwrap().check_host("host-1", DURING);
             assert!(changed.unwrap_err().contains("signature is wrong"));

@@ -1,4 +1,5 @@
-//! Taking machines out of a cluster: what has to happen before one leaves, and in which order several go.
+//! Plans the removal of machines from a cluster: the precondition for each to leave, and the order in which
+//! they leave.
 
 use std::collections::BTreeSet;
 
@@ -6,26 +7,26 @@ use serde_json::Value;
 
 use crate::doctor::cluster::Peer;
 
-/// What has to happen before a machine may leave.
+/// The precondition for a machine to leave.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Departure {
-    /// Nothing.
+    /// The machine can leave immediately.
     AtOnce,
-    /// A client takes its place as a server.
+    /// A client must first replace it as a server.
     Replaced {
-        /// Until then nobody else has all of the cluster's data.
+        /// Whether it is the only server, and so has the only full copy of the cluster's data.
         is_only: bool,
     },
-    /// The others would have no majority, and nobody can take its place.
+    /// The remaining servers would lose quorum, and no client can replace it.
     Harmful {
         /// Number of servers.
         servers: usize,
-        /// How many of them would go on.
+        /// How many live servers would remain.
         left: usize,
     },
 }
 
-/// How the machine `own` may leave. `voters` has the RPC addresses of the servers.
+/// Decides how the machine `own` may leave. `voters` has the RPC addresses of the servers.
 pub fn departure(own: &str, voters: &[String], peers: &[Peer]) -> Departure {
     let votes = |peer: &&Peer| voters.contains(&peer.rpc);
     if !peers.iter().filter(votes).any(|peer| peer.name == own) {
@@ -37,7 +38,7 @@ pub fn departure(own: &str, voters: &[String], peers: &[Peer]) -> Departure {
     if has_majority && others().any(|peer| !votes(&peer)) {
         return Departure::Replaced { is_only: voters.len() == 1 };
     }
-    // The others go on as the servers that remain.
+    // Without a replacement, the remaining servers need a majority among themselves.
     let remain = voters.len().saturating_sub(1);
     if remain == 0 || left > remain / 2 {
         return Departure::AtOnce;
@@ -45,12 +46,12 @@ pub fn departure(own: &str, voters: &[String], peers: &[Peer]) -> Departure {
     Departure::Harmful { servers: voters.len(), left }
 }
 
-/// A machine that is taken away.
+/// A machine that is being removed.
 #[derive(Debug, Clone, Copy)]
 pub struct Leaving<'a> {
     /// The name of its agent in the cluster.
     pub name: &'a str,
-    /// The output of `status --json` there; null if its agent does not answer.
+    /// The output of `status --json` there; null if its agent does not respond.
     pub status: &'a Value,
 }
 
@@ -62,8 +63,9 @@ impl Leaving<'_> {
     }
 }
 
-/// The machines in the order in which they leave: clients first, so that none of them becomes a server on its way out, and the
-/// leader last. With each one stands whether its whole cluster goes, so that nobody needs a majority.
+/// Returns the machines' indices in the order in which they leave: clients first, so that none is promoted to
+/// server while leaving, and the leader last. The flag is true if the machine's whole cluster is being
+/// removed, so that quorum need not be preserved.
 pub fn order(machines: &[Leaving<'_>]) -> Vec<(usize, bool)> {
     let names: BTreeSet<&str> = machines.iter().map(|machine| machine.name).collect();
     let rank = |machine: &Leaving<'_>| {
@@ -74,7 +76,7 @@ pub fn order(machines: &[Leaving<'_>]) -> Vec<(usize, bool)> {
             Some(_) => 1,
         }
     };
-    // Nothing is known about the cluster of an agent that does not answer.
+    // Nothing is known about the cluster of an agent that does not respond.
     let is_whole = |machine: &Leaving<'_>| {
         machine.members().next().is_some() && machine.members().all(|(name, _)| names.contains(name))
     };

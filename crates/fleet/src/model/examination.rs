@@ -1,4 +1,4 @@
-//! `fleet doctor`: the reports of all machines as one, and their clocks compared with each other.
+//! Merges the reports of all machines for `fleet doctor`, and compares their clocks.
 
 use std::fmt::Write as _;
 
@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use crate::doctor::{Finding, Level};
 
-/// Tolerated difference between two clocks, in seconds. They are read in whole seconds, and an answer takes a moment.
+/// Maximum tolerated clock skew, in seconds. Clocks are read in whole seconds, and responses take time.
 const DIFFERENCE_SECONDS_MAX: u64 = 5;
 
-/// How many seconds a machine's clock is ahead of ours, or why that is not known.
+/// How many seconds a machine's clock is ahead of ours, if known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Clock(Option<i64>);
 
@@ -31,8 +31,8 @@ pub struct Common {
     pub machines: Vec<String>,
 }
 
-/// Puts the findings of all machines together, errors first. `reports` has each machine's name and the output of
-/// `doctor --json` there.
+/// Merges the findings of all machines, errors first. `reports` has each machine's name and its output of
+/// `doctor --json`.
 pub fn together(reports: &[(String, Value)], clocks: &[(String, Clock)]) -> Vec<Common> {
     let mut all: Vec<Common> = Vec::new();
     for (name, report) in reports {
@@ -60,7 +60,7 @@ fn read(finding: &Value) -> Finding {
     }
 }
 
-/// The machines whose clocks differ from the one in the middle.
+/// Reports the machines whose clocks differ from the median.
 fn different_clocks(clocks: &[(String, Clock)]) -> Vec<Common> {
     let mut known: Vec<(i64, &str)> =
         clocks.iter().filter_map(|(name, clock)| Some((clock.0?, name.as_str()))).collect();
@@ -107,7 +107,7 @@ mod tests {
     use super::{Clock, has_error, text, together};
 
     #[test]
-    fn a_finding_of_several_machines_is_told_once() {
+    fn merges_identical_findings_of_several_machines() {
         let finding = |level: &str, symptom: &str| json!({"level": level, "symptom": symptom, "cause": "c", "fix": "f"});
         let report =
             |findings: serde_json::Value| json!({"checks": [{"findings": findings}, {"findings": []}]});
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_are_compared_with_the_one_in_the_middle() {
+    fn compares_clocks_with_the_median() {
         let clock = |name: &str, seconds: &str| (name.to_owned(), Clock::read(seconds, 1_000));
         let told = |clocks: &[(String, Clock)]| {
             let found = together(&[], clocks);
@@ -134,14 +134,14 @@ mod tests {
             lines.collect::<Vec<_>>().join("; ")
         };
         assert_eq!(told(&[clock("a", "1003\n"), clock("b", "1000\n"), clock("c", "?")]), "");
-        // Ours may be the wrong one.
+        // The local clock may be the wrong one.
         assert_eq!(told(&[clock("a", "5000"), clock("b", "5001")]), "");
         assert_eq!(
             told(&[clock("a", "1090"), clock("b", "1000"), clock("c", "1001")]),
             "a the clock is 89 s ahead of that of c"
         );
         assert_eq!(told(&[clock("a", "1000"), clock("b", "940")]), "a the clock is 60 s ahead of that of b");
-        // Any number can be in an answer.
+        // A machine can report any number.
         assert_eq!(
             told(&[clock("a", "9223372036854775807"), clock("b", "-9000000000000000000")]),
             "a the clock is 18223372036854775807 s ahead of that of b"

@@ -1,4 +1,4 @@
-//! Reads what a private key file tells without its passphrase.
+//! Reads the parts of a private key file that need no passphrase.
 //!
 //! Only the header is decoded. `ssh_key::PrivateKey` would reject files that libssh2 or an SSH agent can use: the PEM formats
 //! of OpenSSL, and ciphers or key types that `ssh_key` does not know.
@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ssh_key::encoding::{Decode as _, Decoder};
 
-/// Start of OpenSSH's own key format (PROTOCOL.key of OpenSSH).
+/// Magic bytes of OpenSSH's own key format (see OpenSSH's PROTOCOL.key).
 const MAGIC: &[u8] = b"openssh-key-v1\0";
 
 /// Whether a private key is encrypted; `None` if the text is not a private key.
@@ -30,7 +30,7 @@ pub fn public_half(text: &str) -> Option<Vec<u8>> {
     let (kind, body) = split(text)?;
     let bytes = STANDARD.decode(body.concat()).ok().filter(|_| kind == Some("OPENSSH"))?;
     let mut decoder = Decoder::from_bytes(bytes.strip_prefix(MAGIC)?).ok()?;
-    // The cipher, and how the passphrase makes its key.
+    // Skip the cipher name, KDF name and KDF options.
     for _ in 0..3 {
         decoder.drain_prefixed().ok()?;
     }
@@ -38,7 +38,7 @@ pub fn public_half(text: &str) -> Option<Vec<u8>> {
     Vec::<u8>::decode(&mut decoder).ok()
 }
 
-/// The kind of a private key file, and the lines of its content.
+/// Splits a private key file into its PEM type and the lines of its body.
 fn split(text: &str) -> Option<(Option<&str>, Vec<&str>)> {
     let mut lines = text.lines().map(str::trim).skip_while(|line| line.is_empty());
     let kind = lines.next()?.strip_prefix("-----BEGIN ")?.strip_suffix(" PRIVATE KEY-----");
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn the_public_half_of_an_encrypted_key_is_found() {
+    fn extracts_public_key_from_encrypted_key() {
         let string =
             |text: &str| [&u32::try_from(text.len()).unwrap().to_be_bytes()[..], text.as_bytes()].concat();
         let header = ["aes256-ctr", "bcrypt", "a salt"].map(string).concat();

@@ -25,9 +25,9 @@ const REVOKED: &str = "@revoked";
 /// A line of a `known_hosts` file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
-    /// The number of the file, from 0.
+    /// The zero-based index of the file.
     pub file: usize,
-    /// The line, from 1.
+    /// The one-based line number.
     pub line: usize,
 }
 
@@ -83,20 +83,21 @@ impl<'a> KnownHosts<'a> {
         if plain(port).any(|entry| entry.key == key) {
             return Verdict::Known;
         }
-        // Even if only the type differs: the host was first asked for the known type, so it no longer has that key.
+        // This holds even if only the type differs: the known type was requested first, so the host does not
+        // have that key anymore.
         if let Some(entry) = plain(port).next() {
             return Verdict::Changed(entry.place);
         }
-        // As in OpenSSH, a host keeps its key when sshd moves from port 22 to another one. Another key says nothing: two
-        // machines may share an address.
+        // As in OpenSSH, a key known for port 22 is also accepted on other ports. A different key does not
+        // count as changed, because two machines may share an address.
         if plain(SSH_PORT).any(|entry| entry.key == key) { Verdict::Known } else { Verdict::Unknown }
     }
 
-    /// Whether an authority for this host has signed the certificate, for this host and the time `now` in seconds since
-    /// 1970.
+    /// Checks that a trusted authority signed the certificate, and that it is valid for this host at Unix
+    /// time `now`.
     ///
     /// # Errors
-    /// With the reason why not.
+    /// Returns the reason why the certificate is not accepted.
     pub fn certify(
         &self,
         host: &str,
@@ -164,9 +165,9 @@ pub fn fingerprint(key: &[u8]) -> String {
     format!("SHA256:{}", STANDARD_NO_PAD.encode(digest::digest(&digest::SHA256, key)))
 }
 
-/// The algorithms to request from a host, those for known keys first. `all` has the SSH library's algorithms in their
-/// order. Certificates are only requested if an authority is known that may have signed them: a host that has one also has a
-/// plain key.
+/// Returns the host key algorithms to request, those of known keys first. `all` has the SSH library's
+/// algorithms in its order of preference. Certificates are requested only if an authority is known for the
+/// host; a host with a certificate also has a plain key.
 pub fn preferred_algorithms(known: &[&str], has_authority: bool, all: &[&str]) -> String {
     let rank = |algorithm: &&str| {
         let kind = algorithm.strip_suffix(SUFFIX).unwrap_or(algorithm);
@@ -221,7 +222,8 @@ mod tests {
         let line = |host: &str| format!("{host} ssh-ed25519 {} a comment\n", STANDARD.encode(&ours));
         check(&line("host-1"), "HOST-1", 22, &ours, Verdict::Known);
         check(&line("host-1,10.0.0.1"), "10.0.0.1", 22, &ours, Verdict::Known);
-        // A key that is known for port 22 is known for other ports too; another key there is not a changed one.
+        // A key known for port 22 is also accepted on other ports, where a different key is unknown rather
+        // than changed.
         check(&line("host-1"), "host-1", 2222, &ours, Verdict::Known);
         check(&line("host-1"), "host-1", 2222, &theirs, Verdict::Unknown);
         check(&line("[host-1]:2222"), "host-1", 22, &ours, Verdict::Unknown);
@@ -259,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revoked_key_is_refused_even_if_it_is_known() {
+    fn rejects_revoked_key_even_if_it_is_known() {
         let key = key("ssh-ed25519", 1);
         let text = format!(
             "host-1 ssh-ed25519 {0}\n@revoked * ssh-ed25519 {0}\n@cert-authority * ssh-ed25519 {0}\n",
@@ -269,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn the_line_of_a_new_host_makes_it_known() {
+    fn added_line_makes_the_host_known() {
         let key = key("ssh-ed25519", 1);
         let line = new_line("Host-1", 2222, &key).unwrap();
         assert!(line.starts_with("[host-1]:2222 ssh-ed25519 AAAA"), "{line}");

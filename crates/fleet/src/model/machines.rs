@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// Default port of SSH.
 pub const SSH_PORT: u16 = 22;
-/// Most machines at once. Each needs a connection.
+/// Maximum number of machines per command. Each needs a connection.
 pub const MACHINES_MAX: usize = 500;
 
 /// Metadata of a machine, for `MachineMetadata=` in units.
@@ -21,7 +21,7 @@ pub struct Target {
     pub host: String,
     /// Its SSH port, if the user wrote one.
     pub port: Option<u16>,
-    /// What `vagrant ssh-config` says about the machine, which then holds in place of the user's configuration.
+    /// The output of `vagrant ssh-config` for the machine, which replaces the user's SSH configuration.
     pub vagrant: Option<String>,
     /// Its metadata.
     pub metadata: Metadata,
@@ -39,21 +39,21 @@ pub enum MachinesError {
     #[error("`{0}` is not valid metadata: use key=value pairs separated by commas, as in role=web,disk=ssd")]
     Metadata(String),
     /// A line has more than a machine and its metadata.
-    #[error("`{0}` is one word too many: each line has only a machine and its metadata")]
+    #[error("unexpected word `{0}`: each line has only a machine and its metadata")]
     Word(String),
     /// An error in a file.
     #[error("line {line}: {error}")]
     Line {
-        /// The line, from 1.
+        /// The one-based line number.
         line: usize,
         /// The error.
         error: Box<MachinesError>,
     },
     /// The same machine twice.
-    #[error("{0} is named twice: name each machine once")]
+    #[error("{0} is listed twice: list each machine once")]
     Twice(String),
     /// An empty list.
-    #[error("no machine is named")]
+    #[error("no machines are listed")]
     Nobody,
     /// Too many machines.
     #[error("{0} machines are too many: at most {MACHINES_MAX} at once")]
@@ -64,7 +64,7 @@ impl Target {
     /// Parses `[user@]host[:port]`.
     ///
     /// # Errors
-    /// With the text, if it is invalid.
+    /// If the text is invalid.
     pub fn parse(text: &str) -> Result<Self, MachinesError> {
         let fault = || MachinesError::Machine(text.to_owned());
         let (user, place) = match text.rsplit_once('@') {
@@ -114,7 +114,7 @@ impl Target {
         }
     }
 
-    /// A machine of Vagrant, with the output of `vagrant ssh-config`.
+    /// Creates the target for a Vagrant machine from the output of `vagrant ssh-config`.
     pub fn of_vagrant(name: &str, config: String) -> Self {
         Self {
             name: name.to_owned(),
@@ -130,7 +130,7 @@ impl Target {
 /// Parses `host1,host2`.
 ///
 /// # Errors
-/// With the first invalid machine.
+/// Returns an error for the first invalid machine.
 pub fn parse_list(text: &str) -> Result<Vec<Target>, MachinesError> {
     let targets: Result<Vec<_>, _> = text.split(',').map(|word| Target::parse(word.trim())).collect();
     checked(targets?)
@@ -139,7 +139,7 @@ pub fn parse_list(text: &str) -> Result<Vec<Target>, MachinesError> {
 /// Parses a file. Each line has a machine and optionally its metadata; `#` starts a comment.
 ///
 /// # Errors
-/// With the line.
+/// Returns an error with the number of the first invalid line.
 pub fn parse_file(text: &str) -> Result<Vec<Target>, MachinesError> {
     let mut targets = Vec::new();
     for (line, words) in (1..).zip(text.lines()) {
@@ -162,7 +162,7 @@ pub fn parse_file(text: &str) -> Result<Vec<Target>, MachinesError> {
 /// Parses `role=web,disk=ssd`.
 ///
 /// # Errors
-/// With the text, if it is invalid.
+/// If the text is invalid.
 pub fn parse_metadata(text: &str) -> Result<Metadata, MachinesError> {
     let pair = |word: &str| {
         let (key, value) = word.split_once('=').filter(|(key, _)| !key.is_empty())?;
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_is_written_as_for_ssh() {
+    fn parses_ssh_style_machine_addresses() {
         reads("host-1", None, "host-1", None);
         reads("core@10.0.0.1:2222", Some("core"), "10.0.0.1", Some(2222));
         reads("fd00::1", None, "fd00::1", None);
@@ -237,7 +237,7 @@ mod tests {
         assert_eq!(parse_list("a, b").unwrap().len(), 2);
         assert_eq!(
             parse_list("a,core@a").unwrap_err().to_string(),
-            "a is named twice: name each machine once"
+            "a is listed twice: list each machine once"
         );
         assert!(parse_list("a,,b").is_err());
     }
@@ -249,9 +249,9 @@ mod tests {
         assert_eq!((targets[1].name.as_str(), targets[1].port), ("b:23", Some(23)));
         for (text, said) in [
             ("a\nb role\n", "line 2: `role` is not valid metadata"),
-            ("a role=web x\n", "line 1: `x` is one word too many"),
+            ("a role=web x\n", "line 1: unexpected word `x`"),
             ("a\n\n;b\n", "line 3: `;b` is not a valid machine"),
-            ("# nobody\n", "no machine is named"),
+            ("# nobody\n", "no machines are listed"),
         ] {
             assert!(parse_file(text).unwrap_err().to_string().starts_with(said), "{text}");
         }

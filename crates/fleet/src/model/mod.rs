@@ -1,5 +1,5 @@
-//! The logic of fleet over SSH, without connections: parses the list of machines, schedules units by `[X-Fleet]`, formats the
-//! tables and checks host keys. The rest of the crate carries it out.
+//! The I/O-free logic of `fleet`: parses the machine list, schedules units by `[X-Fleet]`, formats tables and
+//! checks host keys. The rest of the crate executes its decisions.
 
 pub mod certificate;
 pub mod departure;

@@ -1,13 +1,13 @@
-//! What an SSH server offers before encryption begins (`SSH_MSG_KEXINIT`, RFC 4253 section 7.1), to name what client and
-//! server lack in common.
+//! Parses the algorithms that an SSH server offers (`SSH_MSG_KEXINIT`, RFC 4253 section 7.1), to explain a
+//! failed algorithm negotiation.
 
 use ssh_key::encoding::Decoder;
 
 use super::wire;
 
-/// Number of the message.
+/// The message number.
 const KEXINIT: u8 = 20;
-/// Length of the random value at its begin.
+/// Length of the random cookie at the start of the message.
 const COOKIE_BYTES: usize = 16;
 
 /// The algorithms of a server, by purpose.
@@ -15,14 +15,14 @@ const COOKIE_BYTES: usize = 16;
 pub struct Offers<'a> {
     /// Key exchanges.
     pub exchanges: Vec<&'a str>,
-    /// Kinds of host keys.
+    /// Host key algorithms.
     pub host_keys: Vec<&'a str>,
-    /// Ciphers for what the client sends.
+    /// Client-to-server ciphers.
     pub ciphers: Vec<&'a str>,
 }
 
 impl<'a> Offers<'a> {
-    /// Reads the message; `None` if it is another one.
+    /// Parses the message. Returns `None` if it is not a valid `SSH_MSG_KEXINIT`.
     pub fn parse(message: &'a [u8]) -> Option<Self> {
         let lists = message.strip_prefix(&[KEXINIT])?.get(COOKIE_BYTES..)?;
         let mut decoder = Decoder::from_bytes(lists).ok()?;
@@ -32,18 +32,18 @@ impl<'a> Offers<'a> {
     }
 }
 
-/// Markers among the key exchanges only announce extensions.
+/// Filters out the pseudo-algorithms in the key exchange list, which only announce extensions.
 fn is_algorithm(name: &str) -> bool {
     !name.is_empty() && !name.starts_with("ext-info-") && !name.starts_with("kex-strict-")
 }
 
-/// What to say if two lists have nothing in common.
+/// Returns an error message if the two lists have no algorithm in common.
 pub fn nothing_in_common(what: &str, theirs: &[&str], ours: &[&str]) -> Option<String> {
     let ours: Vec<&str> = ours.iter().copied().filter(|name| is_algorithm(name)).collect();
     let is_lacking = !ours.iter().any(|name| theirs.contains(name));
     is_lacking.then(|| {
         format!(
-            "the machine has only {what} that `fleet` lacks: {}; `fleet` has {}",
+            "the machine offers only {what} that `fleet` does not support: {}; `fleet` supports {}",
             theirs.join(", "),
             ours.join(", ")
         )
@@ -55,7 +55,7 @@ mod tests {
     use super::{Offers, nothing_in_common};
 
     #[test]
-    fn the_kind_of_algorithm_without_a_common_one_is_named() {
+    fn reports_algorithm_category_with_no_match() {
         let string =
             |text: &str| [&u32::try_from(text.len()).unwrap().to_be_bytes()[..], text.as_bytes()].concat();
         let lists =
@@ -66,7 +66,8 @@ mod tests {
         let ours = ["curve25519-sha256", "kex-strict-c-v00@openssh.com"];
         assert_eq!(
             nothing_in_common("key exchanges", &offers.exchanges, &ours).unwrap(),
-            "the machine has only key exchanges that `fleet` lacks: sntrup761x25519-sha512; `fleet` has curve25519-sha256"
+            "the machine offers only key exchanges that `fleet` does not support: sntrup761x25519-sha512; \
+             `fleet` supports curve25519-sha256"
         );
         assert_eq!(nothing_in_common("ciphers", &offers.ciphers, &["aes256-ctr"]), None);
         assert_eq!(Offers::parse(&message[..40]), None);

@@ -1,4 +1,4 @@
-//! `fleet status` without a unit: what runs where, from the answers of all machines.
+//! Builds the table of service instances that `fleet status` prints when no unit is given.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +13,12 @@ exit 0"#;
 /// Length of a date with hours and minutes: `2026-12-21T08:00`.
 const MINUTES_LENGTH: usize = 16;
 
-/// What a machine says about what runs there.
+/// A machine's services, checks and containers.
 #[derive(Debug, Clone, Default)]
 pub struct Runs {
-    /// The answer to `/v1/agent/services`.
+    /// The response to `/v1/agent/services`.
     pub services: Value,
-    /// The answer to `/v1/agent/checks`.
+    /// The response to `/v1/agent/checks`.
     pub checks: Value,
     /// The output of [`CONTAINERS_SCRIPT`].
     pub containers: String,
@@ -86,7 +86,7 @@ mod tests {
     use super::Runs;
 
     #[test]
-    fn an_instance_has_its_container_and_the_worst_state_of_its_checks() {
+    fn instance_shows_its_container_and_worst_check_state() {
         let runs = Runs {
             services: json!({
                 "core-1:web.1:80": {"Service": "web", "Port": 32768},

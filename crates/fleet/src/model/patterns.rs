@@ -1,6 +1,6 @@
-//! Patterns of host names, as OpenSSH's files have them (`ssh_config(5)`).
+//! Matches host names against OpenSSH's patterns (`ssh_config(5)`).
 
-/// Whether a list of patterns has `name`; a pattern with `!` excludes it.
+/// Whether `name` matches a list of patterns. A pattern that starts with `!` excludes it.
 pub fn is_listed<'a>(patterns: impl Iterator<Item = &'a str>, name: &str) -> bool {
     let mut found = false;
     for pattern in patterns {

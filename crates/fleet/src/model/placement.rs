@@ -1,5 +1,5 @@
-//! Chooses the machine for a unit: of those that match its requirements, the one with the fewest units. If two have the same
-//! number, the one with the lower machine-id, so that all users get the same result.
+//! Chooses the machine for a unit: the one with the fewest units among those that meet its requirements. Ties
+//! go to the lowest machine-id, so that all users get the same result.
 
 use super::machines::Metadata;
 use super::requirements::Requirements;
@@ -17,9 +17,9 @@ pub struct Host<'a> {
     pub units: Vec<(&'a str, &'a Requirements)>,
 }
 
-/// No machine can have the unit. Contains the reason for each machine.
+/// No machine can run the unit. Contains the reason for each machine.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no machine can have it: {}", .0.join("; "))]
+#[error("no machine can run it: {}", .0.join("; "))]
 pub struct NoPlace(pub Vec<String>);
 
 /// Chooses one of `hosts` for a unit that runs on a single machine.
@@ -42,7 +42,7 @@ pub fn place(unit: &str, asks: &Requirements, hosts: &[Host<'_>]) -> Result<usiz
     best.map(|(number, _)| number).ok_or(NoPlace(reasons))
 }
 
-/// Why `host` cannot have the unit; `None` if it can.
+/// Returns the reason why `host` cannot run the unit, or `None` if it can.
 pub fn objection(unit: &str, asks: &Requirements, host: &Host<'_>) -> Option<String> {
     if let Some(reason) = asks.objection(host.id, host.metadata) {
         return Some(reason);
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_unit_goes_to_the_machine_with_the_fewest_units_and_the_lowest_id() {
+    fn picks_machine_with_fewest_units_then_lowest_id() {
         assert_eq!(three().place("n.service", ""), Ok("b"));
         assert_eq!(three().place("n.service", "MachineMetadata=role=web"), Ok("a"));
         let equal = World { hosts: Vec::new() }.with("a", "2", "", &[]).with("b", "1", "", &[]);
@@ -121,20 +121,20 @@ mod tests {
     }
 
     #[test]
-    fn requirements_are_respected_and_the_error_has_a_reason_for_each_machine() {
+    fn respects_requirements_and_gives_a_reason_per_machine() {
         assert_eq!(three().place("n.service", "MachineOf=z.service"), Ok("c"));
         assert_eq!(three().place("n.service", "Conflicts=[xy].service"), Ok("c"));
         assert_eq!(three().place("lonely.service", ""), Ok("a"));
         assert_eq!(three().place("n.service", "MachineID=22"), Ok("c"));
         assert_eq!(
             three().place("n.service", "MachineMetadata=role=web\nConflicts=[xz].service"),
-            Err("no machine can have it: a: the unit conflicts with x.service; b: it does not have the metadata role=web; \
+            Err("no machine can run it: a: the unit conflicts with x.service; b: it does not have the metadata role=web; \
                  c: the unit conflicts with z.service"
                 .to_owned())
         );
         assert_eq!(
             three().place("n.service", "MachineOf=none.service\nMachineMetadata=role=db"),
-            Err("no machine can have it: a: it does not have the metadata role=db; b: it does not have none.service; \
+            Err("no machine can run it: a: it does not have the metadata role=db; b: it does not have none.service; \
                  c: it does not have the metadata role=db"
                 .to_owned())
         );

@@ -10,7 +10,8 @@ use super::departure::Leaving;
 /// A server whose agent is stopped or hides its members is returned too, unless another machine shows that a server remains.
 pub fn snapshot_sources(machines: &[Leaving<'_>], has_log: &[bool]) -> Vec<usize> {
     let is_leaving = |member: &Value| machines.iter().any(|machine| member["name"] == machine.name);
-    // A machine whose name is not among its own members has another name there, and would count as a server that remains.
+    // A machine that is missing from its own member list has a different node name, and would be mistaken for
+    // a remaining server.
     let are_names_known = machines
         .iter()
         .all(|machine| members(machine.status).is_empty() || role(machine.status, machine.name).is_some());

@@ -13,7 +13,7 @@ use super::machines::Metadata;
 pub struct Requirements {
     /// Run on every machine that matches.
     pub global: bool,
-    /// The machine-id, or its beginning.
+    /// The machine-id, or a prefix of it.
     pub machine_id: Option<String>,
     /// Units that must be on the same machine.
     pub machine_of: Vec<String>,
@@ -21,7 +21,7 @@ pub struct Requirements {
     pub metadata: BTreeMap<String, BTreeSet<String>>,
     /// Patterns of units that must not be on the same machine.
     pub conflicts: Vec<String>,
-    /// Units whose place this one would take in fleet. Only checked.
+    /// Units that this one would replace in fleet. Only validated here.
     pub replaces: Vec<String>,
     /// Unknown keys in the section.
     pub unknown: Vec<String>,
@@ -33,7 +33,7 @@ pub enum RequirementsError {
     /// Two keys that cannot be used together.
     #[error("{0} cannot be used with {1}")]
     Together(&'static str, &'static str),
-    /// The unit must run beside another one that it conflicts with.
+    /// The unit must run on the same machine as another one that it conflicts with.
     #[error("unresolvable requirements: peer \"{0}\" matches conflict \"{1}\"")]
     Unresolvable(String, String),
     /// Metadata without a value.
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn contradicting_requirements_are_refused_with_fleets_texts() {
+    fn rejects_contradictory_requirements_with_fleet_messages() {
         for (section, said) in [
             ("MachineID=a\nMachineOf=b\n", "MachineID cannot be used with Peers"),
             ("MachineID=a\nConflicts=b\n", "MachineID cannot be used with Conflicts"),

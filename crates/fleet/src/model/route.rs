@@ -1,9 +1,9 @@
-//! How to reach a machine and log in to it: what the user's list says, completed from OpenSSH's configuration.
+//! Resolves how to connect and log in to a machine, from the user's machine list and OpenSSH's configuration.
 
 use super::machines::{SSH_PORT, Target};
 use super::ssh_config::{Asked, Line, Options, options, parse};
 
-/// Settings that change how `ssh` reaches a machine, and that are not read here.
+/// Settings that change how `ssh` connects to a machine, but are not supported here.
 const UNREAD: [&str; 9] = [
     "AddressFamily",
     "BindAddress",
@@ -16,9 +16,9 @@ const UNREAD: [&str; 9] = [
     "SecurityKeyProvider",
 ];
 
-/// The user and the machine that connect.
+/// The local user and machine.
 pub struct Here<'a> {
-    /// The home folder.
+    /// The home directory.
     pub home: Option<&'a str>,
     /// The user's name.
     pub user: &'a str,
@@ -35,31 +35,31 @@ pub struct Here<'a> {
 pub enum Via {
     /// By TCP.
     Direct,
-    /// Through other machines, in this order.
+    /// Through these jump hosts, in order.
     Jumps(Vec<Target>),
     /// Through the standard input and output of a command.
     Command(String),
 }
 
-/// Which SSH agent to ask for keys.
+/// The SSH agent to get keys from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AgentSocket {
     /// The one that the environment names.
     Usual,
-    /// None.
+    /// No agent.
     Absent,
     /// The one at this path.
     Path(String),
 }
 
-/// What to do with the key of an unknown host.
+/// The policy for unknown host keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HostKeys {
-    /// Refuse it.
+    /// Reject the key.
     Known,
-    /// Add it to the known ones.
+    /// Add the key to `known_hosts`.
     AcceptNew,
-    /// Do not compare keys: Vagrant's machines get new ones each time.
+    /// Do not check host keys, because Vagrant machines get new ones each time.
     Unchecked,
 }
 
@@ -72,9 +72,9 @@ pub struct Route {
     pub port: u16,
     /// The user to log in as.
     pub user: String,
-    /// The way to the machine.
+    /// How the connection reaches the machine.
     pub via: Via,
-    /// Key files to try, in this order; empty for the usual ones.
+    /// Key files to try, in this order; empty for the defaults.
     pub identities: Vec<String>,
     /// Certificates for these keys, besides those in `KEY-cert.pub`.
     pub certificates: Vec<String>,
@@ -84,19 +84,19 @@ pub struct Route {
     pub agent: AgentSocket,
     /// Name and port under which the host's key is known.
     pub known_as: (String, u16),
-    /// The user's files of known hosts; `None` for the usual ones.
+    /// The user's `known_hosts` files; `None` for the defaults.
     pub known_hosts: Option<Vec<String>>,
-    /// The system's files of known hosts; `None` for the usual ones.
+    /// The system's `known_hosts` files; `None` for the defaults.
     pub system_known_hosts: Option<Vec<String>>,
     /// A file with keys that must not be accepted.
     pub revoked_keys: Option<String>,
-    /// What to do with the key of an unknown host.
+    /// The policy for unknown host keys.
     pub host_keys: HostKeys,
-    /// Lines that `ssh` follows and this program does not, each with its place.
+    /// Configuration lines that `ssh` applies but this program ignores, each with its location.
     pub unread: Vec<String>,
 }
 
-/// A line of the configuration that cannot be followed.
+/// A configuration line that cannot be applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{place}: {problem}")]
 pub struct RouteError {
@@ -183,7 +183,7 @@ impl Tokens<'_> {
         Ok(paths)
     }
 
-    /// The paths of the one line that counts.
+    /// The paths on the first line with this keyword.
     fn listed(&self, options: &Options<'_>, keyword: &str) -> Result<Option<Vec<String>>, RouteError> {
         let Some(line) = options.get(keyword) else { return Ok(None) };
         let paths = line.words.iter().filter(|word| *word != "none").map(|word| self.path(word, line));
@@ -203,11 +203,11 @@ fn is_set(options: &Options<'_>, keyword: &str, values: &[&str]) -> bool {
 }
 
 impl Route {
-    /// Finds the way to a machine. `files` is OpenSSH's configuration, the user's first; `user` the one from the flags,
-    /// whom the machine's entry overrides.
+    /// Resolves the route to a machine. `files` is OpenSSH's configuration, the user's file first. `user` is
+    /// the value of `--user`, which a user in the machine's entry overrides.
     ///
     /// # Errors
-    /// With the line that cannot be followed.
+    /// If a configuration line cannot be applied.
     pub fn find(
         target: &Target,
         user: Option<&str>,
@@ -275,7 +275,7 @@ impl Route {
     }
 }
 
-/// The first of `ProxyJump` and `ProxyCommand` counts.
+/// Whichever of `ProxyJump` and `ProxyCommand` comes first takes precedence.
 fn via(options: &Options<'_>, tokens: &Tokens<'_>) -> Result<Via, RouteError> {
     let is_proxy = |line: &&Line| line.sets("ProxyJump") || line.sets("ProxyCommand");
     let Some(line) = options.lines().find(is_proxy).filter(|line| line.words[0] != "none") else {
@@ -291,7 +291,7 @@ fn via(options: &Options<'_>, tokens: &Tokens<'_>) -> Result<Via, RouteError> {
     line.words[0].split(',').map(jump).collect::<Result<_, _>>().map(Via::Jumps)
 }
 
-/// The lines that are not followed, such as "`BindAddress` in ~/.ssh/config line 3".
+/// The unsupported lines, such as "`BindAddress` in ~/.ssh/config line 3".
 fn unread(options: &Options<'_>) -> Vec<String> {
     let asks = |line: &&Line| !["no", "none", "any"].contains(&line.words[0].to_ascii_lowercase().as_str());
     let settings = UNREAD.iter().filter_map(|keyword| options.get(keyword).filter(asks));
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_list_says_is_completed_from_the_configuration() {
+    fn ssh_configuration_fills_in_what_the_target_omits() {
         let text = "Host web\nHostName %h.example.com\nUser core\nPort 2222\nIdentityFile ~/.ssh/%n-%r\n\
                     IdentityFile ${KEYS}/key\nIdentitiesOnly yes\nProxyJump a,you@b:23\nProxyCommand no\n\
                     Host *\nIdentityFile ~/.ssh/%n-%r\nIdentityAgent \"~/a gent\"\nStrictHostKeyChecking no\n";
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_or_an_alias_can_stand_for_the_host() {
+    fn supports_proxy_command_and_host_key_alias() {
         let text = "Host x\nProxyCommand ssh -W \"%h:%p\" gate\nProxyJump b\nHostKeyAlias farm\n";
         let route = find("x:24", text);
         assert_eq!(route.via, Via::Command("ssh -W \"x:24\" gate".to_owned()));
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_followed_is_named() {
+    fn reports_unsupported_and_invalid_lines() {
         let route = find("x", "BindAddress 10.0.0.1\nAddressFamily any\nMatch exec \"test x\"\nPort 1\n");
         let want =
             ["`BindAddress` in ~/.ssh/config line 1", "`Match exec \"test x\"` in ~/.ssh/config line 3"];
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_of_vagrant_has_its_own_configuration() {
+    fn vagrant_machine_uses_its_own_configuration() {
         let text = "Host host-1\n  HostName 127.0.0.1\n  User core\n  Port 2222\n  UserKnownHostsFile /dev/null\n  \
                     StrictHostKeyChecking no\n  PasswordAuthentication no\n  IdentityFile \"/a b/key\"\n";
         let files = [parse("~/.ssh/config", "User me\nHostName elsewhere\n")];

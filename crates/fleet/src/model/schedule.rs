@@ -29,8 +29,9 @@ pub struct Known<'a> {
     pub survey: &'a Survey,
 }
 
-/// Returns the machines for each unit in `wanted`, as indexes into `known`, or the reason why there is none. A unit that some
-/// machine already has stays there. `missing` has the machines that did not answer and so may have a unit.
+/// Returns the machines for each unit in `wanted`, as indexes into `known`, or the reason why there is none.
+/// A unit that is already on a machine stays there. `missing` lists the machines that did not respond and so
+/// may already have a unit.
 pub fn schedule(known: &[Known<'_>], wanted: &[Wanted], missing: &[&str]) -> Vec<Result<Vec<usize>, String>> {
     let asks_of = |name: &str, text: &str| Requirements::read(name, text).unwrap_or_default();
     let held: Vec<Vec<(String, Requirements)>> = known
@@ -45,7 +46,7 @@ pub fn schedule(known: &[Known<'_>], wanted: &[Wanted], missing: &[&str]) -> Vec
         .collect();
     let mut schedule = Schedule { known, held };
     let mut results: Vec<Option<Result<Vec<usize>, String>>> = wanted.iter().map(|_| None).collect();
-    // A unit may have to run beside another one that comes later in the list. So repeat until no more units can be placed.
+    // A unit may require one that comes later in the list, so repeat until no more units can be placed.
     loop {
         let mut placed = false;
         for (unit, result) in wanted.iter().zip(&mut results) {
@@ -110,8 +111,8 @@ impl Schedule<'_> {
         }
         if !missing.is_empty() {
             return Err(format!(
-                "no machine that answered has it, but it may be on {}: repair them, or omit them if they \
-                 are gone for good",
+                "no reachable machine has it, but it may be on {}: repair those machines, or omit them if they \
+                 are permanently gone",
                 missing.join(", ")
             ));
         }
@@ -124,8 +125,8 @@ pub fn is_template(name: &str) -> bool {
     name.contains("@.")
 }
 
-/// The whole name of a unit. As for fleetctl, one without a type is a service, and of a path, as in `stop units/*`, the last part
-/// counts.
+/// Returns the full name of a unit. As in fleetctl, a name without a type is a service, and only the last
+/// component of a path (as in `stop units/*`) is used.
 pub fn whole_name(name: &str) -> String {
     let name = name.rsplit('/').next().unwrap_or(name);
     let service = format!("{name}.service");
@@ -133,19 +134,20 @@ pub fn whole_name(name: &str) -> String {
     if is_short { service } else { name.to_owned() }
 }
 
-/// The machines that have the unit, which may be one of corediscover itself.
+/// Returns the machines that have the unit, which may be one of corediscover's own.
 pub fn holders(known: &[Known<'_>], unit: &str) -> Vec<usize> {
     let has = |machine: &Known<'_>| machine.survey.all_units().any(|there| there.name == unit);
     (0..).zip(known).filter(|(_, machine)| has(machine)).map(|(number, _)| number).collect()
 }
 
-/// The machines that have the unit, if fleet may change it.
+/// Returns the machines that have the unit as a submitted unit, which fleet may change.
 pub fn homes(known: &[Known<'_>], unit: &str) -> Vec<usize> {
     let has = |machine: &Known<'_>| machine.survey.units.iter().any(|there| there.name == unit);
     (0..).zip(known).filter(|(_, machine)| has(machine)).map(|(number, _)| number).collect()
 }
 
-/// The machines that have the unit with another text and do not fit the new one, each with the reason.
+/// Returns the machines that have a different version of the unit and do not meet the new version's
+/// requirements, each with the reason.
 pub fn misfits<'a>(known: &[Known<'a>], unit: &Wanted) -> Vec<(&'a str, String)> {
     let has_other = |machine: &&Known<'_>| {
         machine.survey.units.iter().any(|there| there.name == unit.name && there.text != unit.text)
@@ -168,7 +170,7 @@ pub fn text_of(known: &[Known<'_>], unit: &str) -> Option<String> {
     find(unit).or_else(|| find(&super::requirements::template_of(unit)?))
 }
 
-/// As [`text_of`], also for the units of corediscover itself.
+/// Like [`text_of`], but also finds corediscover's own units.
 pub fn text_to_read(known: &[Known<'_>], unit: &str) -> Option<String> {
     let own = || known.iter().flat_map(|machine| &machine.survey.own).find(|there| there.name == unit);
     text_of(known, unit).or_else(|| own().map(|there| there.text.clone()))
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn new_units_are_spread_over_the_machines_and_existing_ones_stay() {
+    fn spreads_new_units_and_leaves_existing_ones_in_place() {
         let three = [survey("1", &[]), survey("2", &[]), survey("3", &[("old.service", "")])];
         let units = [
             wanted("x.service", ""),
@@ -257,7 +259,7 @@ mod tests {
             &two,
             &units,
             &[],
-            "a; b; no machine can have it: a: the unit conflicts with h@1.service; b: the unit conflicts with h@2.service",
+            "a; b; no machine can run it: a: the unit conflicts with h@1.service; b: the unit conflicts with h@2.service",
         );
         check(&two, &[wanted("g@.service", "Global=true\nMachineMetadata=role=none")], &[], "a");
     }
@@ -275,7 +277,7 @@ mod tests {
             &three[..1],
             &[wanted("x.service", "MachineOf=y.service")],
             &[],
-            "no machine can have it: a: it does not have y.service",
+            "no machine can run it: a: it does not have y.service",
         );
         check(
             &three[1..],
@@ -286,19 +288,19 @@ mod tests {
     }
 
     #[test]
-    fn a_unit_that_an_unreachable_machine_may_have_is_not_placed_again() {
+    fn does_not_place_unit_that_may_be_on_an_unreachable_machine() {
         let two = [survey("1", &[]), survey("2", &[("old.service", "")])];
         check(
             &two,
             &[wanted("old.service", ""), wanted("x.service", "")],
             &["c"],
-            "b; no machine that answered has it, but it may be on c: repair them, or omit them if they \
-             are gone for good",
+            "b; no reachable machine has it, but it may be on c: repair those machines, or omit them if they \
+             are permanently gone",
         );
     }
 
     #[test]
-    fn a_replaced_unit_may_not_fit_the_machine_on_which_it_stays() {
+    fn reports_machine_that_does_not_fit_the_replaced_unit() {
         let (survey, metadata) = (survey("1", &[("web.service", "")]), parse_metadata("role=web").unwrap());
         let known = [Known { name: "a", metadata: &metadata, survey: &survey }];
         let found = |section: &str| misfits(&known, &wanted("web.service", section));
@@ -310,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_may_lack_its_type_and_be_the_path_of_a_file() {
+    fn unit_name_may_omit_its_type_or_be_a_path() {
         for (name, whole) in [
             ("web", "web.service"),
             ("web.service", "web.service"),

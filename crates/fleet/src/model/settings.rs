@@ -1,4 +1,4 @@
-//! `fleet apply`: the settings that a machine runs with, and what changes with new ones.
+//! Reads a machine's current settings for `fleet apply`, and works out the effect of new ones.
 
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::in_force::{InForce, VARIABLE};
@@ -26,43 +26,44 @@ for unit in registrator resolved proxy template reboot; do
 done
 exit 0";
 
-/// Units that only ask the agent for what it knows.
+/// Units that are only API clients of the agent.
 const ASKING: [&str; 3] = [PROXY, TEMPLATE, REBOOT];
 
-/// Flags of an agent that has its settings in files of its own.
+/// Flags that show that an agent has its own configuration files.
 const OWN_FILES: [&str; 3] = ["config-dir", "config-file", "hcl"];
 
-/// Why the settings of a machine cannot be changed. The text has the reason and what to do.
+/// The reason why a machine's settings cannot be changed. The message includes what to do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// No unit, or one that starts something else.
-    #[error("it has no agent with a unit: `corediscover fleet up` sets the machine up")]
+    /// There is no agent unit, or it starts something else.
+    #[error("it has no agent unit: set the machine up with `corediscover fleet up`")]
     NoAgent,
-    /// As with the Debian package.
+    /// The agent has its own configuration files, as with the Debian package.
     #[error(
-        "its agent has its settings in files of its own (-{0}): change them there, then run `systemctl restart corediscover-agent`"
+        "its agent has its own configuration files (-{0}): change the settings there, then run `systemctl restart corediscover-agent`"
     )]
     OwnFiles(&'static str),
     /// The unit was changed by hand.
-    #[error("its unit says `{0}`, which cannot be read: write the value itself")]
+    #[error("its unit contains `{0}`, which cannot be parsed: replace it with a literal value")]
     Strange(String),
-    /// The settings file has a mistake.
+    /// The settings file is invalid.
     #[error(
-        "its settings file has a mistake, {0}: correct it, or remove the file and the units' drop-ins that name it"
+        "its settings file is invalid ({0}): correct it, or remove the file and the drop-ins that refer to it"
     )]
     Damaged(String),
-    /// Somebody else's file.
+    /// The settings file exists, but the units do not use it.
     #[error(
         "it has a file /etc/corediscover/corediscover.yaml that its units do not use: move it away first"
     )]
     Unused,
-    /// The resolver cannot ask the agent at this port.
+    /// The resolver cannot query the agent on this port.
     #[error("{0}: use dns-port=53")]
     Port(String),
-    /// The units of the resolver would have to be others.
+    /// The change would require different resolver units.
     #[error(
-        "whether the agent or the resolver answers containers would change, and the resolver's unit is made for one of them: keep \
-         the agent's port 53 and its addresses beside loopback together, or write new units with `corediscover units`"
+        "the change would switch DNS for containers between the agent and the resolver, but the resolver's \
+         unit was written for the current setup. The agent serves containers if it listens on port 53 of a \
+         non-loopback address: leave that as it is, or write new units with `corediscover units`"
     )]
     Containers,
 }
@@ -70,13 +71,13 @@ pub enum Refusal {
 /// The state of a machine that has an agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct State {
-    /// Path of the program that the agent's unit starts.
+    /// Path of the binary that the agent's unit starts.
     pub program: String,
     /// Its settings.
     pub now: InForce,
     /// Whether they are in the settings file already.
     pub has_file: bool,
-    /// Our other units that run, or should.
+    /// Our other units that are running or should be.
     pub running: Vec<String>,
     /// Whether the machine's id is its name in the cluster.
     pub named_by_id: bool,
@@ -154,8 +155,8 @@ impl State {
         Ok(Some(new))
     }
 
-    /// The other units that restart for new settings: those to wait for, and those that only need the agent's new address, if it
-    /// has one.
+    /// Returns the other units to restart for the new settings: first those to wait for, then the API
+    /// clients, which restart only if the agent's address changes.
     pub fn followers(&self, new: &InForce) -> [Vec<&str>; 2] {
         let moves = new.spec().agent_address() != self.now.spec().agent_address();
         let running = self.running.iter().map(String::as_str);
@@ -163,7 +164,7 @@ impl State {
         [first, if moves { asking } else { Vec::new() }]
     }
 
-    /// What changes, one setting a line.
+    /// Describes the changes, one line per setting.
     pub fn difference(&self, new: &InForce) -> Vec<String> {
         let pairs = self.now.pairs().into_iter().zip(new.pairs());
         let changed = pairs.filter(|((_, old), (_, new))| old != new);
@@ -196,7 +197,7 @@ mod tests {
         )
     }
 
-    /// The answer of a machine that was set up with this spec file.
+    /// The script's output on a machine that was set up with this spec file.
     fn machine(spec: &str, more: &str, settings: &str) -> String {
         let spec = read(spec).unwrap().into_spec(Format::Units).unwrap();
         let files = unit_files(&spec, Manager::Systemd).unwrap();
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn units_are_taken_over_with_their_settings_whoever_wrote_them() {
+    fn reads_settings_from_every_kind_of_generated_unit() {
         for spec in ["servers: 3\n", "join: 10.0.0.1,10.0.0.2,10.0.0.3\n", "node: machine-id\n"] {
             let state = State::read(&machine(&format!("{spec}dns_port: 8601\n"), "", "")).unwrap();
             assert_eq!(state.named_by_id, spec.contains("node"));
@@ -214,14 +215,14 @@ mod tests {
             assert_eq!(state.difference(&new), ["dns_port: 8601 -> 8602"]);
             assert_eq!(state.way_back(&new), "--set dns_port=8601");
             assert_eq!(state.changed(&read_one("client=127.0.0.1").unwrap()), Ok(None));
-            // Next time, the file says what the units do not.
+            // On the next run, the settings come from the file rather than from the units.
             let again = State::read(&machine(spec, &drop_in(), &new.text())).unwrap();
             assert_eq!((again.now.pairs(), again.has_file), (new.pairs(), true));
         }
     }
 
     #[test]
-    fn what_only_asks_the_agent_restarts_when_that_has_another_address() {
+    fn api_clients_restart_only_when_the_agent_address_changes() {
         let mut state = State::read(&machine("", "", "")).unwrap();
         state.running.push(PROXY.to_owned());
         let followers = |set: &str| {
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_a_machine_cannot_work_with_are_refused() {
+    fn rejects_settings_that_the_machine_cannot_use() {
         let refused = |answer: &str| State::read(answer).unwrap_err();
         assert_eq!(refused(&answer("", "")), Refusal::NoAgent);
         assert_eq!(

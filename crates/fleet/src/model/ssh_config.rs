@@ -1,19 +1,19 @@
-//! Reads the client configuration of OpenSSH (`ssh_config(5)`): which of its lines apply to a host.
+//! Parses OpenSSH's client configuration (`ssh_config(5)`) and selects the lines that apply to a host.
 
 use super::patterns::is_listed;
 
-/// A line that sets something.
+/// A configuration directive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
     /// The keyword, as written.
     pub keyword: String,
     /// Its arguments, without their quotes.
     pub words: Vec<String>,
-    /// All that follows the keyword, for settings that are a command line.
+    /// Everything after the keyword, for settings whose value is a command line.
     pub rest: String,
     /// File and line.
     pub place: String,
-    /// For `Include`: the lines of each file. Whoever reads files fills it.
+    /// For `Include`: the lines of each included file. Filled in by the caller that reads the files.
     pub included: Vec<Vec<Line>>,
 }
 
@@ -24,27 +24,27 @@ impl Line {
     }
 }
 
-/// What decides which lines apply.
+/// The inputs that select which lines apply.
 #[derive(Debug, Clone, Copy)]
 pub struct Asked<'a> {
     /// The host as the user wrote it.
     pub host: &'a str,
-    /// The user on the machine, if he was named.
+    /// The remote user, if specified.
     pub user: Option<&'a str>,
-    /// The user here.
+    /// The local user.
     pub local_user: &'a str,
 }
 
-/// The lines that apply to a host. Of several for one setting the first counts.
+/// The lines that apply to a host. If several set the same option, the first takes precedence.
 #[derive(Debug, Default)]
 pub struct Options<'a> {
     lines: Vec<&'a Line>,
-    /// `Match` lines with conditions that are not evaluated here. What is below them does not apply.
+    /// `Match` lines with unsupported conditions. Their blocks do not apply.
     pub unread: Vec<&'a Line>,
 }
 
 impl<'a> Options<'a> {
-    /// The line that counts for a setting, if it has a value.
+    /// The first line that sets `keyword` to a value.
     pub fn get(&self, keyword: &str) -> Option<&'a Line> {
         self.all(keyword).next()
     }
@@ -82,8 +82,8 @@ pub fn parse(file: &str, text: &str) -> Vec<Line> {
     (1..).zip(text.lines()).filter_map(line).collect()
 }
 
-/// Splits arguments at blanks. Quotes keep blanks together, a backslash takes the meaning from a quote, a backslash or a
-/// blank, and `#` before a word starts a comment.
+/// Splits arguments at whitespace. Quotes group words, a backslash escapes a quote, backslash or space, and
+/// `#` at the start of a word begins a comment.
 fn words(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
@@ -116,7 +116,7 @@ pub fn options<'a>(files: &'a [Vec<Line>], asked: &Asked) -> Options<'a> {
         pass.read(lines);
     }
     if pass.wants_last {
-        // `Match final` applies when everything was read once.
+        // `Match final` applies in a second pass.
         pass.is_last = true;
         for lines in files {
             pass.read(lines);
@@ -181,7 +181,7 @@ impl<'a> Pass<'a, '_> {
         holds
     }
 
-    /// What a condition is compared with; `None` if that is not known here.
+    /// The value that a condition is compared with; `None` if the condition is unsupported.
     fn actual(&self, condition: &str) -> Option<&str> {
         let set = |keyword| self.options.get(keyword).and_then(|line| line.words.first()).map(String::as_str);
         match condition {
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_line_that_applies_counts() {
+    fn first_matching_line_takes_precedence() {
         let text = "# mine\nHost web-* !web-9 \"db\"\n  port=2222\n\tUser = core\nHost *\nPort 22 # usual\nUser root\n";
         for (host, port, user) in [
             ("web-1", "2222", "core"),
@@ -240,13 +240,13 @@ mod tests {
             check(&text, "a", "Port", holds.then_some("23"));
             check(&text, "a", "User", Some("you"));
         }
-        // What is below a condition that is not evaluated must not apply to the host above.
+        // The block of an unsupported condition must not be applied to the preceding host.
         let text = "Host a\nMatch exec x\nPort 1\n";
         check(text, "a", "Port", None);
         let files = [parse("config", text)];
         let options = options(&files, &Asked { host: "a", user: None, local_user: "me" });
         assert_eq!(options.unread[0].place, "config line 2");
-        // The name that `HostName` gives is the host.
+        // `Match host` uses the name that `HostName` sets.
         check("Host a\nHostName b\nMatch host b\nPort 7\n", "a", "Port", Some("7"));
     }
 

@@ -15,12 +15,12 @@ use ring::digest;
 
 use super::formation::flag_in_unit;
 
-/// Folder for the submitted units of a machine.
+/// Directory for a machine's submitted units.
 pub const UNITS: &str = "/var/lib/corediscover-fleet/units";
-/// Has a file for each unit that fleet has copied to [`SYSTEM`], empty unless the unit has yet to be restarted. Other units there
-/// are not fleet's.
+/// Directory with a marker file for each unit that fleet has copied to [`SYSTEM`]. The file is empty unless
+/// the unit still needs a restart. Units without a marker do not belong to fleet.
 pub const LOADED: &str = "/var/lib/corediscover-fleet/loaded";
-/// systemd's folder for units.
+/// systemd's unit directory.
 pub const SYSTEM: &str = "/etc/systemd/system";
 /// The target that starts launched units at boot.
 pub const TARGET: &str = "multi-user.target";
@@ -56,14 +56,14 @@ if [ -r $settings ] && grep -qs COREDISCOVER_SETTINGS= /etc/systemd/system/cored
   echo
 fi
 [ -d /var/lib/corediscover-fleet ] || exit 0
-closed() { echo "this user may not read /var/lib/corediscover-fleet and what is in it" >&2; exit 13; }
+closed() { echo "this user may not read /var/lib/corediscover-fleet or its contents" >&2; exit 13; }
 cd /var/lib/corediscover-fleet 2>/dev/null || closed
 [ -d units ] || exit 0
 cd /var/lib/corediscover-fleet/units 2>/dev/null && [ -r . ] || closed
 [ ! -e ../loaded ] || [ -x ../loaded ] || closed
 for unit in *; do
   [ -f "$unit" ] || continue
-  # What somebody else left here, and systemd would not take.
+  # Skip stray files whose names systemd would reject.
   case $unit in *[!A-Za-z0-9:_.@\\-]*) continue ;; esac
   [ -r "$unit" ] || closed
   desired=inactive
@@ -152,7 +152,7 @@ pub fn hash(text: &str) -> String {
         }
         said.push(format!("{}={}", option.key, option.value));
     }
-    // For a line break at the end.
+    // Adds a trailing newline.
     said.push(String::new());
     let said = said.join("\n");
     let digest = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, said.as_bytes());
@@ -201,13 +201,13 @@ impl Survey {
 
 /// The output cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the machine sent an unexpected answer: `{0}`")]
+#[error("the machine sent an unexpected response: `{0}`")]
 pub struct SurveyError(String);
 
 /// Parses the output of [`SCRIPT`]. The lengths of units are in bytes, so they are cut out before they are decoded.
 ///
 /// # Errors
-/// With the line that cannot be parsed.
+/// If a line cannot be parsed.
 pub fn parse(answer: impl AsRef<[u8]>) -> Result<Survey, SurveyError> {
     let mut survey = Survey::default();
     let mut rest = answer.as_ref();
@@ -234,7 +234,7 @@ pub fn parse(answer: impl AsRef<[u8]>) -> Result<Survey, SurveyError> {
             }
             "settings" => {
                 let (file, after) = cut(value, rest).ok_or_else(|| SurveyError(line.clone()))?;
-                // The agent does not start with a file that has a mistake, and says so.
+                // An invalid file is ignored here: the agent reports it and does not start.
                 let file = text::decode(file).ok().and_then(|file| spec_file::read(&file).ok());
                 survey.settings = file.unwrap_or_default();
                 rest = after;
@@ -255,7 +255,7 @@ fn split_line(bytes: &[u8]) -> Option<(String, &[u8])> {
     Some((String::from_utf8_lossy(&bytes[..end]).into_owned(), &bytes[end + 1..]))
 }
 
-/// Splits off a file of this length, and the line break behind it.
+/// Splits off a file of this length, and the line break after it.
 fn cut<'a>(length: &str, bytes: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let length: usize = length.parse().ok()?;
     Some((bytes.get(..length)?, bytes.get(length..)?.strip_prefix(b"\n")?))
@@ -293,7 +293,7 @@ mod tests {
     use super::{CLOSED, Desired, IpAddr, LOADED, SCRIPT, SYSTEM, TARGET, UNITS, hash, parse};
 
     #[test]
-    fn the_script_uses_the_folders_of_the_units() {
+    fn script_uses_the_same_directories_as_the_constants() {
         assert!(SCRIPT.contains(&format!("cd {UNITS} ")));
         assert_eq!(LOADED.rsplit_once('/').unwrap().0, UNITS.rsplit_once('/').unwrap().0);
         assert!(SCRIPT.contains("../loaded/$unit") && SCRIPT.contains(&format!("exit {CLOSED};")));
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn the_script_knows_all_units_of_ours() {
+    fn script_lists_all_corediscover_units() {
         let names = SCRIPT.lines().find_map(|line| line.strip_prefix("for unit in ")?.strip_suffix("; do"));
         let names: Vec<String> =
             names.unwrap().split(' ').map(|name| format!("corediscover-{name}.service")).collect();

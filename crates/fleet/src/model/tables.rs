@@ -1,4 +1,4 @@
-//! Formats the tables of fleetctl 1.0, with the same columns, titles and tabs.
+//! Formats the tables of fleetctl 1.0, with the same columns, headings and tabs.
 
 use serde::Serialize;
 
@@ -74,7 +74,7 @@ pub struct UnitFileRow {
 pub struct View {
     /// Show ids and hashes in full.
     pub full: bool,
-    /// Omit the titles.
+    /// Omit the column headings.
     pub no_legend: bool,
     /// The columns to show; empty for the default.
     pub fields: Vec<String>,

@@ -52,7 +52,7 @@ systemctl is-active --quiet corediscover-agent.service && echo agent
 CONSUL_HTTP_TOKEN='' CONSUL_HTTP_TOKEN_FILE='' /opt/bin/corediscover info 2>&1 | grep -q 'Permission denied' && echo denies
 pid=$(systemctl show --property=MainPID corediscover-agent.service | cut -d= -f2)
 [ "${pid:-0}" -gt 0 ] && ! [ "/proc/$pid/exe" -ef /opt/bin/corediscover ] && echo stale
-# The others may run a program of another package, which is not ours to replace.
+# The other units may run a binary from another package, which we must not replace.
 for unit in registrator proxy template reboot; do
   pid=$(systemctl show --property=MainPID "corediscover-$unit.service" | cut -d= -f2)
   case $(readlink "/proc/${pid:-0}/exe") in */opt/bin/corediscover' (deleted)') echo stale ;; esac
@@ -71,7 +71,7 @@ for link in /etc/systemd/system/multi-user.target.wants/corediscover-*.service; 
     *Job=[1-9]* | *ActiveState=activating*) echo "starting $unit" ;;
     *ActiveState=failed*) echo "down $unit" ;;
     *ActiveState=inactive*)
-      # One that is not needed here, by its own conditions, is not down.
+      # A unit that was skipped because of its conditions does not count as down.
       case $state in
         *ConditionTimestampMonotonic=0*) echo "down $unit" ;;
         *ConditionResult=no*) ;;
@@ -99,9 +99,9 @@ pub struct Facts {
     pub hostname: String,
     /// Its machine-id.
     pub machine_id: String,
-    /// The id of its boot, which only containers share.
+    /// Its boot id. Only containers share a boot id with another machine.
     pub boot_id: String,
-    /// Its address according to the user.
+    /// The advertise address that the user specified.
     pub advertise: Option<IpAddr>,
     /// The address that we connected to by SSH.
     pub connected_to: Option<IpAddr>,
@@ -117,25 +117,26 @@ pub struct Facts {
     pub units: Vec<&'static str>,
     /// Our units that are enabled.
     pub enabled: Vec<&'static str>,
-    /// Those of them that should run and do not.
+    /// The enabled units that should be running but are not.
     pub down: Vec<&'static str>,
-    /// Those of them that are just starting.
+    /// The enabled units that are starting.
     pub starting: Vec<&'static str>,
-    /// Those of the starting ones that have ended, and wait until systemd starts them again.
+    /// The starting units that have exited and are waiting for systemd to restart them.
     pub restarting: Vec<&'static str>,
-    /// Version of the program that is installed; `None` if there is none or it does not run.
+    /// Version of the installed binary; `None` if it is missing or does not run.
     pub version: Option<String>,
-    /// The living members, according to its agent.
+    /// The live members, according to its agent.
     pub members: Vec<Seen>,
     /// Its cluster, according to its agent or else its data directory.
     pub cluster: Option<ClusterId>,
     /// The cluster key that its agent uses, or will use; `None` if it has none.
     pub key: Option<KeyId>,
-    /// Addresses of the other members that its agent has saved. For a client, this is all that the disk tells about its cluster.
+    /// Addresses of the other members that its agent has saved. On a client, this is the only cluster
+    /// information on disk.
     pub remembers: Vec<IpAddr>,
     /// Whether its agent is running.
     pub runs: bool,
-    /// Whether its agent refuses requests without an ACL token.
+    /// Whether its agent rejects requests without an ACL token.
     pub denies: bool,
     /// Whether its agent or another unit of ours runs an older binary than the installed one, and so has to be restarted.
     pub stale: bool,
@@ -190,7 +191,7 @@ impl Facts {
         self.denies = has("denies");
         self.stale = has("stale");
         let is = |word: &str, unit: &str| has(&format!("{word} {unit}"));
-        // The proxy's unit is not among these: whoever asks for it gets it written and enabled again.
+        // The proxy's unit is left out, so that it is written and enabled again whenever it is requested.
         self.units = units::ALL.into_iter().filter(|unit| is("unit", unit)).collect();
         let those =
             |word: &str| units::ALL.into_iter().chain([PROXY]).filter(|unit| is(word, unit)).collect();
@@ -212,12 +213,13 @@ impl Facts {
     /// The settings that its agent runs with.
     ///
     /// # Errors
-    /// With the flag and its value, if the unit was changed by hand and cannot be parsed.
+    /// Returns the offending flag and value if the unit was changed by hand and cannot be parsed.
     pub fn in_force(&self) -> Result<InForce, String> {
         Ok(InForce::of(self.unit.as_deref().unwrap_or_default())?.under(&self.settings))
     }
 
-    /// Whether its settings are others without the settings file. Then it cannot go back to a release that does not read it.
+    /// Whether the settings file changes the effective settings. If so, the machine cannot be downgraded to a
+    /// release that does not read that file.
     pub fn needs_file(&self) -> bool {
         let without = InForce::of(self.unit.as_deref().unwrap_or_default()).unwrap_or_default();
         without.clone().under(&self.settings).pairs() != without.pairs()
@@ -235,8 +237,8 @@ impl Facts {
         }
         if let Some(fix) = self.group_fix.as_ref().filter(|_| !has(REGISTRATOR)) {
             notes.push(format!(
-                "the group `docker` is missing, in which the registrator runs, so containers are not registered; run this there \
-                 as root, then this command again: {fix}"
+                "the group `docker` that the registrator runs in is missing, so containers are not \
+                 registered; run the following there as root, then run this command again: {fix}"
             ));
         }
         if !self.resolved && !has(RESOLVED) {
@@ -249,7 +251,7 @@ impl Facts {
         notes.into_iter().map(|note| format!("{}: {note}", self.name)).collect()
     }
 
-    /// Whether the reverse proxy can run: Docker runs HAProxy's image where the program is missing.
+    /// Whether the reverse proxy can run. If the HAProxy binary is missing, its Docker image is used.
     pub fn can_proxy(&self) -> bool {
         self.haproxy || self.docker
     }

@@ -1,7 +1,7 @@
-//! `fleet up`: decides on the role of each machine, so that all of them form one cluster.
+//! Plans `fleet up`: assigns a role to each machine so that together they form one cluster.
 //!
-//! The first machines in the list are the servers, and only they may found the cluster. Once it has formed, new machines in the
-//! list join as clients, and the others keep their role.
+//! The first machines in the list are the initial servers, and only they may bootstrap the cluster. Once it
+//! has formed, new machines in the list join as clients, and existing members keep their role.
 
 mod facts;
 mod program;
@@ -30,7 +30,7 @@ use crate::doctor::other_cluster::{NO_KEY, Place, moving_command};
 
 /// The agent's data directory, as in the units.
 const DATA_DIR: &str = "/var/lib/corediscover";
-/// Where a machine finds the key of the cluster to which it can move. It is gone after a reboot.
+/// File with the key of the cluster that a machine can move to. It does not survive a reboot.
 pub const NEXT_KEY_FILE: &str = "/run/corediscover-next-key";
 /// The agents' gossip port, as in the units.
 const GOSSIP_PORT: u16 = 8301;
@@ -47,9 +47,9 @@ pub struct Part {
 /// The role of a new machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// One of the first servers.
+    /// One of the initial servers.
     Server,
-    /// A client. The cluster may make it a server if one dies.
+    /// A client. The cluster may promote it to server if a server fails.
     Client,
 }
 
@@ -58,9 +58,9 @@ pub enum Role {
 pub struct Plan {
     /// The machines, in the order of the facts.
     pub parts: Vec<Part>,
-    /// The addresses to join, which are the servers'.
+    /// The server addresses to join.
     pub join: Vec<IpAddr>,
-    /// Number of first servers.
+    /// Number of initial servers.
     pub servers: Servers,
     /// The settings for new machines.
     pub settings: Settings,
@@ -80,7 +80,7 @@ pub fn architecture_of(binary: &[u8]) -> Option<&'static str> {
 /// Makes the plan. `asked` has the user's settings.
 ///
 /// # Errors
-/// With the machines that cannot be used. Then no machine may be changed.
+/// If a machine cannot be used. In that case, no machine may be changed.
 pub fn plan(facts: &[Facts], asked: &Asked) -> Result<Plan, Refusal> {
     let servers = match asked.servers {
         Some(servers) if usize::from(servers.count()) > facts.len() => {
@@ -101,8 +101,8 @@ pub fn plan(facts: &[Facts], asked: &Asked) -> Result<Plan, Refusal> {
     let count = usize::from(servers.count());
     let part = |(number, (facts, address)): (usize, (&Facts, &IpAddr))| {
         let role = if cluster.is_none() && number < count { Role::Server } else { Role::Client };
-        // A client whose agent never met the others was interrupted during its installation, and may lack units. Servers have
-        // all their units before the cluster can form.
+        // If a client's agent has never contacted the others, its installation was interrupted and it may
+        // lack units. Servers have all their units before the cluster can form.
         let was_there = facts.cluster.is_some() || facts.is_server() || !facts.remembers.is_empty();
         let stays = cluster.is_some() && facts.is_ours() && was_there;
         Part { address: *address, becomes: (!stays).then_some(role) }
@@ -127,12 +127,12 @@ pub fn plan(facts: &[Facts], asked: &Asked) -> Result<Plan, Refusal> {
     Ok(Plan { parts, join: named, servers, settings })
 }
 
-/// A machine that should be a member: its host name, and its address if that is known. The name alone may be another
-/// machine's.
+/// An expected member: its host name and, if known, its address. The name alone could match another machine.
 pub type Expected<'a> = (&'a str, Option<IpAddr>);
 
-/// The machines that are not properly in the cluster: they do not know its leader, or not all others see them alive. `statuses`
-/// has the output of `status --json` on each of them, in the order of `expected`.
+/// Returns the machines that have not fully joined, because they do not know the leader or some other machine
+/// does not see them as alive. `statuses` has each machine's output of `status --json`, in the order of
+/// `expected`.
 pub fn outsiders(statuses: &[serde_json::Value], expected: &[Expected<'_>]) -> Vec<usize> {
     let leader_of = |status: &serde_json::Value| status["leader"].as_str().unwrap_or_default().to_owned();
     let leader = statuses.iter().map(leader_of).find(|leader| !leader.is_empty());
@@ -176,7 +176,7 @@ fn tell_apart(facts: &[Facts]) -> Result<(), Refusal> {
     alike(twice(&names), "host name", "hostnamectl set-hostname NAME")
 }
 
-/// Refuses a new machine with the host name of a member that is not in the list.
+/// Rejects a new machine with the host name of a member that is not in the list.
 fn no_namesakes(facts: &[Facts], parts: &[Part]) -> Result<(), Refusal> {
     let new = facts.iter().zip(parts).filter(|(_, part)| part.becomes.is_some());
     for (machine, part) in new {
@@ -227,7 +227,8 @@ fn one_cluster(facts: &[Facts]) -> Result<Option<ClusterId>, Refusal> {
     Ok(found.map(|(_, cluster)| cluster.clone()))
 }
 
-/// How to solve a conflict between machines of two clusters: if one is alone in its cluster, it can move to the other.
+/// Describes how to resolve a conflict between machines of two clusters. A machine that is alone in its
+/// cluster can move to the other.
 fn way_out(one: &Facts, other: &Facts) -> String {
     let members = |facts: &Facts| facts.remembers.len() + 1;
     let [lone, there] = smaller_first(one, other);
@@ -259,19 +260,21 @@ fn way_out(one: &Facts, other: &Facts) -> String {
         || "Omit one of them".to_owned(),
         |command| {
             format!(
-                "Omit one of them, or move {} to the other cluster with this command, as root on it: {command}",
+                "Omit one of them, or move {} to the other cluster by running this on it as root: {command}",
                 lone.name
             )
         },
     )
 }
 
-/// Two machines of different clusters, first the one whose cluster is smaller. Only that one may be told to move.
+/// Orders two machines of different clusters so that the one in the smaller cluster comes first. Only that
+/// one may be advised to move.
 pub fn smaller_first<'a>(one: &'a Facts, other: &'a Facts) -> [&'a Facts; 2] {
     if one.remembers.len() <= other.remembers.len() { [one, other] } else { [other, one] }
 }
 
-/// Refuses a machine whose agent knows other machines, but none of these. It would connect two clusters.
+/// Rejects a machine whose agent has saved peers, none of which is in the list. Adding it would connect two
+/// clusters.
 fn know_each_other(facts: &[Facts], addresses: &[IpAddr]) -> Result<(), Refusal> {
     for (number, machine) in facts.iter().enumerate() {
         // If its cluster is known, `one_cluster` has checked it already.
@@ -289,15 +292,17 @@ fn know_each_other(facts: &[Facts], addresses: &[IpAddr]) -> Result<(), Refusal>
     Ok(())
 }
 
-/// The address of each machine. In this order: the one that the user gave; the one that we connected to, if it is the machine's
-/// own; the one in a network that all machines share; the one on which our connection arrived; the one in its unit.
+/// Chooses each machine's advertise address. In order of preference: the address that the user gave; the
+/// address that we connected to, if it is the machine's own; its address in a network that all machines
+/// share; the address on which our connection arrived; the address in its unit.
 fn addresses(facts: &[Facts]) -> Result<Vec<IpAddr>, Refusal> {
     let direct = |facts: &Facts| {
         let own = facts.connected_to.filter(|address| Some(*address) == facts.reached_at);
         facts.advertise.or(own).filter(|address| leads_there(*address) && !address.is_unspecified())
     };
     let direct: Vec<Option<IpAddr>> = facts.iter().map(direct).collect();
-    // A host name may lead to an IPv6 address on some machines only, and agents of the two kinds do not reach each other.
+    // Host names may resolve to IPv6 for only some of the machines, and IPv4 and IPv6 agents cannot reach
+    // each other.
     let kinds: BTreeSet<bool> = direct.iter().flatten().map(IpAddr::is_ipv6).collect();
     if let Some(all) = direct.iter().copied().collect::<Option<Vec<_>>>()
         && kinds.len() < 2
@@ -320,8 +325,8 @@ fn addresses(facts: &[Facts]) -> Result<Vec<IpAddr>, Refusal> {
     facts.iter().enumerate().map(address).collect()
 }
 
-/// Whether other machines can reach the address. A link-local one of IPv6 needs the name of the interface, which each machine gives
-/// itself.
+/// Whether other machines can reach the address. An IPv6 link-local address needs an interface name, which is
+/// specific to each machine.
 fn leads_there(address: IpAddr) -> bool {
     let is_link_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
     !address.is_loopback() && !is_link_local

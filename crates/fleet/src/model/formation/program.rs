@@ -1,10 +1,12 @@
-//! Whether a member's program is replaced by the one that `fleet up` brings.
+//! Decides whether `fleet up` replaces a member's binary.
 
 use super::{Facts, Plan};
 
-/// Whether this member keeps its program. `named`: the user named the program to bring; `version` is that program's.
+/// Whether this member keeps its binary. `named` is true if the user specified the binary to install, and
+/// `version` is the version of the binary that would be installed.
 ///
-/// Adding a machine upgrades no other one, and an older program never replaces a newer one unless the user names it.
+/// Adding a machine does not upgrade the others, and a binary is never downgraded unless the user specifies
+/// the older one.
 pub fn keeps_program(plan: &Plan, number: usize, facts: &Facts, named: bool, version: &str) -> bool {
     let is_member = plan.parts[number].becomes.is_none();
     let Some(has) = facts.version.as_deref().filter(|_| is_member && !named) else { return false };
@@ -26,7 +28,7 @@ mod tests {
     use super::{Facts, keeps_program};
 
     #[test]
-    fn a_members_program_is_replaced_only_when_that_is_asked_for() {
+    fn replaces_member_binary_only_when_requested() {
         let plan = |more: Option<Role>| {
             let part = |becomes| Part { address: [10, 0, 0, 1].into(), becomes };
             let parts = vec![part(None), part(more)];
@@ -44,7 +46,7 @@ mod tests {
             let got = keeps_program(&plan(more), 0, &facts(has), named, "0.2.0");
             assert_eq!(got, keeps, "{more:?} {has} {named}");
         }
-        // A new machine, and one without a program that runs, always get it.
+        // New machines and machines without a working binary always get the binary.
         assert!(!keeps_program(&plan(Some(Role::Client)), 1, &facts("0.1.0"), false, "0.2.0"));
         assert!(!keeps_program(&plan(Some(Role::Client)), 0, &Facts::default(), false, "0.2.0"));
     }

@@ -1,15 +1,15 @@
-//! The reasons why `fleet up` refuses to start. No machine has been changed then.
+//! The reasons why `fleet up` aborts before changing any machine.
 
 use std::net::IpAddr;
 
 use corediscover_model::names::ClusterId;
 
-/// Why no machine is changed.
+/// The reason why `fleet up` aborted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// With fewer machines than servers, the machines would wait for each other for ever.
     #[error(
-        "{machines} machines are not enough for {servers} servers: name more machines, or use fewer --servers"
+        "{machines} machines are not enough for {servers} servers: list more machines, or use fewer --servers"
     )]
     FewMachines {
         /// Number of machines.
@@ -18,7 +18,7 @@ pub enum Refusal {
         servers: u8,
     },
     /// One machine has two names in the list, such as its host name and its address.
-    #[error("{0} and {1} are the same machine: name it once")]
+    #[error("{0} and {1} are the same machine: list it only once")]
     Same(String, String),
     /// Two machines have the same name, machine-id or address.
     #[error("{one} and {other} have the same {what}: give each machine its own ({how})")]
@@ -34,8 +34,8 @@ pub enum Refusal {
     },
     /// A machine outside the list has the same host name, and the cluster can have only one of them.
     #[error(
-        "{name} has the host name {hostname}, as the member at {address}, which is not named here: give {name} its own \
-         (hostnamectl set-hostname NAME), or take that member away first"
+        "{name} has the same host name ({hostname}) as the member at {address}, which is not in the list: \
+         rename {name} (hostnamectl set-hostname NAME), or remove that member first"
     )]
     Namesake {
         /// The new machine.
@@ -67,30 +67,31 @@ pub enum Refusal {
         other: String,
         /// Its cluster.
         second: ClusterId,
-        /// How to solve it. If it names [`super::NEXT_KEY_FILE`], that has to be brought first.
+        /// How to resolve the conflict. If this mentions [`super::NEXT_KEY_FILE`], that file must be uploaded
+        /// first.
         how: String,
     },
-    /// There is data of a cluster, but no unit for the agent.
-    #[error("{name} has data of cluster {cluster}, but no agent: omit that machine, or reset it")]
+    /// The machine has cluster data but no agent unit.
+    #[error("{name} has data from cluster {cluster}, but no agent: omit that machine, or reset it")]
     Data {
         /// The machine.
         name: String,
         /// The cluster.
         cluster: ClusterId,
     },
-    /// Its agent would connect the machines that it knows with the named ones.
+    /// The machine's agent would connect its saved peers with the listed machines.
     #[error(
-        "{name} has data of a cluster with other machines ({}), none of which is named here: add one of them, \
+        "{name} has data from a cluster with other machines ({}), none of which is in the list: add one of them, \
          omit {name}, or reset it",
         .others.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     )]
     Strangers {
         /// The machine.
         name: String,
-        /// The machines that its agent knows.
+        /// Its agent's saved peers.
         others: Vec<IpAddr>,
     },
-    /// The user asks for another setting than a member has.
+    /// The requested setting differs from a member's.
     #[error(
         "{name} is already a member, with {flag} {has} instead of {asked}: `fleet up` does not change the settings of members. \
          {how}"
@@ -104,7 +105,7 @@ pub enum Refusal {
         has: String,
         /// The requested value.
         asked: String,
-        /// How to solve it.
+        /// How to resolve the conflict.
         how: String,
     },
 }

@@ -1,4 +1,4 @@
-//! Settings of the cluster: the user's flags, and those of its members, which do not change.
+//! Combines the user's flags with the settings of existing members, which `fleet up` does not change.
 
 use corediscover_model::names::Datacenter;
 use corediscover_provision::model::draft::Draft;
@@ -10,14 +10,14 @@ use super::{Facts, Refusal};
 /// How to change a setting of the members.
 fn apply(setting: &str) -> String {
     format!(
-        "Omit the flag, or change it on all members, one after the other: `corediscover fleet apply --set {setting} HOST…`"
+        "Omit the flag, or change it on all members, one at a time: `corediscover fleet apply --set {setting} HOST…`"
     )
 }
 
 /// The user's flags. `None` means the cluster's setting, or the default for a new cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Asked {
-    /// Number of first servers.
+    /// Number of initial servers.
     pub servers: Option<Servers>,
     /// Name of the datacenter.
     pub datacenter: Option<Datacenter>,
@@ -94,8 +94,8 @@ impl Asked {
     }
 }
 
-/// The value of a setting on each member: the one `in_file`, else that of `flag` in its unit. `unsaid` is the flag's default. Units
-/// with a value that cannot be parsed were changed by hand, and are skipped.
+/// Returns each member's value of a setting: from `in_file`, else from `flag` in its unit, else the default
+/// `unsaid`. Units with an unparsable value were edited by hand and are skipped.
 fn said<'a, T: std::str::FromStr + Clone>(
     units: &[(&'a Facts, &str)],
     flag: &str,
@@ -110,7 +110,7 @@ fn said<'a, T: std::str::FromStr + Clone>(
     units.iter().filter_map(|(member, unit)| Some((*member, of(member, unit)?))).collect()
 }
 
-/// The first member with another value than the requested one.
+/// Finds the first member whose value differs from the requested one.
 fn other<'a, 'b, T: PartialEq>(
     said: &'b [(&'a Facts, T)],
     asked: Option<&'b T>,

@@ -50,7 +50,7 @@ fn the_first_new_machines_become_the_servers() {
     check(
         &blanks[..4],
         Some("5"),
-        "4 machines are not enough for 5 servers: name more machines, or use fewer --servers",
+        "4 machines are not enough for 5 servers: list more machines, or use fewer --servers",
     );
 }
 
@@ -78,7 +78,7 @@ fn an_interrupted_installation_is_repeated() {
 }
 
 #[test]
-fn machines_of_other_clusters_are_refused() {
+fn rejects_machines_of_other_clusters() {
     let foreign = Facts { unit: Some("[Service]\n".to_owned()), ..member(1, true, 7) };
     check(
         &[foreign, blank(2)],
@@ -95,11 +95,11 @@ fn machines_of_other_clusters_are_refused() {
     );
     let large = Facts { remembers: vec![[10, 0, 0, 8].into(), [10, 0, 0, 9].into()], ..member(3, true, 8) };
     let refusal = plan(&[member(1, true, 7), large.clone()], &Asked::default()).unwrap_err().to_string();
-    let moves = "move host-1 to the other cluster with this command, as root on it: /opt/bin/corediscover operator export ~/";
+    let moves = "move host-1 to the other cluster by running this on it as root: /opt/bin/corediscover operator export ~/";
     assert!(refusal.contains(moves) && refusal.contains("--join 10.0.0.3:8301;"), "{refusal}");
     let refusal = plan(&[large.clone(), member(1, true, 7)], &Asked::default()).unwrap_err().to_string();
-    assert!(refusal.contains(moves), "whichever comes first: {refusal}");
-    // It takes the key of the other cluster along, or leaves its own.
+    assert!(refusal.contains(moves), "regardless of order: {refusal}");
+    // The moving machine gets the other cluster's key, or drops its own.
     let key = Some("01234567".parse().unwrap());
     let keyed = [Facts { key, ..member(1, true, 7) }, Facts { key, ..large.clone() }];
     let text = plan(&keyed, &Asked::default()).unwrap_err().to_string();
@@ -111,23 +111,23 @@ fn machines_of_other_clusters_are_refused() {
     check(
         &[blank(1), left],
         None,
-        &format!("host-2 has data of cluster {one}, but no agent: omit that machine, or reset it"),
+        &format!("host-2 has data from cluster {one}, but no agent: omit that machine, or reset it"),
     );
 }
 
 #[test]
-fn a_machine_that_knows_only_unnamed_machines_is_refused() {
-    let said = "host-2 has data of a cluster with other machines (10.0.7.1, 10.0.7.2), none of which is named here: add \
+fn rejects_machine_whose_peers_are_all_unlisted() {
+    let said = "host-2 has data from a cluster with other machines (10.0.7.1, 10.0.7.2), none of which is in the list: add \
                 one of them, omit host-2, or reset it";
     let remembers = vec![[10, 0, 7, 1].into(), [10, 0, 7, 2].into()];
     let client = Facts { cluster: None, runs: false, remembers, ..member(2, false, 8) };
     check(&[member(1, true, 7), client.clone()], None, said);
     check(&[blank(1), client.clone()], None, said);
-    // Its agent advertises another address than the one that we connect to.
+    // Its agent advertises an address other than the one that we connect to.
     let unit = member(1, true, 7).unit.unwrap().replace("10.0.0.1", "10.0.7.1");
     let known = Facts { unit: Some(unit), ..member(1, true, 7) };
     check(&[known, client], None, "stays stays join 10.0.0.1");
-    // These met each other, but were interrupted before the cluster had formed.
+    // These machines contacted each other, but were interrupted before the cluster formed.
     let met = |number: u8, other: u8| Facts {
         cluster: None,
         remembers: vec![[10, 0, 0, other].into()],
@@ -179,7 +179,7 @@ fn a_new_machine_gets_the_clusters_settings_by_default() {
 }
 
 #[test]
-fn a_setting_that_differs_from_the_members_is_refused_with_advice() {
+fn rejects_setting_that_differs_from_members_with_a_hint() {
     let members = [member(1, true, 7), member(2, true, 7), member(3, true, 7)];
     assert_eq!(settled(&members, &asked("3", "dc1", "consul", "53")), "dc1 consul 53");
     let said = |flag: &str, has: &str, asked: &str| {
@@ -217,7 +217,7 @@ fn a_setting_that_differs_from_the_members_is_refused_with_advice() {
 }
 
 #[test]
-fn the_settings_file_that_a_unit_names_takes_precedence_over_its_flags() {
+fn settings_file_takes_precedence_over_unit_flags() {
     let mut there = member(1, true, 7);
     let unit = there.unit.clone().unwrap();
     there.read(&format!("file unit\n{unit}\nfile settings\n# Ours\ndomain: \"corp.example\"\ndns_port: \"8601\"\n\nfile birth\n"));
@@ -230,7 +230,7 @@ fn the_settings_file_that_a_unit_names_takes_precedence_over_its_flags() {
 }
 
 #[test]
-fn machines_with_the_same_name_or_machine_id_are_refused() {
+fn rejects_duplicate_host_name_or_machine_id() {
     let clone = Facts { machine_id: blank(1).machine_id, ..blank(2) };
     check(
         &[blank(1), clone],
@@ -241,7 +241,7 @@ fn machines_with_the_same_name_or_machine_id_are_refused() {
     let mut there = blank(1);
     there.read("file boot\n6c9a1a5e-3d1b-4a55-9d1c-0d2f5f7a7d10\nfile unit\n");
     let again = Facts { name: "10.0.0.1".to_owned(), ..there.clone() };
-    check(&[there, again], None, "host-1 and 10.0.0.1 are the same machine: name it once");
+    check(&[there, again], None, "host-1 and 10.0.0.1 are the same machine: list it only once");
     let namesake = Facts { hostname: "HOST-1".to_owned(), ..blank(2) };
     check(
         &[blank(1), namesake],
@@ -268,7 +268,7 @@ fn a_machine_behind_a_forwarded_port_needs_an_advertise_address() {
 }
 
 #[test]
-fn a_link_local_address_is_not_told_to_the_other_machines() {
+fn does_not_advertise_a_link_local_address() {
     let near = |number: u8| {
         let address = format!("fe80::{number}").parse().ok();
         Facts { connected_to: address, reached_at: address, ..blank(number) }
@@ -279,14 +279,14 @@ fn a_link_local_address_is_not_told_to_the_other_machines() {
         "the address where the other machines can reach host-1 is not known: set it in the --machines file, \
          as in `host-1 advertise=10.0.0.1`",
     );
-    // A member has told them another one.
+    // An existing member already advertises a different address.
     let there =
         Facts { connected_to: near(1).connected_to, reached_at: near(1).reached_at, ..member(1, true, 7) };
     check(&[there, blank(2)], None, "stays client join 10.0.0.1");
 }
 
 #[test]
-fn machines_reached_by_ipv6_and_by_ipv4_meet_in_their_common_network() {
+fn mixed_ipv4_and_ipv6_machines_use_their_common_network() {
     let route = "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\n\
                  eth0\t0000000A\t00000000\t0001\t0\t0\t0\t00FFFFFF\n";
     let machine = |number: u8, address: &str| {
@@ -331,7 +331,7 @@ fn machines_without_a_leader_or_not_seen_by_all_are_outsiders() {
 }
 
 #[test]
-fn a_new_machine_with_the_host_name_of_an_unlisted_member_is_refused() {
+fn rejects_new_machine_with_host_name_of_unlisted_member() {
     let mut there = member(1, true, 7);
     there.read(&format!(
         "file unit\n{}\nfile members\n[{{\"name\":\"host-1\",\"status\":\"alive\",\"address\":\"10.0.0.1:8301\",\
@@ -344,8 +344,8 @@ fn a_new_machine_with_the_host_name_of_an_unlisted_member_is_refused() {
     check(
         &[there, blank(5)],
         None,
-        "host-5 has the host name host-5, as the member at 10.0.0.9, which is not named here: give host-5 its own \
-         (hostnamectl set-hostname NAME), or take that member away first",
+        "host-5 has the same host name (host-5) as the member at 10.0.0.9, which is not in the list: \
+         rename host-5 (hostnamectl set-hostname NAME), or remove that member first",
     );
 }
 
@@ -383,7 +383,7 @@ fn the_scripts_output_is_parsed() {
 }
 
 #[test]
-fn a_proxy_that_does_not_run_is_started_or_reported() {
+fn parses_the_state_of_the_proxy_unit() {
     let mut facts = blank(1);
     let proxy = "corediscover-proxy.service";
     facts.read(&format!(

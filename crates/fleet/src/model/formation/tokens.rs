@@ -2,8 +2,9 @@
 
 use super::Facts;
 
-/// The warning for machines whose units will need ACL tokens from now on: new members, and upgraded members that were open.
-/// `is_changed` reports whether a machine joins the cluster or gets the new binary.
+/// Returns the warning for machines whose units will now need ACL tokens: new members, and upgraded members
+/// that did not enforce ACLs. `is_changed` reports whether a machine joins the cluster or gets the new
+/// binary.
 pub fn token_warning(machines: &[Facts], is_changed: impl Fn(usize) -> bool) -> Option<String> {
     let closed = machines.iter().find(|machine| machine.denies)?;
     let affected =
@@ -11,7 +12,7 @@ pub fn token_warning(machines: &[Facts], is_changed: impl Fn(usize) -> bool) -> 
     let names: Vec<&str> = affected.map(|(_, machine)| machine.name.as_str()).collect();
     (!names.is_empty()).then(|| {
         format!(
-            "warning: {} refuses requests without an ACL token, and every member enforces the cluster's policy. On {}, the \
+            "warning: {} rejects requests without an ACL token, and every member enforces the cluster's policy. On {}, the \
              registrator, proxy, template and reboot units will need tokens, and DNS will need a token or a policy for the \
              anonymous token (\"Switching ACLs on\" in docs/security.md). This command needs CONSUL_HTTP_TOKEN_FILE to check the \
              result",
@@ -26,7 +27,7 @@ mod tests {
     use super::{Facts, token_warning};
 
     #[test]
-    fn only_open_machines_that_change_in_a_closed_cluster_are_named() {
+    fn warns_only_about_changed_machines_that_start_enforcing_acls() {
         let machine = |name: &str, parts: &str| {
             let mut facts = Facts { name: name.to_owned(), ..Facts::default() };
             facts.read(&format!("file parts\n{parts}\n"));
