@@ -1,4 +1,4 @@
-//! Follows the catalog by blocking queries: one for the names of all services, and one for each of them.
+//! Watches the catalog with blocking queries: one for the list of service names, and one per service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,24 +14,24 @@ use tokio::sync::watch;
 
 use crate::model::{Instance, LIMIT_KEYS, Limits, Services, instances};
 
-/// First and longest pause after a failure; the pause doubles each time.
+/// Initial and maximum backoff after a failure. The backoff doubles each time.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 const RETRY_LAST: Duration = Duration::from_secs(5);
-/// After so many failures, the other services no longer wait for one that the agent does not tell.
+/// Number of failed queries after which a service is treated as empty, so that it does not hold up the others.
 const FAILURES_MAX: u32 = 3;
 /// HTTP status for keys that do not exist.
 const NOT_FOUND: u16 = 404;
 
-/// What the agent says.
+/// The catalog as reported by the agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Catalog {
     pub(super) services: Services,
     pub(super) limits: Limits,
-    /// What is wrong with the keys that set limits.
+    /// Errors in the KV entries that set limits.
     pub(super) faults: Vec<String>,
 }
 
-/// What a query is about.
+/// The resource that a query watches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Subject {
     Names,
@@ -39,12 +39,12 @@ enum Subject {
     Limits,
 }
 
-/// A query, which waits until the index differs.
+/// A blocking query, which waits until the index changes.
 struct Query {
     subject: Subject,
     index: u64,
     failures: u32,
-    /// Whether the agent's own copy is good enough.
+    /// Whether a stale read is acceptable.
     takes_copy: bool,
 }
 
@@ -53,7 +53,7 @@ impl Query {
         Self { subject, index: 0, failures: 0, takes_copy: false }
     }
 
-    /// Asks the agent, after a pause if it has failed before.
+    /// Sends the query, after a backoff if it has failed before.
     async fn ask(self, client: &Client, options: &[(String, String)]) -> (Self, Result<Reply, ClientError>) {
         if self.failures > 0 {
             let pause = RETRY_FIRST.saturating_mul(1 << (self.failures - 1).min(16));
@@ -85,15 +85,15 @@ impl Query {
     }
 }
 
-/// Tells `told` what the catalog has, once all of it is known, and then after every change. Never ends.
+/// Publishes the catalog to `told` once it is complete, and again after every change. Never returns.
 ///
-/// After a failure, what was known before stays: the proxy goes on with it.
+/// After a failure, the proxy continues with the last known state.
 pub(super) async fn follow(
     client: &Client,
     options: &[(String, String)],
     told: &watch::Sender<Option<Catalog>>,
 ) {
-    let mut known = Known::default();
+    let mut known = WatchState::default();
     let mut open = FuturesUnordered::new();
     for subject in [Subject::Names, Subject::Limits] {
         open.push(Query::new(subject).ask(client, options));
@@ -101,14 +101,16 @@ pub(super) async fn follow(
     while let Some((mut query, answer)) = open.next().await {
         match answer.map_err(anyhow::Error::new).and_then(|reply| known.learn(&query, reply)) {
             Ok(index) => {
-                // After a snapshot was restored, the index is smaller, and what changes from there on would not be heard.
+                // The index goes backwards after a snapshot restore. Reset it, or later changes would be
+                // missed.
                 query.index = if index < query.index { 0 } else { index };
                 (query.failures, query.takes_copy) = (0, false);
             }
             Err(error) => {
                 query.index = 0;
                 query.failures = query.failures.saturating_add(1);
-                // At the start, without a leader, an old copy is better than nothing. Later it could be worse than what is known.
+                // At startup without a leader, a stale read is better than nothing. Later it could be older
+                // than the current state.
                 query.takes_copy = told.borrow().is_none();
                 known.complain(&query, &error);
             }
@@ -126,29 +128,29 @@ pub(super) async fn follow(
     }
 }
 
-/// What was heard.
+/// The state accumulated from the responses.
 #[derive(Default)]
-struct Known {
+struct WatchState {
     catalog: Catalog,
-    /// Whether it has changed since it was told.
+    /// Whether the catalog has changed since it was last published.
     has_news: bool,
-    /// The services that the catalog names; `None` before the first answer.
+    /// The service names in the catalog; `None` before the first response.
     names: Option<BTreeSet<String>>,
     /// The services with an open query.
     followed: BTreeSet<String>,
     has_limits: bool,
-    /// The last complaint about the agent.
+    /// The last logged error about the agent.
     complaint: Option<String>,
-    /// What the log says about services that the agent hides.
+    /// The last logged warning about services hidden by ACLs.
     hidden: Option<&'static str>,
 }
 
-impl Known {
-    /// Takes an answer; returns its index.
+impl WatchState {
+    /// Applies a response and returns its index.
     fn learn(&mut self, query: &Query, reply: Reply) -> anyhow::Result<u64> {
         let has_no_keys = query.subject == Subject::Limits && reply.status == NOT_FOUND;
         let reply = if has_no_keys { reply } else { reply.accepted()? };
-        let index = reply.index().filter(|index| *index > 0).context("the answer has no X-Consul-Index")?;
+        let index = reply.index().filter(|index| *index > 0).context("the response has no X-Consul-Index")?;
         match &query.subject {
             Subject::Names => {
                 let names: BTreeMap<String, Vec<String>> = serde_json::from_slice(&reply.body)?;
@@ -159,7 +161,7 @@ impl Known {
                 self.hidden = hidden;
                 self.names = Some(names.into_keys().collect());
                 if self.complaint.take().is_some() {
-                    tracing::info!("the agent answers");
+                    tracing::info!("the agent is responding again");
                 }
             }
             Subject::Service(name) => {
@@ -176,13 +178,13 @@ impl Known {
         Ok(index)
     }
 
-    /// Logs why the agent does not answer, once for each reason and not for each service.
+    /// Logs a failed query, once per reason rather than once per service.
     fn complain(&mut self, query: &Query, error: &anyhow::Error) {
         match &query.subject {
             Subject::Names => {
                 let reason = causes(error);
                 if self.complaint.as_ref() != Some(&reason) {
-                    tracing::warn!("{reason}; the proxy goes on with what it knows");
+                    tracing::warn!("{reason}; the proxy continues with the last known catalog");
                     self.complaint = Some(reason);
                 }
             }
@@ -193,16 +195,16 @@ impl Known {
                 self.catalog.services.insert(name.clone(), Arc::default());
                 self.has_news = true;
             }
-            // The usual limits do without a permission.
+            // Without permission to read the limits, use the defaults.
             Subject::Limits if !self.has_limits && is_refused(error) => {
-                tracing::warn!("cannot read the keys that set limits: {}", causes(error));
+                tracing::warn!("cannot read the KV entries that set limits: {}", causes(error));
                 (self.has_limits, self.has_news) = (true, true);
             }
             Subject::Service(_) | Subject::Limits => {}
         }
     }
 
-    /// The services without a query, which get one now.
+    /// Returns the services that have no query yet, and marks them as watched.
     fn unfollowed(&mut self) -> Vec<String> {
         let Some(names) = &self.names else { return Vec::new() };
         let new: Vec<String> = names.difference(&self.followed).cloned().collect();
@@ -210,7 +212,7 @@ impl Known {
         new
     }
 
-    /// Whether to ask again. A service that is gone is forgotten.
+    /// Whether to repeat the query. A service that has left the catalog is dropped.
     fn is_wanted(&mut self, subject: &Subject) -> bool {
         let Subject::Service(name) = subject else { return true };
         let is_there = self.names.as_ref().is_some_and(|names| names.contains(name));
@@ -231,14 +233,16 @@ fn is_refused(error: &anyhow::Error) -> bool {
     error.downcast_ref::<ClientError>().is_some_and(ClientError::is_forbidden)
 }
 
-/// What to tell the operator if the token may not read all services, of which the agent has named `count`.
+/// Returns a warning if the token may not read all services. `count` is the number of services in the response.
 fn hidden(reply: &Reply, count: usize) -> Option<&'static str> {
     if reply.is_filtered() {
-        return Some("the proxy's token lacks `service` or `node` read: what it may not read is not served");
+        return Some(
+            "the proxy's token lacks `service` or `node` read: services that it cannot read are not served",
+        );
     }
-    // Without a token, agents do not say that they hide something.
+    // Without a token, agents do not report that results were filtered.
     (count == 0 && reply.denies_by_default()).then_some(
-        "the agent has ACLs and names no services: the proxy needs a token with `service` and `node` read \
+        "the agent enforces ACLs and returned no services: the proxy needs a token with `service` and `node` read \
          (CONSUL_HTTP_TOKEN_FILE)",
     )
 }
@@ -247,7 +251,7 @@ fn hidden(reply: &Reply, count: usize) -> Option<&'static str> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::{Known, Query, Reply, Subject};
+    use super::{Query, Reply, Subject, WatchState};
 
     fn reply(status: u16, body: &'static str) -> Reply {
         let headers = BTreeMap::from([("x-consul-index".to_owned(), "7".to_owned())]);
@@ -255,11 +259,11 @@ mod tests {
     }
 
     #[test]
-    fn a_token_without_permissions_is_named_and_the_limits_need_none() {
-        let mut known = Known::default();
+    fn warns_about_missing_permissions_and_falls_back_to_default_limits() {
+        let mut known = WatchState::default();
         let names = Query::new(Subject::Names);
         known.learn(&names, reply(200, "{}")).unwrap();
-        assert_eq!(known.hidden, None, "a cluster that begins");
+        assert_eq!(known.hidden, None, "a new cluster has no services");
         let mut denied = reply(200, "{}");
         denied.headers.insert("x-consul-default-acl-policy".to_owned(), "deny".to_owned());
         known.learn(&names, denied).unwrap();
@@ -273,6 +277,6 @@ mod tests {
         let error = known.learn(&limits, reply(403, "Permission denied")).unwrap_err();
         assert!(!known.is_complete());
         known.complain(&limits, &error);
-        assert!(known.is_complete(), "the proxy begins with the usual limits");
+        assert!(known.is_complete(), "the proxy starts with the default limits");
     }
 }

@@ -1,7 +1,8 @@
-//! A reverse proxy for all services: the real HAProxy, configured and supervised.
+//! A reverse proxy for all services, implemented by configuring and supervising HAProxy.
 //!
-//! Instances come and go by commands to the running process ([`model`]). What needs a new configuration gets a new process,
-//! which takes over the sockets of the old one, so that no connection is refused. When something fails, the process that works stays.
+//! Instances are added and removed with runtime commands ([`model`]). A change that needs a new configuration
+//! starts a new process, which takes over the old one's sockets so that no connection is refused. If anything
+//! fails, the working process keeps running.
 
 mod follow;
 pub mod model;
@@ -26,22 +27,23 @@ use crate::model as proxy;
 /// Settings of the proxy.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// What is served, and where.
+    /// Which services are served, and on which addresses.
     pub site: proxy::Settings,
     /// An image to use instead of this machine's HAProxy.
     pub image: Option<String>,
-    /// The folder for HAProxy's files.
+    /// The directory for HAProxy's files.
     pub folder: PathBuf,
-    /// A command that runs another one, which then ends with this process; empty for none.
+    /// A wrapper command that makes its child exit when this process does; empty for none.
     pub launcher: Vec<String>,
-    /// Parameters of all questions to the agent.
+    /// Query parameters for all requests to the agent.
     pub options: Vec<(String, String)>,
 }
 
-/// Serves what the agent knows until it is stopped. `reread` asks for a new configuration, such as for a new certificate.
+/// Serves the catalog's services until stopped. `reread` triggers a new configuration, for example after a
+/// certificate change.
 ///
 /// # Errors
-/// If HAProxy is missing, or does not start for the first time. Later failures are logged, and tried again.
+/// If HAProxy is missing, or fails to start the first time. Later failures are logged and retried.
 pub async fn run(
     settings: Settings,
     client: Client,
@@ -54,8 +56,8 @@ pub async fn run(
     // The path is part of commands, in which some characters are special.
     if !folder.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._".contains(&byte)) {
         return Err(fault(
-            format!("the folder {folder:?} cannot be named to HAProxy"),
-            "choose one of letters, digits and `/-._`",
+            format!("the directory {folder:?} has characters that HAProxy commands cannot contain"),
+            "choose a path that consists of letters, digits and `/-._`",
         ));
     }
     create_private_folder(&settings.folder)?;

@@ -1,5 +1,5 @@
-//! One HAProxy process with its files. Each configuration has a process of its own: the new one takes over the sockets of the old
-//! one, which answers its open requests and ends.
+//! Manages one HAProxy process and its files. Each configuration gets its own process, which takes over the
+//! sockets of the old one. The old process then finishes its in-flight requests and exits.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -18,15 +18,16 @@ use tokio::time::{Instant, sleep, timeout};
 use super::program::Program;
 use crate::model::{COMMANDS_MAX, Command as Order, refusal, request};
 
-/// Longest time in which HAProxy reads its configuration and listens.
+/// Time allowed for HAProxy to read its configuration and start listening.
 const START_WAIT: Duration = Duration::from_secs(30);
-/// Pause between two looks whether it does.
+/// Interval between checks of whether HAProxy is listening.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
-/// Longest time of an answer to commands.
+/// Timeout for runtime commands.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
-/// How long open requests may take when the proxy stops. All of it has to end before `tasks::STOP_DEADLINE`.
+/// Grace period for in-flight requests when the proxy stops. The whole shutdown must fit within
+/// `tasks::STOP_DEADLINE`.
 const GRACE: Duration = Duration::from_secs(4);
-/// How HAProxy marks what kept it from starting.
+/// The marker of HAProxy's fatal startup errors.
 const ALERT: &str = "[ALERT]";
 
 /// The files of a process.
@@ -34,11 +35,11 @@ const ALERT: &str = "[ALERT]";
 pub(super) struct Files {
     /// The configuration.
     pub(super) config: PathBuf,
-    /// The map with the URLs.
+    /// The URL map.
     pub(super) map: PathBuf,
-    /// The socket for commands.
+    /// The admin socket.
     pub(super) socket: PathBuf,
-    /// What it says.
+    /// HAProxy's output.
     log: PathBuf,
 }
 
@@ -52,7 +53,7 @@ impl Files {
     /// Writes the configuration and lets HAProxy check it.
     ///
     /// # Errors
-    /// What HAProxy says about it.
+    /// If HAProxy rejects the configuration. The error includes its alerts.
     pub(super) async fn check(&self, config: &str, map: &str, program: &Program) -> anyhow::Result<()> {
         write_atomic(&self.map, map.as_bytes(), MODE_PUBLIC)?;
         write_atomic(&self.config, config.as_bytes(), MODE_PUBLIC)?;
@@ -66,7 +67,7 @@ impl Files {
         if alerts.is_empty() {
             return Err(error);
         }
-        bail!("HAProxy refuses its configuration: {}", alerts.join("; "))
+        bail!("HAProxy rejected its configuration: {}", alerts.join("; "))
     }
 
     fn remove(&self) {
@@ -78,27 +79,28 @@ impl Files {
     }
 }
 
-/// A process that listens.
+/// A running HAProxy process.
 pub(super) struct Process {
     child: Child,
     files: Files,
-    /// What it says.
+    /// HAProxy's output.
     log: File,
 }
 
 impl Process {
-    /// Starts HAProxy with files that were checked, and waits until it listens. It takes over the sockets of `old`. `launcher` is a
-    /// command that makes it end with us.
+    /// Starts HAProxy with files that have been checked, and waits until it is listening. It takes over the
+    /// sockets of `old`. `launcher` is a wrapper command that makes it exit when this process does.
     ///
     /// # Errors
-    /// What HAProxy says, such as that an address is in use. The old process goes on.
+    /// If HAProxy fails to start, for example because an address is in use. The old process keeps running.
     pub(super) async fn start(
         files: Files,
         program: &Program,
         launcher: &[String],
         old: Option<&Self>,
     ) -> anyhow::Result<Self> {
-        // After a SIGKILL there is one from before, because numbers begin anew. Its alerts are not about this process.
+        // File numbers restart with the proxy, so a SIGKILL can leave an old log here, with alerts that are
+        // not about this process.
         let log = remove_if_there(&files.log)
             .and_then(|()| File::options().append(true).create(true).open(&files.log));
         let log = log.with_context(|| format!("cannot write {}", files.log.display()))?;
@@ -114,7 +116,7 @@ impl Process {
             .stdout(copies.0)
             .stderr(copies.1)
             .kill_on_drop(true)
-            // Ctrl-C is for us: HAProxy ends after its last answer.
+            // Keep Ctrl-C from reaching HAProxy, which should finish its requests before it exits.
             .process_group(0)
             .spawn()
             .with_context(|| format!("cannot start {}", program.words[0]))?;
@@ -130,33 +132,33 @@ impl Process {
         let deadline = Instant::now() + START_WAIT;
         loop {
             if let Some(status) = self.child.try_wait().context("cannot watch HAProxy")? {
-                bail!("HAProxy ended ({status}): {}", self.said());
+                bail!("HAProxy exited ({status}): {}", self.said());
             }
             if self.ask("show info").await.is_ok() {
                 return Ok(());
             }
-            anyhow::ensure!(Instant::now() < deadline, "HAProxy does not listen after {START_WAIT:?}");
+            anyhow::ensure!(Instant::now() < deadline, "HAProxy is not listening after {START_WAIT:?}");
             sleep(LOOK_INTERVAL).await;
         }
     }
 
-    /// Gives it commands.
+    /// Sends runtime commands.
     ///
     /// # Errors
-    /// If it does not answer, or a command had no effect.
+    /// If HAProxy does not respond, or a command had no effect.
     pub(super) async fn order(&self, orders: &[Order]) -> anyhow::Result<()> {
         let map = self.files.map.display().to_string();
         for some in orders.chunks(COMMANDS_MAX) {
             let answer = self.ask(&request(some, &map)).await?;
             if let Some(refusal) = refusal(some, &answer) {
-                bail!("HAProxy does not follow: {refusal}");
+                bail!("HAProxy did not apply a command: {refusal}");
             }
         }
-        // It says something about every change, and only its last words are of interest.
+        // HAProxy logs every change, but only its output just before it exits is of interest.
         self.log.set_len(0).context("cannot empty HAProxy's log")
     }
 
-    /// Its last words.
+    /// Returns the alerts in HAProxy's log, or the whole log if there are none.
     pub(super) fn said(&self) -> String {
         let said = std::fs::read_to_string(&self.files.log).unwrap_or_default();
         let alerts: Vec<&str> = said.lines().filter(|line| line.contains(ALERT)).collect();
@@ -173,11 +175,11 @@ impl Process {
         };
         timeout(ANSWER_WAIT, exchange)
             .await
-            .context("HAProxy does not answer in time")?
-            .context("HAProxy does not answer")
+            .context("HAProxy did not respond in time")?
+            .context("HAProxy does not respond")
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
     ///
     /// # Errors
     /// The operating system's error.
@@ -185,15 +187,15 @@ impl Process {
         self.child.wait().await
     }
 
-    /// Sends it a signal: `USR1` lets it answer its open requests first.
+    /// Sends a signal. `USR1` makes HAProxy finish its in-flight requests before it exits.
     pub(super) fn signal(&self, signal: Signal) {
         let id = self.child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
         if let Some(error) = id.and_then(|id| kill_process(id, signal).err()) {
-            tracing::warn!("the signal did not reach HAProxy: {error}");
+            tracing::warn!("cannot send a signal to HAProxy: {error}");
         }
     }
 
-    /// Whether it has ended. Its files are removed then.
+    /// Whether the process has exited. If so, removes its files.
     pub(super) fn has_ended(&mut self) -> bool {
         let has_ended = !matches!(self.child.try_wait(), Ok(None));
         if has_ended {
@@ -202,7 +204,7 @@ impl Process {
         has_ended
     }
 
-    /// Ends it, and removes its files.
+    /// Stops the process and removes its files.
     pub(super) async fn end(&mut self, signal: Signal) {
         self.signal(signal);
         if timeout(GRACE, self.child.wait()).await.is_err() {
@@ -220,7 +222,7 @@ mod tests {
     use super::{Files, MODE_PUBLIC, Process, Program, write_atomic};
 
     #[tokio::test]
-    async fn alerts_from_before_a_sigkill_are_not_told_again() {
+    async fn ignores_alerts_left_over_from_a_killed_proxy() {
         let folder = tempfile::tempdir().unwrap();
         let files = Files::new(folder.path(), 1);
         write_atomic(&files.log, b"[ALERT] old\n", MODE_PUBLIC).unwrap();
@@ -228,6 +230,6 @@ mod tests {
         let words = ["sh", "-c", script].map(str::to_owned).to_vec();
         let started = Process::start(files, &Program { words, is_root: false }, &[], None).await;
         let error = started.err().unwrap().to_string();
-        assert_eq!(error, "HAProxy ended (exit status: 1): [ALERT] new");
+        assert_eq!(error, "HAProxy exited (exit status: 1): [ALERT] new");
     }
 }

@@ -1,4 +1,4 @@
-//! Finds HAProxy: the program on this machine, or its container image where there is none.
+//! Locates HAProxy: the binary on this machine, or else its container image.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::PermissionsExt as _;
@@ -10,20 +10,20 @@ use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::program;
 use rustix::process::geteuid;
 
-/// The program's name, on machines and in images.
+/// The binary's name, on machines and in images.
 const NAME: &str = "haproxy";
-/// The image, unless the user names another one.
+/// The default image.
 const IMAGE: &str = "haproxy:lts";
-/// Where the program is although the users' `PATH` does not have that folder.
+/// Directories that may contain the binary but are often missing from a user's `PATH`.
 const SYSTEM_FOLDERS: [&str; 2] = ["/usr/sbin", "/usr/local/sbin"];
 /// The oldest version that understands our configuration.
 const OLDEST: (u32, u32) = (2, 4);
-/// Longest time of a short command.
+/// Timeout for short commands.
 const ANSWER_WAIT: Duration = Duration::from_secs(30);
-/// Longest time to fetch an image.
+/// Timeout for pulling an image.
 const FETCH_WAIT: Duration = Duration::from_mins(10);
-/// What HAProxy may do in a container: listen on low ports, change to an unprivileged user, and end the process that did so. The
-/// others let it use files that belong to the user who runs us.
+/// HAProxy's capabilities in a container: to bind low ports, drop to an unprivileged user and signal the
+/// process that did so. The others let it use files owned by the user who runs the proxy.
 const CAPABILITIES: [&str; 6] = ["NET_BIND_SERVICE", "SETUID", "SETGID", "KILL", "CHOWN", "DAC_OVERRIDE"];
 
 /// How HAProxy is started.
@@ -31,15 +31,15 @@ const CAPABILITIES: [&str; 6] = ["NET_BIND_SERVICE", "SETUID", "SETGID", "KILL",
 pub(super) struct Program {
     /// The command line, without HAProxy's own arguments.
     pub(super) words: Vec<String>,
-    /// Whether root starts it.
+    /// Whether it is started as root.
     pub(super) is_root: bool,
 }
 
 impl Program {
-    /// Finds the program, or with `image` that image. `folder` has the files that it needs, and `certificate` is another one.
+    /// Finds the binary, or uses `image` if one is given. HAProxy needs access to `folder` and `certificate`.
     ///
     /// # Errors
-    /// If there is none that can be used; says what to install.
+    /// If no usable HAProxy is found. The hint says what to install.
     pub(super) async fn find(
         image: Option<&str>,
         folder: &Path,
@@ -96,7 +96,7 @@ fn container(docker: &str, image: &str, folder: &Path, certificate: Option<&str>
     for capability in CAPABILITIES {
         add(&["--cap-add", capability]);
     }
-    // It is no service itself.
+    // Keep the registrator from registering this container.
     add(&["--env", "SERVICE_IGNORE=true", "--entrypoint", NAME]);
     let folder = folder.display();
     add(&["--volume", &format!("{folder}:{folder}")]);
@@ -113,15 +113,15 @@ async fn fetch(docker: &str, image: &str) -> anyhow::Result<()> {
     if program::run(docker, &inspect, ANSWER_WAIT).await.is_ok() {
         return Ok(());
     }
-    tracing::info!("Docker fetches the image {image}");
+    tracing::info!("pulling the Docker image {image}");
     program::run(docker, &["pull", "--quiet", image], FETCH_WAIT)
         .await
         .map(drop)
-        .context("HAProxy is missing, and Docker cannot get its image")
+        .context("HAProxy is missing, and Docker cannot pull its image")
         .hint("install HAProxy (`apt-get install haproxy`), or name an image that Docker has with --image")
 }
 
-/// The path of a program.
+/// Searches `path` and the system directories for an executable.
 fn find(name: &str, path: &OsStr) -> Option<String> {
     let folders = std::env::split_paths(path).chain(SYSTEM_FOLDERS.iter().map(PathBuf::from));
     let is_program = |file: &PathBuf| {
@@ -145,7 +145,7 @@ mod tests {
     use super::{container, find, version};
 
     #[test]
-    fn the_version_is_read_from_old_and_new_programs() {
+    fn parses_version_of_old_and_new_releases() {
         for (text, found) in [
             ("HAProxy version 2.6.12-1+deb12u4 2026/10/17 - https://haproxy.org/\n", Some((2, 6))),
             ("HA-Proxy version 2.2.9-2+deb11u6 2023/12/14 - https://haproxy.org/\n", Some((2, 2))),
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_are_found_outside_of_the_users_path_too() {
+    fn finds_only_executables_that_exist() {
         assert!(find("sh", "/bin".as_ref()).is_some_and(|path| path == "/bin/sh"));
         assert_eq!(find("no-such-program", "/bin".as_ref()), None);
     }

@@ -1,4 +1,4 @@
-//! Keeps one HAProxy running that serves what the catalog has.
+//! Keeps one HAProxy process running and in sync with the catalog.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -20,42 +20,42 @@ use super::process::{Files, Process};
 use super::program::Program;
 use crate::model::{self as proxy, Groups, Kind, Limits, Listeners, Site, Wanted};
 
-/// Shortest time between two configurations. After a failure it doubles, up to the longest.
+/// Minimum interval between reloads. It doubles after each failure, up to the maximum.
 const RENEW_PAUSE: Duration = Duration::from_secs(1);
 const RENEW_PAUSE_MAX: Duration = Duration::from_mins(1);
-/// How long backends without a service stay: a service often comes back. Then, ports that were in use are tried again, too.
+/// How long unused backends are kept, since services often come back. Ports that were in use are retried at
+/// the same interval.
 const TIDY_PAUSE: Duration = Duration::from_mins(1);
-/// Most old processes. They end by themselves when their last connection does, such as a websocket.
+/// Maximum number of old processes. Each exits when its last connection, such as a WebSocket, closes.
 const RETIRED_MAX: usize = 8;
 
-/// The state of the supervision.
 pub(super) struct Supervisor {
     settings: Settings,
     program: Program,
-    /// The process that listens.
+    /// The process that accepts new connections.
     current: Option<Process>,
-    /// Processes that answer their last requests.
+    /// Old processes that are finishing their requests.
     retired: Vec<Process>,
-    /// What the current process has.
+    /// The state of the current process.
     site: Site,
     limits: Limits,
     /// Number of the last configuration.
     number: u64,
     /// Whether HAProxy has ever listened.
     has_served: bool,
-    /// Whether the current process needs a new configuration whatever the catalog says.
+    /// Whether the current process needs a new configuration regardless of the catalog.
     is_stale: bool,
-    /// Ports for services that other programs use.
+    /// Service ports that are in use by other programs.
     busy: BTreeSet<u16>,
     /// The addresses of this machine, as last read.
     local: Vec<IpAddr>,
-    /// What was logged as not served.
+    /// The routing problems that have already been logged.
     faults: BTreeSet<String>,
-    /// When the last configuration was made.
+    /// Time of the last reload attempt.
     renewed: Option<Instant>,
-    /// How often that has failed since it last succeeded.
+    /// Number of consecutive failed reloads.
     failures: u32,
-    /// When to look again, if nothing else happens.
+    /// Wake-up times for the next reload and the next cleanup.
     renew_at: Option<Instant>,
     tidy_at: Option<Instant>,
 }
@@ -85,7 +85,7 @@ impl Supervisor {
     /// Follows the catalog until `stop` is cancelled.
     ///
     /// # Errors
-    /// If HAProxy does not start for the first time.
+    /// If HAProxy fails to start the first time.
     pub(super) async fn keep(
         &mut self,
         mut heard: watch::Receiver<Option<Catalog>>,
@@ -97,13 +97,13 @@ impl Supervisor {
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
                 changed = heard.changed() => if changed.is_err() {
-                    // Only when everything stops.
+                    // The sender is only dropped at shutdown.
                     return Ok(());
                 },
                 () = reread.notified() => (self.is_stale, self.failures) = (true, 0),
                 () = until(wake) => {}
                 () = ended(&mut self.current) => if let Some(process) = self.current.take() {
-                    tracing::warn!("HAProxy has ended, and is started again: {}", process.said());
+                    tracing::warn!("restarting HAProxy, which has exited: {}", process.said());
                     self.retired.push(process);
                 },
             }
@@ -114,7 +114,7 @@ impl Supervisor {
         }
     }
 
-    /// Ends all processes, after their open requests if those are short.
+    /// Stops all processes, allowing in-flight requests a short grace period.
     pub(super) async fn end(&mut self) {
         let all = self.current.iter_mut().chain(&mut self.retired);
         join_all(all.map(|process| process.end(Signal::USR1))).await;
@@ -139,10 +139,11 @@ impl Supervisor {
             let change = self.site.change(&groups);
             is_needed |= change.is_partial || (is_tidying && change.has_leftovers);
             if let Err(error) = current.order(&change.commands).await {
-                tracing::warn!("{error:#}; it gets a new configuration");
+                tracing::warn!("{error:#}; reloading HAProxy with a new configuration");
                 (self.is_stale, is_needed) = (true, true);
             }
-            // Also without leftovers, because the machine may get an address that makes an instance a loop.
+            // Schedule this even without unused backends, because the machine may gain an address that makes
+            // an instance point back at the proxy.
             self.tidy_at.get_or_insert(now + TIDY_PAUSE);
         } else {
             is_needed = true;
@@ -157,11 +158,11 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Decides what is served, and whether HAProxy holds a port that belongs to an instance on this machine.
+    /// Computes the routing, and whether HAProxy holds a port that belongs to an instance on this machine.
     fn plan(&mut self, catalog: &Catalog) -> (Wanted, bool) {
         match interfaces::addresses() {
             Ok(addresses) => self.local = addresses.into_iter().map(|(_, address)| address).collect(),
-            Err(error) => tracing::warn!("{error:#}; the proxy uses the addresses that it read before"),
+            Err(error) => tracing::warn!("{error:#}; the proxy uses the last known addresses"),
         }
         let listeners = Listeners { settings: &self.settings.site, local: &self.local };
         let open = if self.current.is_some() { self.site.ports() } else { BTreeSet::new() };
@@ -173,9 +174,7 @@ impl Supervisor {
                 && !self.busy.contains(&port)
                 && let Some(error) = self.in_use(port)
             {
-                tracing::warn!(
-                    "port {port} for the backend {name} is not served: {error}; it is tried again"
-                );
+                tracing::warn!("port {port} for the backend {name} is not served: {error}; will retry");
                 self.busy.insert(port);
             }
         }
@@ -184,10 +183,10 @@ impl Supervisor {
         (wanted, !left.is_disjoint(&open))
     }
 
-    /// Makes a new configuration, and a process for it.
+    /// Generates a new configuration and starts a process for it.
     ///
     /// # Errors
-    /// If there was never one that worked.
+    /// If this fails and HAProxy has never been started successfully.
     async fn renew(&mut self, groups: Groups, limits: &Limits) -> anyhow::Result<()> {
         if !self.has_served {
             self.check_own_ports()?;
@@ -216,7 +215,7 @@ impl Supervisor {
             }
             Err(error) if !self.has_served => return Err(error),
             Err(error) => {
-                tracing::warn!("{error:#}; what worked before stays in force");
+                tracing::warn!("{error:#}; keeping the previous configuration");
                 self.failures = self.failures.saturating_add(1);
                 self.is_stale = true;
                 self.renew_at = Some(Instant::now() + RENEW_PAUSE);
@@ -228,7 +227,7 @@ impl Supervisor {
     async fn start(&mut self, site: &Site, limits: &Limits) -> anyhow::Result<Process> {
         self.number += 1;
         let files = Files::new(&self.settings.folder, self.number);
-        // In a container, HAProxy is started by root although we are not.
+        // In a container, HAProxy runs as root even if this process does not.
         let is_other = self.program.is_root && !geteuid().is_root();
         let process = proxy::Process {
             socket: files.socket.display().to_string(),
@@ -242,18 +241,19 @@ impl Supervisor {
         Process::start(files, &self.program, &self.settings.launcher, self.current.as_ref()).await
     }
 
-    /// Why a port for a service cannot be listened on.
+    /// Returns the error if a service's port cannot be bound.
     fn in_use(&self, port: u16) -> Option<std::io::Error> {
         self.settings.site.bind.iter().find_map(|ip| self.refusal(SocketAddr::new(*ip, port)))
     }
 
-    /// Why HAProxy could not listen on an address. Only root may use some ports, and HAProxy may run as root where we do not.
+    /// Returns the error that HAProxy would get when binding an address. Permission errors are ignored if
+    /// HAProxy runs as root, because this process may not.
     fn refusal(&self, address: SocketAddr) -> Option<std::io::Error> {
         let error = TcpListener::bind(address).err()?;
         (!self.program.is_root || error.kind() != ErrorKind::PermissionDenied).then_some(error)
     }
 
-    /// Makes sure that nothing else listens where HAProxy has to.
+    /// Checks that HAProxy's own ports are available.
     fn check_own_ports(&self) -> anyhow::Result<()> {
         let site = &self.settings.site;
         let at = |port: u16| site.bind.iter().map(move |ip: &IpAddr| SocketAddr::new(*ip, port));
@@ -282,7 +282,7 @@ async fn until(time: Option<Instant>) {
     }
 }
 
-/// Waits until the process has ended, which it should not.
+/// Waits until the process exits unexpectedly.
 async fn ended(process: &mut Option<Process>) {
     match process {
         // An error means that it is not our child any more.

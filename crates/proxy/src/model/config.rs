@@ -1,6 +1,6 @@
-//! Writes the configuration of HAProxy, 2.4 or later.
+//! Generates the configuration for HAProxy 2.4 or later.
 //!
-//! Names of backends and the beginnings of URLs have only plain characters ([`super::tags`]). Other text is in quotes.
+//! Backend names and URL prefixes contain only safe characters ([`super::tags`]). Other strings are quoted.
 
 use std::fmt::{self, Write as _};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -11,31 +11,33 @@ use super::site::{Backend, Site};
 use super::tags::Wire;
 use super::{Limits, Settings};
 
-/// The address of places without a server. Nothing is sent there.
+/// Placeholder address for empty server slots. Nothing is sent there.
 const NOWHERE: &str = "127.0.0.1:1";
-/// The backend for URLs that lead nowhere. No other name ends so.
+/// The backend for URLs that match no route. No other backend name ends with a colon.
 const UNKNOWN: &str = "unknown:";
-/// Files that HAProxy opens beside two for each connection: sockets to listen on, pipes between its threads.
+/// File descriptors that HAProxy needs in addition to two per connection: listening sockets and pipes between
+/// its threads.
 const OTHER_FILES: u64 = 100;
-/// The user and group to which HAProxy changes when root starts it: `nobody`, by number, because an image may not know it.
+/// The user and group that HAProxy drops to when started as root. `nobody` is given by number, because an
+/// image may not define it.
 const NOBODY: u32 = 65_534;
 
-/// How HAProxy runs.
+/// Process-level settings of HAProxy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Process {
-    /// Path of its socket for commands.
+    /// Path of its admin socket.
     pub socket: String,
-    /// Path of the map with the URLs.
+    /// Path of the URL map file.
     pub map: String,
-    /// Whether root starts it.
+    /// Whether it is started as root.
     pub is_root: bool,
-    /// How many files it may open.
+    /// Its limit on open files.
     pub files_max: u64,
-    /// User and group who may use the socket, if they differ from those who start it.
+    /// Owner and group of the socket, if they differ from those of the process.
     pub owner: Option<(u32, u32)>,
 }
 
-/// The map of a site: the beginnings of URLs, and the backends that they lead to.
+/// Generates the map file, which maps URL prefixes to backends.
 pub fn map(site: &Site) -> String {
     site.urls.iter().map(|(url, backend)| format!("{url} {backend}\n")).collect()
 }
@@ -69,7 +71,7 @@ fn write(
     for (name, backend, strip) in http {
         writeln!(text, "\nbackend {name}")?;
         if strip > 0 {
-            // With the slash, which is put back: a path that is cut off as a whole leaves one.
+            // Strip the following slash too and prepend one, so that a fully stripped path becomes `/`.
             writeln!(text, "    http-request set-path /%[path,bytes({})]", strip + 1)?;
         }
         servers(text, backend)?;
@@ -84,7 +86,7 @@ fn write(
         )?;
     }
     for (name, backend, port) in tcp {
-        // Since 3.3, HAProxy refuses a frontend and a backend with the same name. One `listen` section is both, so
+        // Since 3.3, HAProxy rejects a frontend and a backend with the same name. One `listen` section is both, so
         // statistics and metrics have this name for both sides.
         writeln!(text, "\nlisten {name}")?;
         binds(text, settings, port, "")?;
@@ -151,7 +153,8 @@ fn http(text: &mut String, settings: &Settings, limits: &Limits) -> fmt::Result 
     forwarded(text, settings)
 }
 
-/// The header fields that tell instances how the client has asked. What is the same for all requests is not looked up for each.
+/// Writes the `X-Forwarded-*` headers. Values that are the same for all requests are written as constants, to
+/// avoid a lookup per request.
 fn forwarded(text: &mut String, settings: &Settings) -> fmt::Result {
     const SET: &str = "    http-request set-header X-Forwarded";
     if settings.certificate.is_some() {
@@ -166,7 +169,8 @@ fn forwarded(text: &mut String, settings: &Settings) -> fmt::Result {
     }
 }
 
-/// The end of the frontend for HTTP. The key in the map is `HOST./PATH/`, in which a name without a domain ends with a dot too.
+/// Writes the routing rules that end the HTTP frontend. The map key is `HOST./PATH/`; the host always ends
+/// with a dot, even without a domain.
 fn routes(text: &mut String, site: &Site, map: &str) -> fmt::Result {
     const HOST: &str = "req.hdr(host),field(1,:),lower,rtrim(.)";
     if site.reads_paths {
@@ -206,7 +210,7 @@ fn statistics(text: &mut String, address: SocketAddr) -> fmt::Result {
 fn binds(text: &mut String, settings: &Settings, port: u16, options: &str) -> fmt::Result {
     for ip in &settings.bind {
         let address = SocketAddr::new(*ip, port);
-        // As other programs do, `::` listens for IPv4 too.
+        // As in other programs, `::` also listens on IPv4.
         let both = if *ip == IpAddr::V6(Ipv6Addr::UNSPECIFIED) { " v4v6" } else { "" };
         writeln!(text, "    bind {address}{both}{options}")?;
     }
@@ -230,7 +234,7 @@ fn servers(text: &mut String, backend: &Backend) -> fmt::Result {
     Ok(())
 }
 
-/// A word in which no character is special.
+/// Quotes a word so that none of its characters is special.
 fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', "'\\''"))
 }
@@ -261,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backend_has_its_instances_and_free_places() {
+    fn backend_has_its_instances_and_free_slots() {
         let (text, map) = written(&settings(), false);
         assert_eq!(map, "a.b./x/y/ a.b:x:y\ndb-80. db\ndb. db\nweb-80. web\nweb. web\n");
         for part in [

@@ -1,4 +1,5 @@
-//! For `corediscover::fuzz`: any bytes as what an agent and a running HAProxy answer.
+//! Fuzz target for `corediscover::fuzz`: treats arbitrary bytes as responses from an agent and a running
+//! HAProxy.
 
 use std::hint::black_box;
 use std::net::Ipv4Addr;
@@ -10,8 +11,8 @@ use super::{
 
 const MAP: &str = "/run/1.map";
 
-/// The first line has the instances of a service, the second the keys with limits, the others what HAProxy says to commands.
-/// Nothing in them becomes a line of its own in what HAProxy reads.
+/// The first line is a service's instances, the second the KV entries with limits, and the rest HAProxy's
+/// response to commands. Asserts that none of them can inject a line into HAProxy's input.
 pub fn answers(bytes: &[u8]) {
     let mut lines = bytes.splitn(3, |byte| *byte == b'\n');
     let [rows, keys, said] = [(); 3].map(|()| lines.next().unwrap_or_default());
@@ -43,7 +44,7 @@ pub fn answers(bytes: &[u8]) {
     let backends = written.lines().filter(is_backend).count();
     assert_eq!(backends, wanted.len() + 1, "one for each group, and one for unknown names: {written}");
     assert!(map(&site).lines().all(|line| line.split(' ').count() == 2), "a URL and its backend");
-    assert_eq!(site.change(&wanted), Change::default(), "a new configuration has all");
+    assert_eq!(site.change(&wanted), Change::default(), "a new configuration needs no further changes");
     let mut commands = site.change(&Groups::new()).commands;
     commands.extend(site.change(&wanted).commands);
     let said = String::from_utf8_lossy(said);

@@ -1,4 +1,4 @@
-//! Which URLs and ports lead to which instances.
+//! Maps URLs and ports to service instances.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -8,17 +8,17 @@ use super::Settings;
 use super::instance::Instance;
 use super::tags::{self, HIDDEN, UDP, Wire, is_host};
 
-/// The service of the servers themselves: its port is for agents only.
+/// The servers' own service, whose port is for agents only.
 const CONSUL: &str = "consul";
-/// The service that answers at a domain itself.
+/// The service that is also served at the apex of each domain.
 const APEX: &str = "www";
-/// The end of a service's name that people leave out.
+/// A suffix of service names that may be omitted in URLs.
 const HTTP_SUFFIX: &str = "-80";
 
 /// The instances of all services, by the services' names.
 pub type Services = BTreeMap<String, Arc<[Instance]>>;
 
-/// An instance in the whole cluster.
+/// Identifies an instance across the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct InstanceId {
     /// Its node.
@@ -30,30 +30,30 @@ pub struct InstanceId {
 /// An instance as a server of HAProxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Member {
-    /// Where it is.
+    /// Its address.
     pub address: SocketAddr,
-    /// What it speaks.
+    /// Its protocol.
     pub wire: Wire,
     /// Whether it may get requests.
     pub healthy: bool,
 }
 
-/// How requests are handed on.
+/// How requests are forwarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// HTTP; so many bytes are cut off the beginning of the path.
+    /// HTTP.
     Http {
-        /// Their number.
+        /// Number of bytes to strip from the start of the path.
         strip: usize,
     },
-    /// Everything that comes to this port.
+    /// All TCP connections to this port.
     Tcp(u16),
 }
 
-/// A way to instances.
+/// A URL prefix or port that leads to instances.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Route {
-    /// URLs that begin so: `HOST./PATH/`, `/PATH/` for any host, or `NAME.` for a name in any domain.
+    /// A URL prefix: `HOST./PATH/`, `/PATH/` for any host, or `NAME.` for a name in any domain.
     Url(String),
     /// A TCP port.
     Port(u16),
@@ -81,30 +81,30 @@ impl Route {
     }
 }
 
-/// Instances that the same URLs lead to: a backend of HAProxy.
+/// An HAProxy backend: a set of instances that share the same URLs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
-    /// How requests are handed on.
+    /// How requests are forwarded.
     pub kind: Kind,
-    /// How the URLs begin.
+    /// The URL prefixes.
     pub urls: BTreeSet<String>,
-    /// The instances, also those that get no requests now.
+    /// The instances, including unhealthy ones.
     pub members: BTreeMap<InstanceId, Member>,
 }
 
 /// All groups, by the names of their backends.
 pub type Groups = BTreeMap<String, Group>;
 
-/// What is to be served.
+/// The desired routing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wanted {
     /// The groups.
     pub groups: Groups,
-    /// What cannot be served, with the reasons.
+    /// Messages about the services, instances and tags that cannot be served.
     pub faults: BTreeSet<String>,
 }
 
-/// Decides what is served of these services.
+/// Computes the desired routing for these services.
 pub fn groups(services: &Services, settings: &Settings) -> Wanted {
     let mut served: BTreeMap<String, Vec<&Instance>> = BTreeMap::new();
     for (name, instances) in services.iter().filter(|(name, _)| *name != CONSUL) {
@@ -129,11 +129,11 @@ fn is_served(instance: &Instance, settings: &Settings) -> bool {
     is_chosen && instance.port > 0 && !instance.has_tag(UDP) && !instance.has_tag(HIDDEN)
 }
 
-/// The name of a backend, after its rank: that of the service comes first.
+/// A rank and a candidate name for a backend. The service's own name ranks first.
 type Label = (u8, String);
 
-/// What a route leads to.
-struct Place {
+/// The target of a route.
+struct RouteTarget {
     kind: Kind,
     label: Label,
     members: BTreeMap<InstanceId, Member>,
@@ -143,17 +143,17 @@ struct Planner<'a> {
     settings: &'a Settings,
     /// The names of all services that are served.
     names: BTreeSet<&'a str>,
-    places: BTreeMap<Route, Place>,
+    places: BTreeMap<Route, RouteTarget>,
     faults: BTreeSet<String>,
 }
 
 impl Planner<'_> {
-    /// Adds an instance to all that leads to it. `known_port` is the port by which people know it.
+    /// Adds an instance to all of its routes. `known_port` is the port number that users know the service by.
     fn serve(&mut self, name: &str, instance: &Instance, known_port: Option<u16>) {
         let Instance { node, id, address, port, tags, healthy } = instance;
         let Some(ip) = address.parse::<IpAddr>().ok().filter(|ip| !ip.to_canonical().is_unspecified()) else {
             self.faults.insert(format!(
-                "the instance {id:?} of {name:?} on {node:?} is not served: it has no IP address, but {address:?}"
+                "the instance {id:?} of {name:?} on {node:?} is not served: its address {address:?} is not a usable IP address"
             ));
             return;
         };
@@ -166,7 +166,7 @@ impl Planner<'_> {
                 self.add(url, http, label, &id, member);
             }
         } else {
-            self.faults.insert(format!("the service {name:?} has no URL: its name cannot be that of a host"));
+            self.faults.insert(format!("the service {name:?} has no URL: its name is not a valid host name"));
         }
         for tag in tags {
             if let Some(domain) = tags::domain(tag).filter(|_| is_name) {
@@ -176,7 +176,7 @@ impl Planner<'_> {
             match tags::route(tag) {
                 Some(Ok(wish)) if self.is_taken(&wish.route) => {
                     self.faults.insert(format!(
-                        "the tag {tag:?} of {name:?} is not used: the proxy itself listens at this port"
+                        "the tag {tag:?} of {name:?} is not used: the proxy itself listens on this port"
                     ));
                 }
                 Some(Ok(wish)) => {
@@ -201,7 +201,8 @@ impl Planner<'_> {
             || (*port == stats.port() && bind.contains(&stats.ip()))
     }
 
-    /// The URLs of an instance by the name of its service. Another service with such a name goes first.
+    /// Returns the URLs derived from the service's name. A real service takes precedence over an alias of the
+    /// same name.
     fn urls(&self, name: &str, port: Option<u16>) -> Vec<(Label, Route)> {
         let is_free = |name: &String| !self.names.contains(name.as_str());
         let end = port.map(|port| format!("-{port}")).filter(|end| !name.ends_with(end));
@@ -224,20 +225,21 @@ impl Planner<'_> {
     fn add(&mut self, route: Route, kind: Kind, label: Label, id: &InstanceId, member: Member) {
         let url = label.1.clone();
         let place =
-            self.places.entry(route).or_insert_with(|| Place { kind, label, members: BTreeMap::new() });
+            self.places.entry(route).or_insert_with(|| RouteTarget { kind, label, members: BTreeMap::new() });
         if place.kind == kind {
             place.members.insert(id.clone(), member);
         } else {
-            self.faults
-                .insert(format!("instances ask for {url} with different options: some are not served"));
+            self.faults.insert(format!(
+                "instances request the route {url} with conflicting options, so some are not served"
+            ));
         }
     }
 }
 
-/// Joins the routes that lead to the same instances.
-fn grouped(places: BTreeMap<Route, Place>) -> Groups {
+/// Merges the routes that lead to the same instances.
+fn grouped(places: BTreeMap<Route, RouteTarget>) -> Groups {
     let mut alike: BTreeMap<_, (Label, BTreeSet<String>)> = BTreeMap::new();
-    for (route, Place { kind, label, members }) in places {
+    for (route, RouteTarget { kind, label, members }) in places {
         let (first, urls) = alike.entry((kind, members)).or_insert_with(|| (label.clone(), BTreeSet::new()));
         if label < *first {
             *first = label;
@@ -247,7 +249,7 @@ fn grouped(places: BTreeMap<Route, Place>) -> Groups {
         }
     }
     let mut alike: Vec<_> = alike.into_iter().collect();
-    // The names of services are taken before those of other routes, whose characters are replaced.
+    // Assign service names first, so that they take precedence over the sanitised labels of other routes.
     alike.sort_by(|(_, (one, _)), (_, (other, _))| one.cmp(other));
     let mut groups = Groups::new();
     for ((kind, members), ((_, mut name), urls)) in alike {
@@ -266,7 +268,7 @@ mod tests {
     use crate::model::{Instance, Settings, groups};
 
     #[test]
-    fn a_service_is_reached_by_its_name_and_its_port_in_any_domain() {
+    fn routes_service_by_name_and_name_with_port_in_any_domain() {
         let found = groups(
             &services(&[
                 ("Web", vec![instance("m1:web:80", 32768), instance("m2:web:80", 32769)]),
@@ -288,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn given_domains_are_the_only_ones_and_www_answers_at_the_domain_itself() {
+    fn serves_only_configured_domains_and_www_at_the_apex() {
         let settings = Settings { domains: vec!["t1.example.com".parse().unwrap()], ..settings() };
         let found = groups(&services(&[("www", vec![instance("www", 80)])]), &settings);
         assert_eq!(
@@ -314,14 +316,14 @@ mod tests {
         );
         assert_eq!(found["tcp:5432"].kind, Kind::Tcp(5432));
         assert_eq!(found["web.blue.example.com"].members.len(), 1);
-        let fault = r#"the tag "urlprefix-:x proto=tcp" of "db" is not used: this is no port"#;
+        let fault = r#"the tag "urlprefix-:x proto=tcp" of "db" is not used: invalid port number"#;
         assert_eq!(faults.iter().collect::<Vec<_>>(), [fault]);
         let chosen = Settings { only_tag: Some("urlprefix-/css".to_owned()), ..settings() };
         assert_eq!(groups(&all, &chosen).groups.len(), 1);
     }
 
     #[test]
-    fn no_service_gets_a_port_of_the_proxy() {
+    fn rejects_routes_on_ports_of_the_proxy() {
         let mail =
             tagged(&["urlprefix-:80 proto=tcp", "urlprefix-:443 proto=tcp", "urlprefix-:1936 proto=tcp"]);
         let all = services(&[("mail", vec![mail])]);
@@ -331,7 +333,7 @@ mod tests {
             assert_eq!(open + found.faults.len(), 3, "{:?}", found.faults);
             found.faults.into_iter().collect::<Vec<_>>().join("\n")
         };
-        let fault = r#"the tag "urlprefix-:80 proto=tcp" of "mail" is not used: the proxy itself listens at this port"#;
+        let fault = r#"the tag "urlprefix-:80 proto=tcp" of "mail" is not used: the proxy itself listens on this port"#;
         assert_eq!(taken(&settings()), fault);
         let certificate = Some("/etc/a.pem".to_owned());
         let stats = ([0, 0, 0, 0], 1936).into();
@@ -339,13 +341,13 @@ mod tests {
     }
 
     #[test]
-    fn names_and_addresses_that_cannot_be_served_are_named() {
+    fn reports_names_and_addresses_that_cannot_be_served() {
         let elsewhere = Instance { address: "db.example.com".to_owned(), ..instance("db", 5432) };
         let all = services(&[("a b\nc", vec![instance("x", 80)]), ("db", vec![elsewhere])]);
         let found = groups(&all, &settings());
         assert_eq!(found.groups.len(), 0);
         let faults: Vec<&String> = found.faults.iter().collect();
-        assert!(faults[0].starts_with(r#"the instance "db" of "db" on "m1" is not served: it has no IP"#));
-        assert_eq!(faults[1], r#"the service "a b\nc" has no URL: its name cannot be that of a host"#);
+        assert!(faults[0].starts_with(r#"the instance "db" of "db" on "m1" is not served: its address"#));
+        assert_eq!(faults[1], r#"the service "a b\nc" has no URL: its name is not a valid host name"#);
     }
 }

@@ -1,4 +1,4 @@
-//! The instances of a service, as `GET /v1/health/service/NAME` tells them.
+//! Parses the instances of a service from `GET /v1/health/service/NAME`.
 
 use serde::Deserialize;
 
@@ -20,8 +20,8 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// The container's own port, which a registrator writes into the id: `host:nginx:80`. The published one is another for each
-    /// instance.
+    /// The container's internal port, which a registrator puts in the id (`host:nginx:80`). The published
+    /// port differs for each instance.
     pub(super) fn container_port(&self) -> Option<u16> {
         let parts: Vec<&str> = self.id.split(':').collect();
         match parts[..] {
@@ -57,7 +57,7 @@ struct ServicePart {
     id: String,
     #[serde(default)]
     address: String,
-    /// Consul takes any number.
+    /// Consul accepts any integer.
     #[serde(default)]
     port: i64,
     tags: Option<Vec<String>>,
@@ -69,10 +69,10 @@ struct CheckPart {
     status: String,
 }
 
-/// Reads the agent's answer.
+/// Parses the agent's response.
 ///
 /// # Errors
-/// If it is not what the API specifies.
+/// If the body does not match the API's format.
 pub fn instances(body: &[u8]) -> serde_json::Result<Vec<Instance>> {
     // Go writes an empty list as `null`, too.
     let rows = serde_json::from_slice::<Option<Vec<Row>>>(body)?.unwrap_or_default();
@@ -95,7 +95,7 @@ mod tests {
     use super::{Instance, instances};
 
     #[test]
-    fn an_answer_tells_where_instances_are_and_whether_they_are_well() {
+    fn parses_instance_addresses_and_health() {
         let body = r#"[
             {"Node": {"Node": "m1", "Address": "10.0.0.1"},
              "Service": {"ID": "web-1", "Service": "web", "Tags": ["a"], "Address": "", "Port": 80},

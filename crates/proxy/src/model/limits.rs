@@ -1,18 +1,18 @@
-//! Limits and timeouts of HAProxy. As with haproxy-consul, keys of the cluster change them.
+//! HAProxy's limits and timeouts. As with haproxy-consul, they can be set through KV entries.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 
-/// The prefix of the keys.
+/// The prefix of the KV entries.
 pub const LIMIT_KEYS: &str = "service/haproxy/";
-/// Most connections at once, unless a key says otherwise.
+/// Default maximum number of concurrent connections.
 const CONNECTIONS: u32 = 20_000;
-/// Most that a key may set.
+/// The highest connection limit that a KV entry may set.
 const CONNECTIONS_MAX: u32 = 1_000_000;
 /// The longest time that HAProxy accepts, in microseconds: 24.8 days.
 const TIME_MAX: u64 = 2_147_483_647_000;
-/// The units of HAProxy's times in microseconds; without one, they are milliseconds.
+/// HAProxy's time units, in microseconds. A time without a unit is in milliseconds.
 const UNITS: &[(&str, u64)] = &[
     ("", 1_000),
     ("us", 1),
@@ -26,14 +26,13 @@ const UNITS: &[(&str, u64)] = &[
 /// Limits and timeouts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Most connections at once.
+    /// Maximum number of concurrent connections.
     pub connections: u32,
-    /// Longest time in which an instance takes a connection. Longer than the first pause of TCP, after which a lost packet is sent
-    /// again.
+    /// Timeout for connecting to an instance. The default is longer than TCP's initial retransmission timeout.
     pub connect: String,
-    /// Longest silence of a client.
+    /// Client inactivity timeout.
     pub client: String,
-    /// Longest silence of an instance.
+    /// Instance inactivity timeout.
     pub server: String,
 }
 
@@ -52,10 +51,11 @@ struct Entry {
 }
 
 impl Limits {
-    /// Reads the entries under [`LIMIT_KEYS`], as `GET /v1/kv/…?recurse` tells them, and says what is wrong with them.
+    /// Parses the entries under [`LIMIT_KEYS`] from `GET /v1/kv/…?recurse`. Also returns a message for each
+    /// invalid entry.
     ///
     /// # Errors
-    /// If the body is not what the API specifies.
+    /// If the body does not match the API's format.
     pub fn read(body: &[u8]) -> serde_json::Result<(Self, Vec<String>)> {
         let entries = serde_json::from_slice::<Option<Vec<Entry>>>(body)?.unwrap_or_default();
         let (mut limits, mut faults) = (Self::default(), Vec::new());
@@ -70,8 +70,9 @@ impl Limits {
                 "maxconn" => {
                     match text.parse::<u32>() {
                         Ok(number) if (1..=CONNECTIONS_MAX).contains(&number) => limits.connections = number,
-                        _ => faults
-                            .push(format!("the key {key} has {text:?}, which is no number of connections")),
+                        _ => faults.push(format!(
+                            "the key {key} has {text:?}, which is not a valid number of connections"
+                        )),
                     }
                     continue;
                 }
@@ -83,7 +84,9 @@ impl Limits {
             if is_time(&text) {
                 *time = text;
             } else {
-                faults.push(format!("the key {key} has {text:?}, which is no time up to 24d, such as 50s"));
+                faults.push(format!(
+                    "the key {key} has {text:?}, which is not a duration of at most 24d, such as 50s"
+                ));
             }
         }
         Ok((limits, faults))
@@ -102,7 +105,7 @@ mod tests {
     use super::{Limits, is_time};
 
     #[test]
-    fn keys_of_haproxy_consul_change_the_limits_and_other_text_does_not() {
+    fn haproxy_consul_keys_set_limits_and_invalid_values_are_ignored() {
         let body = br#"[
             {"Key": "service/haproxy/maxconn", "Value": "MjU2"},
             {"Key": "service/haproxy/timeouts/client", "Value": "MW0K"},
@@ -115,14 +118,14 @@ mod tests {
         assert_eq!(
             faults,
             [
-                r#"the key service/haproxy/timeouts/server has "1s\nlog x", which is no time up to 24d, such as 50s"#
+                r#"the key service/haproxy/timeouts/server has "1s\nlog x", which is not a duration of at most 24d, such as 50s"#
             ]
         );
         assert_eq!(Limits::read(b"[]").unwrap(), (Limits::default(), Vec::new()));
     }
 
     #[test]
-    fn times_are_those_that_haproxy_accepts() {
+    fn accepts_the_same_durations_as_haproxy() {
         for text in ["0", "500", "2000us", "2147483647", "24d", "596h"] {
             assert!(is_time(text), "{text}");
         }

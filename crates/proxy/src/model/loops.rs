@@ -97,7 +97,7 @@ mod tests {
     use crate::model::{Instance, Settings, groups};
 
     #[test]
-    fn an_instance_at_any_listener_of_the_proxy_is_removed() {
+    fn removes_instance_whose_address_is_a_proxy_listener() {
         let local = ["10.0.0.1", "fd00::1"].map(|address| address.parse().unwrap());
         for (bind, address, port, is_served) in [
             ("0.0.0.0", "10.0.0.1", 80, false),
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_left_to_the_instance_that_has_it_on_this_machine() {
+    fn leaves_port_to_the_local_instance_that_uses_it() {
         let settings = settings();
         let database = Instance { port: 5432, ..tagged(&["urlprefix-:5432 proto=tcp"]) };
         let all = services(&[("db", vec![database])]);

@@ -1,8 +1,8 @@
-//! The reverse proxy: what the catalog says, as a configuration of HAProxy and as commands for one that runs.
+//! Translates the catalog into an HAProxy configuration and into runtime commands for a running HAProxy.
 //!
-//! Services and their tags ask for URLs and ports ([`groups()`]). Those that reach the same instances share a [`Group`], and a
-//! [`Site`] gives each group a backend with more places for servers than it needs. So instances come and go by [`Command`]s, and only
-//! a new group needs a new configuration.
+//! Services and their tags define routes: URLs and ports ([`groups()`]). Routes that reach the same instances
+//! share a [`Group`], and a [`Site`] gives each group a backend with spare server slots. Instances can thus
+//! be added and removed with [`Command`]s, and only a new group needs a new configuration.
 
 mod config;
 #[cfg(any(test, feature = "testing"))]
@@ -30,7 +30,7 @@ pub use self::runtime::{COMMANDS_MAX, Command, refusal, request};
 pub use self::site::{Change, Site};
 pub use self::tags::Wire;
 
-/// What the user chose.
+/// The user's settings for the proxy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// The domains under which services are reached; empty for any.
@@ -43,15 +43,15 @@ pub struct Settings {
     pub http_port: u16,
     /// Port for HTTPS, if there is a certificate.
     pub https_port: u16,
-    /// A PEM file with certificate and key, or a folder of such files.
+    /// A PEM file with certificate and key, or a directory of such files.
     pub certificate: Option<String>,
-    /// Whether HTTP only leads to HTTPS.
+    /// Whether HTTP requests are redirected to HTTPS.
     pub only_https: bool,
-    /// Whether a load balancer before the proxy tells the clients' addresses by the PROXY protocol.
+    /// Whether a load balancer in front of the proxy sends client addresses with the PROXY protocol.
     pub accept_proxy: bool,
-    /// Whether a GET goes to another instance when the first one closes the connection without an answer. HAProxy copies each
-    /// for that.
+    /// Whether a GET is retried on another instance if the first closes the connection without a response.
+    /// This makes HAProxy copy every GET request.
     pub resends: bool,
-    /// Where the statistics page is.
+    /// Address of the statistics page.
     pub stats: SocketAddr,
 }

@@ -1,49 +1,49 @@
-//! The commands by which a running HAProxy follows the catalog, in the language of its socket.
+//! Commands for HAProxy's runtime API, which keep a running process in sync with the catalog.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-/// Most commands of one request, which has to fit in one of HAProxy's buffers (16 KiB).
+/// Maximum number of commands per request, which must fit in one HAProxy buffer (16 KiB).
 pub const COMMANDS_MAX: usize = 10;
-/// How HAProxy's complaints about maps begin.
+/// Prefixes of HAProxy's error messages about maps.
 const COMPLAINTS: [&str; 3] = ["Unknown", "entry not found", "'"];
 
-/// A command.
+/// A runtime API command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// The server in this place is at this address, and gets requests.
+    /// Sets the address of a server slot and enables it.
     Serve {
         /// Name of the backend.
         backend: String,
-        /// Number of the place.
+        /// Index of the slot.
         slot: usize,
         /// The address.
         address: SocketAddr,
     },
-    /// The server in this place gets no further requests. What it is answering goes on.
+    /// Disables a server slot. Requests in flight are completed.
     Rest {
         /// Name of the backend.
         backend: String,
-        /// Number of the place.
+        /// Index of the slot.
         slot: usize,
     },
-    /// URLs that begin so lead to a backend from now on.
+    /// Maps a new URL prefix to a backend.
     Lead {
-        /// Their beginning.
+        /// The URL prefix.
         url: String,
         /// Name of the backend.
         backend: String,
     },
-    /// URLs that begin so lead to another backend.
+    /// Maps an existing URL prefix to a different backend.
     Turn {
-        /// Their beginning.
+        /// The URL prefix.
         url: String,
         /// Name of the backend.
         backend: String,
     },
-    /// URLs that begin so lead nowhere.
+    /// Removes a URL prefix from the map.
     Forget {
-        /// Their beginning.
+        /// The URL prefix.
         url: String,
     },
 }
@@ -53,8 +53,8 @@ pub(super) fn server(slot: usize) -> String {
     format!("s{}", slot + 1)
 }
 
-/// Writes a request with these commands, of which there are at most [`COMMANDS_MAX`]. `map` is the path of the map with the
-/// URLs. The answer also tells the state of the backends, for [`refusal`].
+/// Builds a request from at most [`COMMANDS_MAX`] commands. `map` is the path of the URL map file. The
+/// request also queries the state of the backends, for [`refusal`].
 pub fn request(commands: &[Command], map: &str) -> String {
     let mut texts = Vec::new();
     let mut backends = BTreeSet::new();
@@ -78,8 +78,8 @@ pub fn request(commands: &[Command], map: &str) -> String {
     texts.join(";")
 }
 
-/// Looks in the answer for a command that had no effect, and says which. Texts for people differ between versions of HAProxy, so
-/// servers are judged by their state.
+/// Checks the response for a command that had no effect, and describes it. Human-readable messages differ
+/// between HAProxy versions, so server commands are verified by the servers' state.
 pub fn refusal(commands: &[Command], answer: &str) -> Option<String> {
     if let Some(line) = answer.lines().find(|line| COMPLAINTS.iter().any(|start| line.starts_with(start))) {
         return Some(line.to_owned());
@@ -94,7 +94,16 @@ pub fn refusal(commands: &[Command], answer: &str) -> Option<String> {
         let row = rows.iter().find(|row| row.backend == backend && row.server == server(*slot));
         row.is_some_and(|row| row.serves_at == address)
     };
-    commands.iter().find(|command| !is_done(command)).map(|command| format!("no effect: {command:?}"))
+    match commands.iter().find(|command| !is_done(command))? {
+        Command::Serve { backend, slot, address } => {
+            Some(format!("enabling the server {backend}/{} at {address} had no effect", server(*slot)))
+        }
+        Command::Rest { backend, slot } => {
+            Some(format!("disabling the server {backend}/{} had no effect", server(*slot)))
+        }
+        // Map commands always count as done above.
+        _ => None,
+    }
 }
 
 /// A row of `show servers state`.
@@ -126,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_has_the_commands_and_asks_for_the_state_of_their_backends() {
+    fn request_contains_commands_and_queries_backend_state() {
         let backend = || "web".to_owned();
         let commands = [
             serve(0, "10.0.0.1:80"),
@@ -153,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_without_effect_is_found_in_the_answer() {
+    fn detects_command_that_had_no_effect() {
         let answer = "no need to change the addr, port changed from '1' to '80' by 'stats socket command'\n\n1\n\
             # be_id be_name srv_id srv_name srv_addr srv_op_state srv_admin_state …\n\
             6 web 1 s1 10.0.0.1 2 4 1 1 1 1 0 2 0 0 0 0 - 80 - 0 0 - - 0\n\

@@ -1,4 +1,4 @@
-//! What a running HAProxy has: backends with places for servers, and URLs that lead to them.
+//! Tracks the state of a running HAProxy: its backends with their server slots, and the URL map.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -7,15 +7,15 @@ use super::groups::{Group, Groups, InstanceId, Kind, Member};
 use super::runtime::Command;
 use super::tags::Wire;
 
-/// Free places of a backend, at least. With two, a new instance fits beside the one that it replaces.
+/// Minimum number of free slots per backend. With two, a new instance fits alongside the one that it replaces.
 const FREE_MIN: usize = 2;
 
-/// A place for a server.
+/// A server slot in a backend.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Slot {
-    /// What HAProxy speaks there. Only a new configuration changes that.
+    /// The slot's protocol, which only a new configuration can change.
     pub(super) wire: Wire,
-    /// The instance that is there.
+    /// The instance that occupies the slot.
     pub(super) holds: Option<(InstanceId, SocketAddr)>,
 }
 
@@ -30,25 +30,25 @@ pub(super) struct Backend {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Site {
     pub(super) backends: BTreeMap<String, Backend>,
-    /// How URLs begin, and the backends that they lead to.
+    /// Maps URL prefixes to backends.
     pub(super) urls: BTreeMap<String, String>,
-    /// Whether it looks at the paths of requests. Where all URLs are whole hosts it saves that time.
+    /// Whether routing inspects request paths. That work is skipped if all URLs are whole hosts.
     pub(super) reads_paths: bool,
 }
 
-/// How a running HAProxy follows the catalog.
+/// The update that brings a running HAProxy in line with the catalog.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Change {
-    /// What it is told.
+    /// The commands to send.
     pub commands: Vec<Command>,
-    /// Whether something needs a new configuration.
+    /// Whether part of the update needs a new configuration.
     pub is_partial: bool,
-    /// Whether there are backends that nothing needs any more.
+    /// Whether some backends are unused.
     pub has_leftovers: bool,
 }
 
 impl Site {
-    /// The state with a new configuration for these groups.
+    /// The state of a freshly configured HAProxy for these groups.
     pub fn new(groups: &Groups) -> Self {
         let backends = groups.iter().map(|(name, group)| (name.clone(), Backend::new(group)));
         let urls = groups
@@ -66,7 +66,8 @@ impl Site {
         self.backends.values().filter_map(port).collect()
     }
 
-    /// Makes the state that of these groups, as far as the configuration allows it, and tells how.
+    /// Updates the state to match `groups` as far as the current configuration allows, and returns the
+    /// commands for that.
     pub fn change(&mut self, groups: &Groups) -> Change {
         let mut change = Change { is_partial: !self.reads_paths && has_paths(groups), ..Change::default() };
         let mut leaving = Vec::new();
@@ -75,7 +76,7 @@ impl Site {
             let backend = self.backends.get_mut(name).filter(|backend| backend.kind == group.kind);
             let Some(backend) = backend else {
                 change.is_partial = true;
-                // Until then, these URLs lead to where they did.
+                // Until the new configuration is loaded, these URLs keep their old backend.
                 let old =
                     group.urls.iter().filter_map(|url| Some((url.clone(), self.urls.get(url)?.clone())));
                 urls.extend(old);
@@ -93,7 +94,7 @@ impl Site {
             }
         }
         self.lead(urls, &mut change.commands);
-        // Last, so that there is always a server that can answer.
+        // Disable servers last, so that there is always one to take requests.
         change.commands.extend(leaving);
         change
     }
@@ -113,7 +114,7 @@ impl Site {
     }
 }
 
-/// Whether any URL is more than a host (`NAME.` or `HOST./`).
+/// Whether any URL has a path, rather than being just a host (`NAME.` or `HOST./`).
 fn has_paths(groups: &Groups) -> bool {
     let is_host =
         |url: &str| url.split_once('/').is_none_or(|(host, path)| !host.is_empty() && path.is_empty());
@@ -135,7 +136,7 @@ impl Backend {
         Self { kind: group.kind, slots }
     }
 
-    /// Gives the healthy instances of the group a place; false if there are too few.
+    /// Assigns slots to the group's healthy instances. Returns false if there are not enough slots.
     fn fit(
         &mut self,
         name: &str,
@@ -203,13 +204,13 @@ mod tests {
     }
 
     #[test]
-    fn instances_come_and_go_by_commands_and_the_new_ones_first() {
+    fn adds_new_instances_before_removing_old_ones() {
         let container = |number: u16| instance(&format!("m1:web-{number}:80"), 32000 + number);
         let mut site = Site::new(&web(vec![container(1), container(2)]));
         assert_eq!(site.change(&web(vec![container(1), container(2)])), Change::default());
         let change = site.change(&web(vec![container(2), container(3)]));
         assert_eq!(change.commands, [serve(2, 32003), rest(0)]);
-        // One that is not well has a place as soon as it is.
+        // An unhealthy instance gets a slot as soon as it recovers.
         let ill = Instance { healthy: false, ..container(4) };
         assert_eq!(site.change(&web(vec![container(2), container(3), ill])), Change::default());
         let change = site.change(&web(vec![container(2), container(3), container(4)]));
@@ -221,21 +222,21 @@ mod tests {
     }
 
     #[test]
-    fn only_what_does_not_fit_needs_a_new_configuration() {
+    fn needs_new_configuration_only_when_no_slot_fits() {
         let all = |count: u16| (1..=count).map(|port| instance(&format!("m1:web-{port}:80"), port)).collect();
         let mut site = Site::new(&web(all(1)));
         let change = site.change(&web(all(3)));
         assert_eq!((change.commands, change.is_partial), (vec![serve(1, 2), serve(2, 3)], false));
         let change = site.change(&web(all(4)));
         assert_eq!((change.commands, change.is_partial), (Vec::new(), true));
-        // All are replaced at once: the places are taken over.
+        // If all instances are replaced at once, the new ones take over the slots.
         let others = (1..=3).map(|port| instance(&format!("m1:new-{port}:80"), port + 100)).collect();
         let change = site.change(&web(others));
         assert_eq!(
             (change.commands, change.is_partial),
             (vec![serve(0, 101), serve(1, 102), serve(2, 103)], false)
         );
-        assert!(site.change(&web(vec![tagged(&["grpc"])])).is_partial, "no place speaks HTTP/2");
+        assert!(site.change(&web(vec![tagged(&["grpc"])])).is_partial, "no slot uses HTTP/2");
     }
 
     #[test]
@@ -250,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_that_is_gone_has_no_urls_until_it_is_back() {
+    fn removed_service_has_no_urls_until_it_returns() {
         let mut site = Site::new(&web(vec![instance("m1:web:80", 1)]));
         let forget = |url: &str| Command::Forget { url: url.to_owned() };
         let change = site.change(&Groups::new());
@@ -263,12 +264,12 @@ mod tests {
     }
 
     #[test]
-    fn urls_of_a_new_group_lead_to_the_old_one_until_there_is_a_configuration() {
+    fn urls_of_new_group_keep_old_backend_until_reload() {
         let staging = || Instance { id: "m1:new:80".to_owned(), ..tagged(&["staging_example_com"]) };
         let mut site = Site::new(&web(vec![staging()]));
         let change = site.change(&web(vec![staging(), instance("m1:old:80", 81)]));
         assert_eq!((change.commands, change.is_partial), (vec![serve(1, 81)], true));
-        // With the other instance gone, the URLs lead to the same again.
+        // With the other instance gone, all URLs lead to the same instances again.
         let change = site.change(&web(vec![staging()]));
         assert_eq!((change.commands, change.is_partial), (vec![rest(1)], false));
     }

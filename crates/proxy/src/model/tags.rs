@@ -1,4 +1,5 @@
-//! What the tags of an instance ask of the proxy: domains as for haproxy-consul, paths and ports as for fabio.
+//! Parses the instance tags that configure the proxy: domains as in haproxy-consul, and paths and ports as in
+//! fabio.
 
 use corediscover_provision::model::spec::Domain;
 
@@ -6,47 +7,48 @@ use super::groups::{Kind, Route};
 
 /// Instances with this tag are not served.
 pub(super) const HIDDEN: &str = "no-proxy";
-/// Registrators mark UDP ports so, which HAProxy does not serve.
+/// The tag that registrators put on UDP ports, which HAProxy does not serve.
 pub(super) const UDP: &str = "udp";
 /// Instances with this tag speak HTTP/2 without TLS.
 const GRPC: &str = "grpc";
-/// fabio's tags for routes begin so.
+/// Prefix of fabio's route tags.
 const ROUTE: &str = "urlprefix-";
-/// Longest path of a route. Commands for HAProxy have a limit.
+/// Maximum length of a route's path, because HAProxy commands are limited in size.
 const PATH_BYTES_MAX: usize = 200;
-/// The options of a route that are carried out.
+/// The supported route options.
 const OPTIONS: &str = "proto, strip, tlsskipverify and pxyproto";
 
-/// What HAProxy speaks with an instance.
+/// The protocol between HAProxy and an instance.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Wire {
-    /// HTTP/1.1, or TCP as it comes.
+    /// HTTP/1.1, or plain TCP.
     #[default]
     Plain,
     /// HTTP/2 without TLS, for gRPC.
     Http2,
     /// HTTP/1.1 over TLS. The instance's certificate is not verified.
     Tls,
-    /// TCP, with the client's address before it (PROXY protocol).
+    /// TCP with a PROXY protocol header that carries the client's address.
     ProxyHeader,
 }
 
 impl Wire {
-    /// What an instance speaks that is reached by the name of its service.
+    /// The protocol of an instance that is reached by its service name.
     pub(super) fn of(tags: &[String]) -> Self {
         if tags.iter().any(|tag| tag == GRPC) { Self::Http2 } else { Self::Plain }
     }
 }
 
-/// A route that a tag asks for.
+/// A route requested by a tag.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Wish {
+pub(super) struct TagRoute {
     pub(super) route: Route,
     pub(super) kind: Kind,
     pub(super) wire: Wire,
 }
 
-/// The domain that a tag adds to the name of a service: `example_com` or `example.com`. Versions such as `1.25` are none.
+/// Parses a tag that adds a domain to the service's name: `example_com` or `example.com`. Versions such as
+/// `1.25` are not domains.
 pub(super) fn domain(tag: &str) -> Option<Domain> {
     let domain: Domain = tag.replace('_', ".").parse().ok()?;
     let (_, top) = domain.as_str().rsplit_once('.')?;
@@ -56,8 +58,8 @@ pub(super) fn domain(tag: &str) -> Option<Domain> {
 /// The route of a tag such as `urlprefix-example.com/api strip=/api` or `urlprefix-:5432 proto=tcp`; `None` for other tags.
 ///
 /// # Errors
-/// What is wrong with it. Options can restrict who may use a route, so none is ignored.
-pub(super) fn route(tag: &str) -> Option<Result<Wish, String>> {
+/// If the tag is invalid. Unknown options are errors, because they may be meant to restrict access.
+pub(super) fn route(tag: &str) -> Option<Result<TagRoute, String>> {
     let text = tag.strip_prefix(ROUTE)?;
     let mut words = text.split_whitespace();
     let place = words.next().unwrap_or_default();
@@ -92,25 +94,25 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    fn port(&self, port: &str) -> Result<Wish, String> {
-        let port = port.parse::<u16>().ok().filter(|port| *port > 0).ok_or("this is no port")?;
+    fn port(&self, port: &str) -> Result<TagRoute, String> {
+        let port = port.parse::<u16>().ok().filter(|port| *port > 0).ok_or("invalid port number")?;
         if self.proto != "tcp" || self.strip.is_some() || self.skips_verification {
-            return Err("a port needs `proto=tcp`, and only `pxyproto=true` beside it".to_owned());
+            return Err("a port needs `proto=tcp`, and its only other option is `pxyproto=true`".to_owned());
         }
         let wire = if self.has_header { Wire::ProxyHeader } else { Wire::Plain };
-        Ok(Wish { route: Route::Port(port), kind: Kind::Tcp(port), wire })
+        Ok(TagRoute { route: Route::Port(port), kind: Kind::Tcp(port), wire })
     }
 
-    fn url(&self, place: &str) -> Result<Wish, String> {
+    fn url(&self, place: &str) -> Result<TagRoute, String> {
         let (host, path) = place.split_once('/').ok_or("a slash is missing after the host")?;
         let host = host.to_ascii_lowercase();
         let path = path.trim_end_matches('/');
         if !host.is_empty() && !is_host(&host) {
-            return Err(format!("`{host}` is no host name"));
+            return Err(format!("`{host}` is not a valid host name"));
         }
         if path.len() > PATH_BYTES_MAX || !path.bytes().all(is_plain) {
             return Err(format!(
-                "a path has at most {PATH_BYTES_MAX} letters, digits and characters of `/-._~%+,=@:`"
+                "a path may have at most {PATH_BYTES_MAX} characters, which must be letters, digits or one of `/-._~%+,=@:`"
             ));
         }
         let wire = match (self.proto, self.skips_verification) {
@@ -123,26 +125,27 @@ impl<'a> Options<'a> {
             (other, _) => return Err(format!("`proto={other}` is not supported for URLs")),
         };
         if self.has_header {
-            return Err("`pxyproto=true` is only for ports; URLs have X-Forwarded-For".to_owned());
+            return Err("`pxyproto=true` is only for ports; URLs use X-Forwarded-For".to_owned());
         }
         let kind = Kind::Http { strip: self.strip.map_or(Ok(0), |strip| stripped(path, strip))? };
         let path = if path.is_empty() { "/".to_owned() } else { format!("/{path}/") };
-        Ok(Wish { route: Route::url(&host, &path), kind, wire })
+        Ok(TagRoute { route: Route::url(&host, &path), kind, wire })
     }
 }
 
-/// Number of bytes that are cut off the beginning of `path`, which has no slash before it.
+/// Returns the number of bytes to strip from the start of the request path. `path` has no leading slash.
 fn stripped(path: &str, strip: &str) -> Result<usize, String> {
     let strip = strip.trim_end_matches('/');
     let rest = strip.strip_prefix('/').and_then(|strip| path.strip_prefix(strip));
     match rest {
         _ if strip.is_empty() => Ok(0),
         Some(rest) if rest.is_empty() || rest.starts_with('/') => Ok(strip.len()),
-        _ => Err(format!("`strip={strip}` is not the beginning of the path")),
+        _ => Err(format!("`strip={strip}` is not a prefix of the path")),
     }
 }
 
-/// Whether a text can be the name in a URL. Names with `_` are in use, although DNS does not allow them for hosts.
+/// Whether `name` can be the host of a URL. Underscores are accepted because they are in use, although DNS
+/// does not allow them in host names.
 pub(super) fn is_host(name: &str) -> bool {
     let is_label = |label: &str| {
         !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
@@ -160,7 +163,7 @@ mod tests {
     use super::{Domain, Kind, Route, Wire, domain, route};
 
     #[test]
-    fn tags_of_fabio_name_urls_and_ports() {
+    fn parses_fabio_tags_into_urls_and_ports() {
         let http = Kind::Http { strip: 0 };
         for (tag, wanted, kind, wire) in [
             ("urlprefix-Shop.example.com/", Route::Url("shop.example.com./".to_owned()), http, Wire::Plain),
@@ -180,16 +183,16 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_carried_out_is_refused_with_the_reason() {
+    fn rejects_unsupported_tags_with_a_reason() {
         for (tag, reason) in [
             ("urlprefix-example.com", "a slash is missing"),
-            ("urlprefix-*.example.com/", "`*.example.com` is no host name"),
-            ("urlprefix-/a;show", "a path has at most 200"),
+            ("urlprefix-*.example.com/", "`*.example.com` is not a valid host name"),
+            ("urlprefix-/a;show", "a path may have at most 200"),
             ("urlprefix-/a allow=ip:10.0.0.0/8", "`allow=ip:10.0.0.0/8` is not supported"),
-            ("urlprefix-/ab strip=/a", "not the beginning of the path"),
+            ("urlprefix-/ab strip=/a", "not a prefix of the path"),
             ("urlprefix-/a proto=https", "needs `tlsskipverify=true`"),
             ("urlprefix-/a pxyproto=true", "only for ports"),
-            ("urlprefix-:0 proto=tcp", "this is no port"),
+            ("urlprefix-:0 proto=tcp", "invalid port number"),
             ("urlprefix-:5432", "a port needs `proto=tcp`"),
         ] {
             let refused = route(tag).unwrap().unwrap_err();

@@ -1,4 +1,4 @@
-//! What the tests of the proxy's model share.
+//! Fixtures shared by the tests of the proxy's model.
 
 use super::{Groups, Instance, Services, Settings};
 
