@@ -9,7 +9,8 @@ use corediscover_model::registration::{Command, Registered, RegisteredCheck, Reg
 
 use super::registry::{CommandError, Registry};
 
-/// Beginning of Consul's answer to a script check, which has the status of a temporary failure.
+/// Prefix of Consul's response to a rejected script check. It comes with status 500, although the failure is
+/// permanent.
 const SCRIPTS_REFUSED: &str = "Scripts are disabled on this agent";
 
 /// The services of one agent.
@@ -37,7 +38,7 @@ impl Consul {
     }
 }
 
-/// Whether the agent would give the same answer again: it does not accept the body, and nothing but another body helps.
+/// Whether the failure is permanent, meaning that the agent rejected the request body.
 fn is_final(error: &ClientError) -> bool {
     match error {
         ClientError::Status { code: 400 | 413 | 422, .. } => true,
@@ -46,7 +47,7 @@ fn is_final(error: &ClientError) -> bool {
     }
 }
 
-/// The address by which the cluster knows the agent's machine; `None` if the agent does not tell.
+/// The address that the agent advertises to the cluster; `None` if it is unavailable.
 pub(super) async fn agent_address(client: &Client) -> anyhow::Result<Option<IpAddr>> {
     match client.agent_self().await {
         Ok(about) => {
@@ -70,14 +71,14 @@ impl Registry for Consul {
 
     async fn machine_address(&self) -> anyhow::Result<Option<String>> {
         let address = agent_address(&self.client).await?;
-        // The loopback address of an agent elsewhere is not this machine.
+        // A remote agent's loopback address does not refer to this machine.
         let is_elsewhere = |address: &IpAddr| address.is_loopback() && !self.client.address().is_here();
         Ok(address.filter(|address| !is_elsewhere(address)).map(|address| address.to_string()))
     }
 
     async fn registered(&self) -> anyhow::Result<Registered> {
         let (services, checks) = tokio::try_join!(self.client.agent_services(), self.client.agent_checks())
-            .context("cannot read what is registered")?;
+            .context("cannot list the agent's services and checks")?;
         let services = services.into_iter().map(|(id, service)| {
             let held = RegisteredService {
                 name: service.name,
@@ -108,7 +109,7 @@ mod tests {
     use super::{ClientError, is_final};
 
     #[test]
-    fn only_a_refused_body_is_final() {
+    fn only_a_rejected_body_is_a_permanent_failure() {
         for (code, body, want) in [
             (400, "Invalid check: TTL must be > 0 for TTL checks", true),
             (500, "Scripts are disabled on this agent from remote calls; to enable, …", true),

@@ -1,4 +1,4 @@
-//! Services as keys in Consul's key-value store.
+//! Stores services as entries in Consul's KV store.
 
 use std::net::IpAddr;
 
@@ -13,7 +13,7 @@ use serde::Deserialize;
 use super::consul::agent_address;
 use super::keys::KeyStore;
 
-/// The keys of the cluster to which an agent belongs. The agent may be on another machine.
+/// The KV store of an agent's cluster. The agent may be on another machine.
 pub struct ConsulKeys {
     client: Client,
 }
@@ -25,7 +25,7 @@ impl ConsulKeys {
     }
 }
 
-/// An element of the answer to `GET /v1/kv/PREFIX?recurse`.
+/// An element of the response to `GET /v1/kv/PREFIX?recurse`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Pair {
@@ -56,7 +56,7 @@ impl KeyStore for ConsulKeys {
         }
         let reply = reply.accepted()?;
         let pairs: Vec<Pair> =
-            serde_json::from_slice(&reply.body).context("the agent's list of keys is not understood")?;
+            serde_json::from_slice(&reply.body).context("cannot parse the agent's list of KV entries")?;
         let text = |value: Option<String>| {
             let bytes = STANDARD.decode(value.unwrap_or_default()).unwrap_or_default();
             String::from_utf8_lossy(&bytes).into_owned()
@@ -66,7 +66,7 @@ impl KeyStore for ConsulKeys {
 
     async fn put(&self, key: &str, value: &str) -> anyhow::Result<()> {
         let is_written = self.client.kv_put(key, value.to_owned(), &[]).await?;
-        anyhow::ensure!(is_written, "the agent has not written {key}");
+        anyhow::ensure!(is_written, "the agent did not write {key}");
         Ok(())
     }
 

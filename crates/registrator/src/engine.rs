@@ -1,4 +1,4 @@
-//! The interface to a container engine, and an implementation in memory for tests.
+//! The interface to a container engine, and an in-memory implementation for tests.
 //!
 //! An engine reports facts about containers and signals changes.
 
@@ -26,7 +26,8 @@ pub struct Listing {
     pub containers: Vec<Facts>,
     /// Containers that could not be read, by short id, with the reasons. Their services must not be changed.
     pub unreadable: BTreeMap<String, String>,
-    /// Why the engine does not answer. Then only units of systemd are listed, and the services of containers must not be changed.
+    /// The error if the engine did not respond. In that case only systemd units are listed, and the services
+    /// of containers must not be changed.
     pub unanswered: Option<String>,
 }
 
@@ -45,7 +46,7 @@ pub trait Engine: Send + Sync {
     async fn follow(&self, look_again: &Notify) -> anyhow::Result<()>;
 }
 
-/// An engine in memory whose containers are set by tests.
+/// An in-memory engine whose containers are set by tests.
 #[derive(Default)]
 pub struct Twin {
     containers: Mutex<BTreeMap<String, Facts>>,

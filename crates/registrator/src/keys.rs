@@ -1,8 +1,9 @@
-//! Registries that are stores of keys, with one key for each service.
+//! Registries backed by a key-value store, with one key per service.
 //!
-//! A key shows only name, id, address and port. The rest is known for what this process has written itself; for other keys
-//! `model::registration::Ownership` decides by id and address whether they are ours. Losing that memory has no consequences: after a
-//! start, every service is written once.
+//! An entry records only the service's name, id, address and port. This process remembers the remaining
+//! fields of the entries that it wrote. For other entries, `model::registration::Ownership` decides by id and
+//! address whether they are ours. Losing that memory is harmless, because every service is written once after
+//! a start.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use parking_lot::Mutex;
 use super::registry::{CommandError, Registry};
 use super::told;
 
-/// A store of keys that all machines share.
+/// A key-value store that all machines share.
 #[async_trait]
 pub trait KeyStore: Send + Sync {
     /// Checks that the store is reachable; returns a line about it for the log.
@@ -25,7 +26,7 @@ pub trait KeyStore: Send + Sync {
         Ok(None)
     }
 
-    /// Keys and values that begin with `root`, which ends with a slash.
+    /// Lists the entries whose key starts with `root`, which ends with a slash.
     async fn below(&self, root: &str) -> anyhow::Result<Vec<(String, String)>>;
 
     /// Writes a key.
@@ -34,13 +35,13 @@ pub trait KeyStore: Send + Sync {
     /// Removes a key, if it exists.
     async fn delete(&self, key: &str) -> anyhow::Result<()>;
 
-    /// Restarts the time to live of keys that this process has written.
+    /// Refreshes the TTL of the keys that this process has written.
     async fn renew(&self, _pairs: &[(String, String)]) -> anyhow::Result<()> {
         Ok(())
     }
 }
 
-/// The services in a store of keys.
+/// A registry backed by a key-value store.
 pub struct KeyRegistry {
     store: Arc<dyn KeyStore>,
     layout: Layout,
@@ -49,11 +50,11 @@ pub struct KeyRegistry {
 
 #[derive(Default)]
 struct Memory {
-    /// What this process has written, by service id. A store that did not answer may have any of the values sent to it, so there
-    /// can be several.
+    /// The entries that this process has written, by service id. There can be several, because after writes
+    /// without a response the store may hold any of the values.
     written: BTreeMap<String, Vec<Written>>,
-    /// The keys of each service id when they were last read. There are several if its service has another name now.
-    seen: BTreeMap<String, Seen>,
+    /// The keys of each service id at the last read. There are several if the service was renamed.
+    seen: BTreeMap<String, StoredService>,
 }
 
 struct Written {
@@ -62,13 +63,13 @@ struct Written {
     service: RegisteredService,
 }
 
-struct Seen {
+struct StoredService {
     keys: Vec<String>,
     service: RegisteredService,
 }
 
 impl Memory {
-    /// Notes keys with their values, and returns what they register.
+    /// Records the store's entries and returns the services that they describe.
     fn read(&mut self, layout: &Layout, pairs: Vec<(String, String)>) -> BTreeMap<String, RegisteredService> {
         self.seen.clear();
         for (key, value) in pairs {
@@ -82,12 +83,12 @@ impl Memory {
             }
             match self.seen.get_mut(&id) {
                 None => {
-                    self.seen.insert(id, Seen { keys: vec![key], service });
+                    self.seen.insert(id, StoredService { keys: vec![key], service });
                 }
                 // Another machine may use the same id for a service with another name.
                 Some(seen) if seen.service.address != service.address => {
                     if is_written {
-                        *seen = Seen { keys: vec![key], service };
+                        *seen = StoredService { keys: vec![key], service };
                     }
                 }
                 Some(seen) => {
@@ -101,7 +102,7 @@ impl Memory {
         self.seen.iter().map(|(id, seen)| (id.clone(), seen.service.clone())).collect()
     }
 
-    /// The other keys of a service that is now at `key`.
+    /// Returns the obsolete keys of a service that is now stored at `key`.
     fn left_behind(&self, service: &Service, key: &str) -> Vec<String> {
         let seen = self.seen.get(&service.id).filter(|seen| seen.service.address == service.address);
         let keys = seen.into_iter().flat_map(|seen| &seen.keys);
@@ -168,7 +169,7 @@ impl Registry for KeyRegistry {
         let done = match command {
             Command::Register(wanted) => self.register(&wanted.service).await,
             Command::Deregister { id, .. } => self.deregister(id).await,
-            // These are about checks, and there are none.
+            // These commands concern checks, which a key-value store does not have.
             Command::UpdateCheck { .. }
             | Command::RemoveCheck { .. }
             | Command::Pause { .. }

@@ -1,4 +1,4 @@
-//! The registrator with containers in memory and a store of keys in memory.
+//! Tests of the registrator with an in-memory engine and an in-memory key-value store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::reconcile::Reconciler;
 use super::{Identity, KeyRegistry, KeyStore, Registry, Settings, Twin};
 
-/// The keys, and whether answers to writes get lost on their way.
+/// The entries, and whether responses to writes are lost.
 #[derive(Default)]
 struct Store(Mutex<BTreeMap<String, String>>, Mutex<bool>);
 
@@ -79,7 +79,7 @@ fn registrator(engine: &Arc<Twin>, store: &Arc<Store>) -> Reconciler {
 }
 
 #[tokio::test]
-async fn after_a_start_exactly_the_dead_services_of_this_machine_go() {
+async fn startup_removes_only_the_dead_services_of_this_machine() {
     let (engine, store) = (Arc::new(Twin::default()), Arc::new(Store::default()));
     engine.put(web("lives", 8000));
     for (key, value) in [
@@ -107,7 +107,7 @@ async fn keys_follow_the_containers() {
     engine.put(web("b", 8001));
     registrator.look().await;
     assert_eq!(store.content(), "/s/nginx/vm:a:80 10.0.0.1:8000, /s/nginx/vm:b:80 10.0.0.1:8001");
-    // A key that has expired comes back.
+    // An expired key is written again.
     store.0.lock().clear();
     engine.change("a", |facts| facts.state = State::Paused);
     engine.change("b", |facts| facts.state = State::Stopping);
@@ -122,7 +122,7 @@ async fn keys_follow_the_containers() {
 }
 
 #[tokio::test]
-async fn a_key_that_another_machine_has_taken_is_left_to_it() {
+async fn leaves_key_that_another_machine_has_taken_over() {
     let (engine, store) = (Arc::new(Twin::default()), Arc::new(Store::default()));
     let mut registrator = registrator(&engine, &store);
     engine.put(web("a", 8000));
@@ -135,7 +135,7 @@ async fn a_key_that_another_machine_has_taken_is_left_to_it() {
 }
 
 #[tokio::test]
-async fn a_key_that_was_written_without_an_answer_still_follows_its_container() {
+async fn keeps_updating_key_after_writes_without_a_response() {
     let (engine, store) = (Arc::new(Twin::default()), Arc::new(Store::default()));
     let mut registrator = registrator(&engine, &store);
     engine.put(web("a", 8000));

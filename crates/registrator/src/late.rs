@@ -1,4 +1,5 @@
-//! An engine that may start later than the registrator: units of systemd do not wait for it.
+//! Connects lazily to an engine that may start after the registrator, so that systemd units are registered
+//! without waiting for it.
 
 use std::sync::Arc;
 
@@ -15,11 +16,11 @@ struct LateEngine {
     connected: OnceCell<DockerEngine>,
 }
 
-/// The engine at `host` (see [`DockerEngine::connect`]) with the units of this machine. It may start later if one of these offers
-/// services.
+/// Returns the engine at `host` (see [`DockerEngine::connect`]) combined with this machine's units. If a unit
+/// declares services, the engine need not be running yet.
 ///
 /// # Errors
-/// If no engine answers, and no unit offers services.
+/// If no engine responds and no unit declares services.
 pub async fn engine_with_units(host: Option<String>) -> anyhow::Result<Arc<dyn Engine>> {
     let engine = LateEngine { host, connected: OnceCell::new() };
     if let Err(error) = engine.get().await
@@ -47,7 +48,7 @@ impl Engine for LateEngine {
     }
 
     async fn follow(&self, look_again: &Notify) -> anyhow::Result<()> {
-        // Quietly: the registrator has said already that no engine answers.
+        // Retry silently, because the registrator has already logged that no engine responds.
         let engine = loop {
             if let Ok(engine) = self.get().await {
                 break engine;

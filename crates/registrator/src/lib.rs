@@ -1,9 +1,10 @@
-//! Registers Docker's containers, and units of systemd, as services, without any change to the containers.
+//! Registers Docker containers and systemd units as services, without any change to the containers.
 //!
-//! The registrator repeatedly compares the desired services (`model::registration`) with those in the registry, which is an
-//! agent or a store of keys, and corrects the difference. It does so on every event, every few seconds, and after a failure with
-//! growing pauses. Lost events and restarts of the agent, the engine or this process therefore need no special
-//! treatment. When the registrator stops, the services stay registered.
+//! The registrator repeatedly compares the desired services (`model::registration`) with those in the
+//! registry, which is an agent or a key-value store, and corrects the difference. It does so on every event,
+//! every few seconds, and with exponential backoff after a failure. Lost events and restarts of the agent,
+//! the engine or this process therefore need no special handling. When the registrator stops, the services
+//! stay registered.
 
 mod consul;
 mod consul_keys;
@@ -51,7 +52,7 @@ pub use self::uri::{RegistryUri, RegistryUriError};
 const LOOK_INTERVAL: Duration = Duration::from_secs(3);
 /// Interval for reading all containers again, since Docker may drop events under load.
 const READ_AFRESH_INTERVAL: Duration = Duration::from_mins(1);
-/// First and longest pause after a failure; the pause doubles each time.
+/// Initial and maximum backoff after a failure. The backoff doubles each time.
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 const RETRY_LAST: Duration = Duration::from_secs(5);
 
@@ -61,7 +62,7 @@ pub enum Deregister {
     /// Always.
     #[default]
     Always,
-    /// Only if it did not end by itself with an error code.
+    /// Only if it did not exit by itself with an error code.
     OnSuccess,
 }
 
@@ -88,9 +89,9 @@ pub struct Settings {
     pub resync: Option<Duration>,
     /// `-retry-attempts`: further attempts to reach the registry at the start; `None` means unlimited.
     pub retry_attempts: Option<u32>,
-    /// `-retry-interval`: pause between them.
+    /// `-retry-interval`: the delay between those attempts.
     pub retry_interval: Duration,
-    /// `-ttl-refresh`: how often services are kept from expiring; `None` if they do not expire.
+    /// `-ttl-refresh`: how often the services' TTL is refreshed; `None` if they do not expire.
     pub renewal: Option<Duration>,
     /// `-drain`.
     pub drain: Option<Drain>,
@@ -101,8 +102,8 @@ pub struct Settings {
 /// Keeps the services in `registry` up to date with the containers of `engine` until it is stopped.
 ///
 /// # Errors
-/// Only at the start: if the engine does not answer and no unit offers services, or the registry cannot be reached in a limited
-/// number of attempts. Later errors are logged, and the operation is repeated.
+/// Only at startup: if the engine does not respond and no unit declares services, or if the registry cannot be
+/// reached within the allowed attempts. Later errors are logged and retried.
 pub async fn run(
     settings: Settings,
     engine: Arc<dyn Engine>,
@@ -129,7 +130,8 @@ pub async fn run(
     }
 }
 
-/// Waits until the registry answers. With a limited number of attempts, each is logged; otherwise only a new reason is.
+/// Waits until the registry responds. Logs every attempt if attempts are limited, and otherwise only when the
+/// error changes.
 async fn connect(settings: &Settings, registry: &dyn Registry) -> anyhow::Result<()> {
     let mut attempt = 0;
     let mut said = None;
@@ -151,7 +153,7 @@ async fn connect(settings: &Settings, registry: &dyn Registry) -> anyhow::Result
                 if settings.retry_attempts.is_some() {
                     tracing::warn!("{text}");
                 } else if said.as_ref() != Some(&text) {
-                    tracing::warn!("{text}; waiting until it answers");
+                    tracing::warn!("{text}; waiting until it responds");
                 }
                 said = Some(text);
             }
@@ -161,7 +163,7 @@ async fn connect(settings: &Settings, registry: &dyn Registry) -> anyhow::Result
     }
 }
 
-/// Keeps services from expiring, also while the engine does not answer.
+/// Refreshes the services' TTL, even while the engine is unavailable.
 async fn renew(registry: Arc<dyn Registry>, interval: Duration, spawner: Spawner) -> anyhow::Result<()> {
     let stop = spawner.stop_token();
     loop {
@@ -170,18 +172,18 @@ async fn renew(registry: Arc<dyn Registry>, interval: Duration, spawner: Spawner
             () = stop.cancelled() => return Ok(()),
         }
         if let Err(error) = registry.renew().await {
-            tracing::warn!("cannot renew the services, which expire soon: {}", told(&error));
+            tracing::warn!("cannot renew the services, which will expire soon: {}", told(&error));
         }
     }
 }
 
-/// An error in one line, with its hint.
+/// Formats an error and its hint on one line.
 fn told(error: &anyhow::Error) -> String {
     hint::answer(error).replace('\n', "; ")
 }
 
-/// Follows the engine's events without end. Events missed between two streams are covered by reading all containers
-/// again.
+/// Follows the engine's events until stopped. Events missed between two streams are covered by reading all
+/// containers again.
 async fn follow(engine: Arc<dyn Engine>, look_again: Arc<Notify>, spawner: Spawner) -> anyhow::Result<()> {
     let stop = spawner.stop_token();
     let mut pause = RETRY_FIRST;
@@ -189,7 +191,7 @@ async fn follow(engine: Arc<dyn Engine>, look_again: Arc<Notify>, spawner: Spawn
         let begun = Instant::now();
         tokio::select! {
             ended = engine.follow(&look_again) => if let Err(error) = ended {
-                tracing::warn!("{error:#}; following Docker's events again in {pause:?}");
+                tracing::warn!("{error:#}; reconnecting to Docker's event stream in {pause:?}");
             },
             () = stop.cancelled() => return Ok(()),
         }

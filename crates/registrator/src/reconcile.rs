@@ -1,7 +1,7 @@
 //! One round of the registrator: compares containers with registered services, corrects the difference, and logs
 //! changes.
 //!
-//! Remembers what was sent and logged to avoid repetition. Losing this state has no consequences.
+//! Remembers what it has sent and logged, to avoid repetition. Losing this state is harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use super::registry::{CommandError, Registry};
 use super::rules::{machine_address, rules};
 use super::{Deregister, READ_AFRESH_INTERVAL, Settings, told};
 
-/// Interval for repeating the state of a HEALTHCHECK to the agent, where it expires after five minutes.
+/// Interval for resending the state of a HEALTHCHECK to the agent, where it expires after five minutes.
 const HEALTH_REPEAT_INTERVAL: Duration = Duration::from_mins(1);
 
 pub(super) struct Reconciler {
@@ -33,18 +33,19 @@ pub(super) struct Reconciler {
     afresh_interval: Duration,
     sent: BTreeMap<String, Service>,
     refusals: Refusals,
-    /// Removed services that had the mark of another engine id, with that mark.
+    /// Services that were removed although they had another owner id, with that id.
     evicted: BTreeMap<String, String>,
-    /// Marks of other registrators with our hostname: they have registered evicted services again.
+    /// Owner ids of other registrators with our hostname, detected because they re-registered an evicted
+    /// service.
     others: BTreeSet<String>,
-    said: Said,
+    said: Logged,
     last_afresh: Option<Instant>,
     last_repeat: Option<Instant>,
 }
 
-/// Messages that are not repeated until they change.
+/// Messages that have been logged and are not repeated until they change.
 #[derive(Default)]
-struct Said {
+struct Logged {
     remarks: BTreeSet<(String, Remark)>,
     failure: Option<String>,
     failures: BTreeMap<String, String>,
@@ -70,7 +71,7 @@ impl Reconciler {
             refusals: Refusals::default(),
             evicted: BTreeMap::new(),
             others: BTreeSet::new(),
-            said: Said::default(),
+            said: Logged::default(),
             last_afresh: None,
             last_repeat: None,
         }
@@ -81,7 +82,7 @@ impl Reconciler {
         match self.try_look().await {
             Ok(is_equal) => {
                 if self.said.failure.take().is_some() {
-                    tracing::info!("Docker and the registry answer again");
+                    tracing::info!("Docker and the registry are responding again");
                 }
                 is_equal
             }
@@ -117,7 +118,8 @@ impl Reconciler {
                 && let Some(address) = found.as_deref().filter(|address| is_loopback(address))
             {
                 tracing::warn!(
-                    "the agent is at {address}, so services are registered there, where only this machine finds them; -ip sets another address"
+                    "services are registered at the agent's address {address}, which only this machine can reach; use \
+                     -ip to set another address"
                 );
             }
             self.rules.machine_address = found;
@@ -139,11 +141,11 @@ impl Reconciler {
             .map(|(id, why)| (format!("inspection of {id}"), format!("{why}; trying again")))
             .collect();
         if let Some(why) = &listing.unanswered {
-            let why = format!("{why}; until it succeeds, the services of containers stay as they are");
+            let why = format!("{why}; until it succeeds, the services of containers are left unchanged");
             failed.insert("listing of the containers".to_owned(), why);
         }
         for command in commands {
-            // A service that could not be registered cannot be hidden.
+            // A service that could not be registered cannot be put into maintenance.
             if let Command::Pause { id, .. } = &command
                 && failed.contains_key(&register(id))
                 && !registered.services.contains_key(id)
@@ -187,7 +189,7 @@ impl Reconciler {
             hostname: self.rules.hostname.clone(),
             machine_address: self.rules.forced_address.clone().or_else(|| self.rules.machine_address.clone()),
             others: self.others.clone(),
-            // An unreadable container's name is unknown, so services without our mark must not be removed.
+            // An unreadable container's name is unknown, so services without our owner id must not be removed.
             cleanup: self.cleanup && listing.unreadable.is_empty() && listing.unanswered.is_none(),
             only_units: listing.unanswered.is_some(),
             kept_containers: failed
@@ -198,15 +200,15 @@ impl Reconciler {
         }
     }
 
-    /// Another registrator may have our hostname, for a second engine of this machine. If its services have been taken for those
-    /// of an earlier engine, it has registered them again.
+    /// Detects another registrator with our hostname, such as one for a second engine on this machine. If its
+    /// services were removed as leftovers of an earlier engine, it will have registered them again.
     fn notice_others(&mut self, registered: &Registered) {
         for (id, owner) in &self.evicted {
             let held = registered.services.get(id).and_then(|held| held.meta.get(META_OWNER));
             if held == Some(owner) && self.others.insert(owner.clone()) {
                 tracing::warn!(
                     "another registrator with the hostname {} uses this agent, and has registered {id}; its services are left \
-                     alone. Give one of the two another -hostname",
+                     alone. Give one of the two a different -hostname",
                     self.rules.hostname
                 );
             }
@@ -265,7 +267,7 @@ impl Reconciler {
         let taken: BTreeSet<String> = taken(registered, &self.sent, ownership).map(str::to_owned).collect();
         for id in taken.difference(&self.said.taken) {
             tracing::warn!(
-                "another registrator has taken over {id}; to run two registrators, give one of them another -hostname"
+                "another registrator has taken over {id}; to run two registrators, give one of them a different -hostname"
             );
         }
         self.said.taken = taken;
@@ -276,14 +278,14 @@ fn register(id: &str) -> String {
     format!("register {id}")
 }
 
-/// The command in gliderlabs/registrator's words.
+/// Describes the command for the log, in the wording of gliderlabs/registrator.
 fn describe(command: &Command) -> String {
     match command {
         Command::Register(wanted) => register(&wanted.service.id),
         Command::Deregister { id, .. } => format!("deregister {id}"),
         Command::UpdateCheck { id, .. } => format!("update of check {id}"),
         Command::RemoveCheck { id } => format!("removal of check {id}"),
-        Command::Pause { id, .. } => format!("hiding of {id}"),
-        Command::Resume { id } => format!("showing of {id}"),
+        Command::Pause { id, .. } => format!("enabling maintenance for {id}"),
+        Command::Resume { id } => format!("disabling maintenance for {id}"),
     }
 }

@@ -1,5 +1,5 @@
-//! Commands that the registry has refused for good. They are not sent again until something changes: repeating them would only
-//! fill the registry's log.
+//! Tracks commands that the registry has permanently rejected. They are not resent until something changes,
+//! because that would only fill the registry's log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,45 +7,47 @@ use std::time::Duration;
 use corediscover_model::registration::{Command, Service};
 use tokio::time::Instant;
 
-/// After this time a refused command is sent again all the same: the registry may have changed unnoticed, in a short restart.
+/// A rejected command is retried after this time anyway, because the registry may have changed during a
+/// brief, unnoticed restart.
 const TRY_AGAIN_INTERVAL: Duration = Duration::from_mins(10);
 
-/// The refused commands by their description.
+/// The rejected commands, keyed by their description.
 #[derive(Default)]
 pub(super) struct Refusals(BTreeMap<String, Refusal>);
 
 struct Refusal {
-    /// The refused service; `None` for commands that only name one.
+    /// The rejected service; `None` for commands other than registrations.
     service: Option<Service>,
     why: String,
     at: Instant,
 }
 
 impl Refusals {
-    /// Why the registry would refuse the command again; `None` if it has to be asked.
+    /// Returns the reason why the registry would reject the command again, or `None` if the command should be
+    /// sent.
     pub(super) fn reason(&self, what: &str, command: &Command, now: Instant) -> Option<&str> {
         let refusal = self.0.get(what)?;
         let is_same = refusal.service.as_ref() == service_of(command);
         (is_same && now - refusal.at < TRY_AGAIN_INTERVAL).then_some(refusal.why.as_str())
     }
 
-    /// Notes that the registry has refused the command.
+    /// Records that the registry has rejected the command.
     pub(super) fn add(&mut self, what: String, command: &Command, why: String, at: Instant) {
         self.0.insert(what, Refusal { service: service_of(command).cloned(), why, at });
     }
 
-    /// Forgets commands that are no longer needed; `failed` has the descriptions of those that are.
+    /// Forgets every command whose description is not in `failed`.
     pub(super) fn keep_only(&mut self, failed: &BTreeMap<String, String>) {
         self.0.retain(|what, _| failed.contains_key(what));
     }
 
-    /// Forgets every refusal, because the registry may have changed.
+    /// Forgets every rejection, because the registry may have changed.
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }
 }
 
-/// The service without its health, which changes all the time and is no reason for a refusal.
+/// The service without its health, which changes often and never causes a rejection.
 fn service_of(command: &Command) -> Option<&Service> {
     match command {
         Command::Register(wanted) => Some(&wanted.service),

@@ -24,7 +24,7 @@ pub trait Registry: Send + Sync {
         true
     }
 
-    /// Keeps what this process has registered from expiring, in a registry where services do.
+    /// Refreshes the TTL of this process's services, in registries where services expire.
     async fn renew(&self) -> anyhow::Result<()> {
         Ok(())
     }
@@ -33,7 +33,7 @@ pub trait Registry: Send + Sync {
 /// Why a command was not executed.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
-    /// The registry refuses the command, and would refuse it again.
+    /// The registry rejected the command and would reject it again.
     #[error("{0}")]
     Refused(String),
     /// The command may succeed later.

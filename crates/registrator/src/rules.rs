@@ -1,4 +1,5 @@
-//! The rules by which containers become services: from the registrator's settings, and from where this machine is.
+//! Builds the rules that map containers to services, from the registrator's settings and this machine's
+//! address.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -31,8 +32,9 @@ pub(super) fn rules(settings: &Settings, identity: &Identity) -> Rules {
     }
 }
 
-/// The agent's address, by which the cluster knows this machine. If that is a loopback address, the address of the machine's host
-/// name. If that does not help either, the whole cluster is on this machine, and a loopback address will do.
+/// Determines this machine's address: the agent's advertised address or, if that is loopback, the address of
+/// the machine's host name. If neither is usable, the whole cluster is on this machine and the agent's
+/// loopback address is used.
 pub(super) async fn machine_address(
     registry: &dyn Registry,
     hostname: &str,
@@ -53,10 +55,11 @@ pub(super) async fn machine_address(
     Ok(of_hostname.or(own).map(|address| address.to_string()))
 }
 
-/// What a registrator with these settings makes of all containers, also of stopped ones. Changes nothing.
+/// Computes how a registrator with these settings would treat all containers, including stopped ones. Changes
+/// nothing.
 ///
 /// # Errors
-/// If the engine or the registry does not answer.
+/// If the engine or the registry does not respond.
 pub async fn survey(
     settings: &Settings,
     engine: &dyn Engine,

@@ -1,4 +1,4 @@
-//! The registrator with containers and a registry in memory.
+//! Tests of the registrator with an in-memory engine and an in-memory registry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use parking_lot::Mutex;
 use super::reconcile::Reconciler;
 use super::{CommandError, Identity, Registry, Settings, Twin, connect, survey};
 
-/// A registry that carries out registrations and removals.
+/// A registry that supports registration and deregistration.
 #[derive(Default)]
 struct Memory(Mutex<State>);
 
 #[derive(Default)]
 struct State {
     registered: Registered,
-    /// Registrations so far, also refused ones.
+    /// Number of registration requests so far, including rejected ones.
     registrations: usize,
     is_refusing: bool,
     /// Requests that fail before the registry is reachable.
@@ -117,7 +117,7 @@ fn start() -> (Arc<Twin>, Arc<Memory>, Reconciler) {
 }
 
 #[tokio::test]
-async fn dead_services_of_an_earlier_engine_id_go_and_those_of_others_stay() {
+async fn removes_dead_services_of_earlier_engine_id_but_not_foreign_ones() {
     let (engine, registry, mut reconciler) = start();
     engine.put(web(8000));
     registry.put("vm:dead:80", "OLD", "");
@@ -130,7 +130,7 @@ async fn dead_services_of_an_earlier_engine_id_go_and_those_of_others_stay() {
 }
 
 #[tokio::test]
-async fn services_that_a_second_registrator_registers_again_are_left_alone() {
+async fn keeps_services_that_a_second_registrator_registers_again() {
     let (_engine, registry, mut reconciler) = start();
     registry.put("vm:theirs:80", "PODMAN", "vm");
     reconciler.look().await;
@@ -142,7 +142,7 @@ async fn services_that_a_second_registrator_registers_again_are_left_alone() {
 }
 
 #[tokio::test]
-async fn a_refused_registration_is_sent_again_only_after_a_change() {
+async fn resends_rejected_registration_only_after_a_change() {
     let (engine, registry, mut reconciler) = start();
     let registrations = || registry.0.lock().registrations;
     engine.put(web(8000));
@@ -164,7 +164,7 @@ async fn a_refused_registration_is_sent_again_only_after_a_change() {
 }
 
 #[tokio::test]
-async fn a_survey_judges_as_the_registrator_does_and_changes_nothing() {
+async fn survey_matches_the_registrator_and_changes_nothing() {
     let (engine, registry, mut reconciler) = start();
     engine.put(web(8000));
     let before = survey(&Settings::default(), &*engine, &*registry).await.unwrap();
@@ -176,7 +176,7 @@ async fn a_survey_judges_as_the_registrator_does_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn the_start_waits_for_the_registry_unless_the_attempts_are_limited() {
+async fn startup_waits_for_the_registry_unless_attempts_are_limited() {
     for (attempts, connects) in [(None, true), (Some(3), true), (Some(2), false), (Some(0), false)] {
         let registry = Memory::default();
         registry.0.lock().silent_for = 3;

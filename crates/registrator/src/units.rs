@@ -1,7 +1,7 @@
-//! Units of systemd that offer services, beside the containers of an engine.
+//! Lists the systemd units that declare services, alongside the containers of an engine.
 //!
-//! Unit files are only read again when a folder has changed, or with all containers. systemd is only asked for running units on a
-//! machine where one names a service.
+//! Unit files are reread only when a unit directory has changed or during a full resync. systemd is queried
+//! for running units only if some unit declares a service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -20,24 +20,25 @@ use tokio::time::Instant;
 use super::engine::{Engine, Identity, Listing};
 use super::told;
 
-/// The command that lists running services, one a line, with the name as the first word. While a service reads its settings again,
-/// systemd calls it `reloading` or, in later versions, `refreshing`.
+/// The command that lists running services, one per line, with the name as the first word. systemd reports a
+/// service that is being reloaded as `reloading` or, in later versions, `refreshing`.
 const LIST: &str = "systemctl list-units --type=service --state=active,reloading,refreshing --plain --full --no-legend --no-pager";
-/// Where systemd has its control groups, with version 2 of these and with version 1.
+/// The root of systemd's cgroup hierarchy, for cgroup v2 and v1.
 const SERVICE_GROUPS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/systemd"];
-/// The group of all services that name no other one with `Slice=`.
+/// The default slice for services without `Slice=`.
 const USUAL_SLICE: &str = "system.slice";
-/// Timeout of that command.
+/// Timeout of [`LIST`].
 const LIST_WAIT: Duration = Duration::from_secs(10);
-/// How long its answer is used, since events of containers may come in quick succession.
+/// How long the output of [`LIST`] is cached, since container events may come in quick succession.
 const LIST_AGE_MAX: Duration = Duration::from_secs(2);
 
-/// Whether a unit of this machine names services.
+/// Whether any unit on this machine declares services.
 pub(super) fn offer_services() -> bool {
     systemd_runs() && !services_with(unit::OPTION, &FOLDERS.map(Path::new)).is_empty()
 }
 
-/// The engine with the units of this machine. Without systemd, as in a container, it is the engine alone.
+/// Wraps the engine so that it also lists this machine's units. Without systemd, as in a container, returns
+/// the engine unchanged.
 pub fn with_units(engine: Arc<dyn Engine>) -> Arc<dyn Engine> {
     if !systemd_runs() {
         return engine;
@@ -50,17 +51,18 @@ struct WithUnits {
     folders: Vec<PathBuf>,
     list: String,
     groups: &'static [&'static str],
-    known: Mutex<Known>,
+    known: Mutex<UnitCache>,
 }
 
 #[derive(Default)]
-struct Known {
-    /// When each folder was changed, as of the last reading.
+struct UnitCache {
+    /// The modification time of each directory at the last read.
     changed: Vec<Option<SystemTime>>,
-    /// The units that name services. An instance is found under the name of its template, unless a drop-in of its own names some.
+    /// The units that declare services. An instance is listed under its template's name, unless its own
+    /// drop-in declares services.
     units: BTreeMap<String, UnitFile>,
     running: Option<(Instant, Vec<String>)>,
-    /// Mistakes that were logged.
+    /// Errors that have already been logged.
     said: BTreeSet<String>,
 }
 
@@ -74,7 +76,7 @@ impl WithUnits {
         Self { engine, folders, list, groups, known: Mutex::default() }
     }
 
-    /// Reads the unit files if they may have changed. Returns the names of those that name services.
+    /// Reads the unit files if they may have changed. Returns the names of those that declare services.
     fn read(&self, afresh: bool) -> Vec<String> {
         let changed = |folder: &PathBuf| std::fs::metadata(folder).and_then(|about| about.modified()).ok();
         let changed: Vec<Option<SystemTime>> = self.folders.iter().map(changed).collect();
@@ -98,14 +100,15 @@ impl WithUnits {
                 let names = listed.lines().filter_map(|line| line.split_whitespace().next());
                 names.map(str::to_owned).collect()
             }
-            // D-Bus hangs up on users that it cannot look up, such as the dynamic one of the registrator's unit.
+            // D-Bus disconnects users that it cannot look up, such as the dynamic user of the registrator's
+            // unit.
             Err(error) => with_processes(self.groups).ok_or(error)?,
         };
         self.known.lock().running = Some((Instant::now(), names.clone()));
         Ok(names)
     }
 
-    /// What the running units offer; logs lines that cannot be used.
+    /// Returns the facts of the running units, and logs invalid lines.
     fn facts(&self, running: &[String]) -> Vec<Facts> {
         let mut known = self.known.lock();
         let mut found = Vec::new();
@@ -125,7 +128,7 @@ impl WithUnits {
     }
 }
 
-/// The services whose control groups exist: systemd removes that of a unit that has ended.
+/// Lists the services that have a cgroup. systemd removes a unit's cgroup when the unit stops.
 fn with_processes(groups: &[&str]) -> Option<Vec<String>> {
     fn add(folder: &Path, names: &mut Vec<String>) {
         for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
@@ -149,7 +152,7 @@ fn with_processes(groups: &[&str]) -> Option<Vec<String>> {
 impl Engine for WithUnits {
     async fn identity(&self) -> anyhow::Result<Identity> {
         match self.engine.identity().await {
-            // Docker, too, names the machine as the kernel does.
+            // Docker also uses the kernel's host name.
             Err(_) if !self.read(false).is_empty() => {
                 Ok(Identity { id: String::new(), hostname: host::name()? })
             }
@@ -258,7 +261,7 @@ mod tests {
         let engine = WithUnits::new(Arc::clone(&twin) as Arc<dyn Engine>, vec![folder.to_owned()], list, &[]);
         assert!(
             engine.identity().await.is_err() && engine.list(false, true).await.is_err(),
-            "nothing is there"
+            "there is neither an engine nor a unit"
         );
         write(folder, "web.service", "[Service]\nX-Corediscover-Service=web:80\n");
         assert_eq!(listed(&engine).await, "web.service 80/tcp");
@@ -270,11 +273,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_service_stays_listed_while_it_reads_its_settings_again() {
+    async fn service_stays_listed_while_it_reloads() {
         let root = tempfile::tempdir().unwrap();
         let folder = root.path();
         write(folder, "web.service", "[Service]\nX-Corediscover-Service=web:80\n");
-        // Stands for a systemctl on a machine where only this service runs, and is being reloaded.
+        // A fake systemctl for a machine where only this service runs and it is being reloaded.
         let script = "case \"$*\" in *reloading*) echo web.service loaded reloading reload Web;; esac\n";
         write(folder, "systemctl", script);
         let list = super::LIST.replacen("systemctl", &format!("sh {}/systemctl", folder.display()), 1);

@@ -5,20 +5,20 @@ use corediscover_model::registration::Layout;
 /// Schemes of gliderlabs/registrator and its forks that are not supported.
 const SCHEMES_NOT_BUILT: &[&str] = &["etcd-legacy", "coredns", "zookeeper"];
 
-/// A parsed registry URI. Addresses of agents are for the client; an empty one is the default.
+/// A parsed registry URI. Agent addresses are passed to the client; an empty address means the default.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RegistryUri {
     /// `consul://[host:port]`, `consul:` or `consul-unix:///path`: the services of an agent.
     Consul(String),
     /// `consul-tls://[host:port]`: the same over HTTPS.
     ConsulTls(String),
-    /// `consulkv://[host:port]/prefix` or `consulkv-unix:///path:/prefix`: keys of Consul.
+    /// `consulkv://[host:port]/prefix` or `consulkv-unix:///path:/prefix`: Consul's KV store.
     ConsulKv(String, Layout),
-    /// `etcd://[host:port,…]/prefix` or `skydns2://[host:port,…]/domain`: keys of etcd at these endpoints.
+    /// `etcd://[host:port,…]/prefix` or `skydns2://[host:port,…]/domain`: etcd at these endpoints.
     Etcd(Vec<String>, Layout),
 }
 
-/// Why a registry URI cannot be used. The beginning of each text is as in gliderlabs/registrator.
+/// The reason why a registry URI cannot be used. Each message starts as in gliderlabs/registrator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RegistryUriError {
     /// The scheme is missing.
@@ -30,12 +30,12 @@ pub enum RegistryUriError {
     /// A scheme that only gliderlabs/registrator supports.
     #[error("the adapter {0} is not supported; use consul://host:port or consul-unix:///path")]
     NotBuilt(String),
-    /// `consul://host/path` meant the KV store up to version 5 of the original.
+    /// `consul://host/path` meant the KV store up to version 5 of gliderlabs/registrator.
     #[error(
-        "{0} has a path; consul://host:port registers at the agent, consulkv://host:port/prefix writes keys"
+        "{0} has a path; consul://host:port registers with the agent, consulkv://host:port/prefix writes KV entries"
     )]
     Path(String),
-    /// Services would lie between the user's other keys.
+    /// Without a prefix, services would be mixed with the user's other KV entries.
     #[error("{0} has no prefix for the keys; write it like consulkv://host:port/services")]
     NoPrefix(String),
     /// The records need a zone.
@@ -83,7 +83,7 @@ impl std::str::FromStr for RegistryUri {
     }
 }
 
-/// Keys of Consul have no slash at the beginning.
+/// Consul's keys have no leading slash.
 fn consul_layout(uri: &str, prefix: &str) -> Result<Layout, RegistryUriError> {
     if prefix.is_empty() {
         return Err(RegistryUriError::NoPrefix(uri.to_owned()));
@@ -91,7 +91,7 @@ fn consul_layout(uri: &str, prefix: &str) -> Result<Layout, RegistryUriError> {
     Ok(Layout::addresses(prefix))
 }
 
-/// The endpoints of etcd; that of this machine if none is named.
+/// The etcd endpoints; the local one if none is given.
 fn endpoints(authority: &str) -> Vec<String> {
     let given = authority.split(',').map(str::trim).filter(|one| !one.is_empty());
     let given: Vec<String> = given.map(str::to_owned).collect();
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_agent_is_named_as_in_the_original() {
+    fn parses_agent_uris_like_gliderlabs_registrator() {
         check("consul://10.0.0.1:8500", "consul at `10.0.0.1:8500`");
         check("consul://10.0.0.1:8500/", "consul at `10.0.0.1:8500`");
         check("consul://", "consul at ``");
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn stores_of_keys_have_a_prefix_or_a_domain() {
+    fn key_value_uris_have_a_prefix_or_a_domain() {
         check("consulkv://10.0.0.1:8500/a/b/", "`a/b/` in consul at `10.0.0.1:8500`");
         check("consulkv:///services", "`services/` in consul at ``");
         check("consulkv-unix:///run/c.sock:/services", "`services/` in consul at `unix:///run/c.sock`");
@@ -146,20 +146,20 @@ mod tests {
     }
 
     #[test]
-    fn unsupported_uris_are_refused_with_alternatives() {
+    fn rejects_unsupported_uris_and_suggests_alternatives() {
         check(
             "zookeeper://127.0.0.1/services",
             "the adapter zookeeper is not supported; use consul://host:port or consul-unix:///path",
         );
         check(
             "consul://10.0.0.1:8500/services",
-            "consul://10.0.0.1:8500/services has a path; consul://host:port registers at the agent, \
-             consulkv://host:port/prefix writes keys",
+            "consul://10.0.0.1:8500/services has a path; consul://host:port registers with the agent, \
+             consulkv://host:port/prefix writes KV entries",
         );
     }
 
     #[test]
-    fn anything_else_is_refused_in_the_originals_words() {
+    fn rejects_other_uris_with_gliderlabs_registrator_messages() {
         check("10.0.0.1", "bad adapter uri: 10.0.0.1");
         check("redis://a", "unrecognized adapter: redis://a");
     }

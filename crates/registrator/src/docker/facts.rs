@@ -1,4 +1,4 @@
-//! Translates Docker's answers into facts about containers.
+//! Translates Docker's responses into facts about containers.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use corediscover_model::registration::{Binding, Facts, Health, NetworkMode, Port
 
 use super::CONTAINER_MODE_PREFIX;
 
-/// Extracts the facts from Docker's answer.
+/// Extracts the facts from Docker's response.
 pub(super) fn facts_of(container: ContainerInspectResponse) -> Facts {
     let config = container.config.unwrap_or_default();
     let network = container.network_settings.unwrap_or_default();
@@ -45,7 +45,7 @@ pub(super) fn facts_of(container: ContainerInspectResponse) -> Facts {
     }
 }
 
-/// Whether `image`, as written in `docker run`, is the image's id or its beginning, and not a name.
+/// Whether `image`, as written in `docker run`, is the image's id or a prefix of it, rather than a name.
 pub(super) fn is_id_of(image: &str, id: &str) -> bool {
     let digits = |text: &str| text.strip_prefix("sha256:").unwrap_or(text).to_owned();
     !digits(image).is_empty() && digits(id).starts_with(&digits(image))
@@ -69,7 +69,7 @@ fn state_of(state: &ContainerState) -> State {
         Some(ContainerStateStatusEnum::PAUSED) => State::Paused,
         // Only Podman has this state.
         Some(ContainerStateStatusEnum::STOPPING) => State::Stopping,
-        // Between its end and its next start, a container with a restart policy is `restarting`.
+        // A container with a restart policy is `restarting` between its exit and its next start.
         Some(
             ContainerStateStatusEnum::EXITED
             | ContainerStateStatusEnum::DEAD
@@ -104,7 +104,7 @@ fn published_of(network: NetworkSettings) -> BTreeMap<Port, Vec<Binding>> {
         .collect()
 }
 
-/// The container's address in each network: IPv4 as in the original, or IPv6 if there is no IPv4 address.
+/// The container's address in each network: IPv4 as in gliderlabs/registrator, or IPv6 if there is no IPv4 address.
 fn addresses_of(network: &NetworkSettings) -> BTreeMap<String, String> {
     let networks = network.networks.iter().flatten();
     networks
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_of_engine_20_10_is_read() {
+    fn parses_inspect_response_of_engine_20_10() {
         let facts = read(include_str!("../../../../tests/fixtures/docker/inspect-engine-20.10.json"));
         assert_eq!(
             (&*facts.name, &*facts.image, facts.state),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_of_api_1_52_and_later_has_addresses_only_in_its_networks() {
+    fn reads_addresses_from_networks_for_api_1_52_and_later() {
         let facts =
             read(include_str!("../../../../tests/fixtures/docker/inspect-without-top-level-address.json"));
         assert_eq!((facts.state, facts.health), (State::Paused, None));
@@ -156,13 +156,13 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_podman_stops_still_runs() {
+    fn stopping_podman_container_still_offers_services() {
         let state = read(r#"{"State": {"Status": "stopping"}}"#).state;
         assert!(state == State::Stopping && state.offers_services());
     }
 
     #[test]
-    fn a_container_that_failed_and_is_about_to_start_again_counts_as_failed() {
+    fn restarting_container_with_nonzero_exit_code_counts_as_failed() {
         for (answer, state, is_failure) in [
             (r#"{"State": {"Status": "restarting", "ExitCode": 1}}"#, State::Exited(1), true),
             (r#"{"State": {"Status": "restarting", "ExitCode": 0}}"#, State::Exited(0), false),

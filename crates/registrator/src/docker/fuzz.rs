@@ -1,4 +1,5 @@
-//! For `corediscover::fuzz`: any bytes as an answer of Docker, and as a unit that offers services.
+//! Fuzz target for `corediscover::fuzz`: treats arbitrary bytes as a Docker response and as a unit that
+//! declares services.
 
 use std::hint::black_box;
 
@@ -9,7 +10,7 @@ use super::facts::{facts_of, names_of};
 use super::stopping::Signals;
 use super::{is_a_change, swarm};
 
-/// Reads the bytes as every kind of answer, and derives the services of the container in them.
+/// Parses the bytes as every kind of response, and derives the services of the container that they describe.
 pub fn containers(bytes: &[u8]) {
     let mut signals = Signals::default();
     if let Ok(event) = serde_json::from_slice::<EventMessage>(bytes) {
@@ -22,7 +23,7 @@ pub fn containers(bytes: &[u8]) {
     if let Ok(container) = serde_json::from_slice::<ContainerInspectResponse>(bytes) {
         let stop_signal = container.config.as_ref().and_then(|config| config.stop_signal.clone());
         let mut facts = facts_of(container);
-        black_box(signals.tell_to_stop(&facts.id, stop_signal.as_deref()));
+        black_box(signals.got_stop_signal(&facts.id, stop_signal.as_deref()));
         if let Ok(service) = serde_json::from_slice::<Service>(bytes) {
             swarm::add(service, &mut facts);
         }
@@ -38,7 +39,7 @@ fn register(facts: Facts) {
         Rules { hostname: "m1".to_owned(), machine_address: Some("10.0.0.1".to_owned()), ..Rules::default() };
     for (id, wanted) in naming::wanted(&[facts], &rules).0 {
         assert_eq!(id, wanted.service.id);
-        assert!(serde_json::to_vec(&wanted.body()).is_ok(), "it can be registered");
+        assert!(serde_json::to_vec(&wanted.body()).is_ok(), "the registration can be serialised");
         black_box(wanted.health_report());
     }
 }

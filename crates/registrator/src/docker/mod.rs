@@ -1,7 +1,7 @@
 //! The connection to Docker: lists and inspects containers, and follows events.
 //!
-//! Events only tell which containers have to be read again. Containers whose data cannot be parsed are reported as
-//! unreadable, so that their services are left alone.
+//! Events only indicate which containers must be inspected again. Containers whose data cannot be parsed are
+//! reported as unreadable, so that their services are left alone.
 
 mod facts;
 #[cfg(any(test, feature = "testing"))]
@@ -39,9 +39,10 @@ use super::engine::{Engine, Identity, Listing};
 const SOCKET_OF_THE_ORIGINAL: &str = "/tmp/docker.sock";
 /// The engine's default path of the socket.
 pub const SOCKET_DEFAULT: &str = "/var/run/docker.sock";
-/// Where Podman has it, for root; for other users it is in the folder that `XDG_RUNTIME_DIR` names.
+/// Podman's socket for root. For other users it is under `XDG_RUNTIME_DIR`.
 const SOCKET_OF_PODMAN: &str = "/run/podman/podman.sock";
-/// Timeout for the beginning of Docker's answer, in seconds. Inspecting is fast, but the engine may be under load.
+/// Timeout for the start of Docker's response, in seconds. Inspecting is fast, but the engine may be under
+/// load.
 const ANSWER_SECONDS_MAX: u64 = 20;
 /// Containers inspected at the same time; more would only wait inside the engine.
 const INSPECTED_AT_ONCE: usize = 8;
@@ -51,12 +52,12 @@ const CONTAINER_MODE_PREFIX: &str = "container:";
 /// A connection to this machine's Docker engine.
 pub struct DockerEngine {
     docker: Docker,
-    known: Mutex<Known>,
+    known: Mutex<Cache>,
 }
 
-/// Containers that were read and have had no event since.
+/// Cache of the containers that have had no event since they were inspected.
 #[derive(Default)]
-struct Known {
+struct Cache {
     facts: HashMap<String, Facts>,
     /// Number of events, to detect those that arrive while a container is read.
     events: u64,
@@ -65,11 +66,11 @@ struct Known {
 }
 
 impl DockerEngine {
-    /// Connects to the engine at `host` (in the format of `DOCKER_HOST`). Without `host`, uses the first socket that exists: at the
-    /// original's path, Docker's, Podman's.
+    /// Connects to the engine at `host` (in the format of `DOCKER_HOST`). Without `host`, uses the first
+    /// socket that exists, trying the paths of gliderlabs/registrator, Docker and Podman in that order.
     ///
     /// # Errors
-    /// If no engine answers.
+    /// If no engine responds.
     pub async fn connect(host: Option<&str>) -> anyhow::Result<Self> {
         let host = match host {
             Some(host) if !host.is_empty() => host.to_owned(),
@@ -79,10 +80,11 @@ impl DockerEngine {
             "in a container add `-v /var/run/docker.sock:/tmp/docker.sock`; elsewhere set DOCKER_HOST, or start \
              Podman's socket: `systemctl enable --now podman.socket`",
         )?;
-        // The first stream of events begins here, and not when it is opened: containers are read before that.
+        // Start the first event stream from this moment rather than from when it is opened, because
+        // containers are listed before that.
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let last_event_nanoseconds = i64::try_from(now.as_nanos()).ok();
-        Ok(Self { docker, known: Mutex::new(Known { last_event_nanoseconds, ..Known::default() }) })
+        Ok(Self { docker, known: Mutex::new(Cache { last_event_nanoseconds, ..Cache::default() }) })
     }
 
     async fn inspect(&self, id: &str) -> Result<Option<Facts>, Error> {
@@ -99,14 +101,14 @@ impl DockerEngine {
         let image_id = container.image.clone().unwrap_or_default();
         let stop_signal = container.config.as_ref().and_then(|config| config.stop_signal.clone());
         let mut facts = facts_of(container);
-        let was_told_to_stop = self.known.lock().signals.tell_to_stop(&facts.id, stop_signal.as_deref());
+        let was_told_to_stop = self.known.lock().signals.got_stop_signal(&facts.id, stop_signal.as_deref());
         if was_told_to_stop && facts.state == State::Running {
             facts.state = State::Stopping;
         }
         swarm::add_service(&self.docker, &mut facts).await?;
         if is_id_of(&facts.image, &image_id) {
             let tags = self.image_tags(&image_id).await?;
-            // A short name such as `cafe` may be how the id begins by chance.
+            // A short name such as `cafe` may happen to be a prefix of the id.
             let is_name =
                 tags.iter().any(|tag| tag.rsplit_once(':').is_some_and(|(name, _)| name == facts.image));
             if !is_name {
@@ -250,13 +252,13 @@ impl Engine for DockerEngine {
         }
         let mut events = self.docker.events(Some(options.build()));
         while let Some(event) = events.next().await {
-            let event = event.context("the stream of Docker's events broke")?;
+            let event = event.context("Docker's event stream failed")?;
             if is_a_change(event.action.as_deref().unwrap_or_default()) {
                 self.note_event(&event);
                 look_again.notify_one();
             }
         }
-        anyhow::bail!("Docker ended the stream of its events")
+        anyhow::bail!("Docker closed its event stream")
     }
 }
 

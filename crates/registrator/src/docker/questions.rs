@@ -1,4 +1,4 @@
-//! What other commands want to know from Docker.
+//! Docker queries for commands other than the registrator.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -18,10 +18,10 @@ pub struct EngineVersion {
     pub api: String,
 }
 
-/// Asks the engine at `host` for its version.
+/// Queries the version of the engine at `host`.
 ///
 /// # Errors
-/// If no engine answers.
+/// If no engine responds.
 pub async fn version(host: &str) -> anyhow::Result<EngineVersion> {
     let found = open(host).await?.version().await.context("cannot ask Docker for its version")?;
     Ok(EngineVersion {
@@ -34,7 +34,7 @@ pub async fn version(host: &str) -> anyhow::Result<EngineVersion> {
 /// preferred.
 ///
 /// # Errors
-/// If no engine answers.
+/// If no engine responds.
 pub async fn a_container(host: &str) -> anyhow::Result<Option<(String, u32)>> {
     let docker = open(host).await?;
     let listed = docker.list_containers(None).await.context("cannot list the containers")?;
@@ -60,7 +60,7 @@ pub async fn a_container(host: &str) -> anyhow::Result<Option<(String, u32)>> {
 /// `DOCKER_HOST` or at the default socket. `None` if the network has no gateway.
 ///
 /// # Errors
-/// If no engine answers.
+/// If no engine responds.
 pub async fn bridge_address() -> anyhow::Result<Option<IpAddr>> {
     let engine = DockerEngine::connect(std::env::var("DOCKER_HOST").ok().as_deref()).await?;
     let network = engine

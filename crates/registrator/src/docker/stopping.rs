@@ -1,4 +1,5 @@
-//! Containers that were told to stop and still run. Docker has no state for them, only the event of the signal.
+//! Detects containers that are being stopped but still run. Docker has no state for this, only the `kill`
+//! event.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -7,9 +8,10 @@ use bollard::models::EventMessage;
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 
-/// `docker stop` kills a container that does not end. One that runs longer than this has got the signal for another reason.
+/// `docker stop` kills a container that does not exit, so one that runs longer than this received the signal
+/// for another reason.
 const STOPPING_TIME_MAX: Duration = Duration::from_mins(10);
-/// Linux' number of SIGRTMIN in glibc and musl programs, which Docker uses too.
+/// The number of SIGRTMIN on Linux in glibc and musl programs, which Docker uses too.
 const FIRST_REAL_TIME_SIGNAL: i32 = 34;
 
 /// The last signal that each running container got through Docker, by the container's id.
@@ -22,7 +24,7 @@ impl Signals {
         let Some(id) = &actor.id else { return };
         match event.action.as_deref() {
             Some("kill") => {
-                // Podman does not say which signal it was.
+                // Podman does not report which signal was sent.
                 let signal = actor.attributes.as_ref().and_then(|all| all.get("signal")?.parse().ok());
                 if let Some(signal) = signal {
                     self.0.insert(id.clone(), (signal, Instant::now()));
@@ -35,8 +37,8 @@ impl Signals {
         }
     }
 
-    /// Whether the container got the signal by which it is stopped: that of its image, or else SIGTERM.
-    pub(super) fn tell_to_stop(&self, id: &str, stop_signal: Option<&str>) -> bool {
+    /// Whether the container has received its stop signal: the image's `STOPSIGNAL`, or else SIGTERM.
+    pub(super) fn got_stop_signal(&self, id: &str, stop_signal: Option<&str>) -> bool {
         let expected = stop_signal.and_then(number).unwrap_or(Signal::SIGTERM as i32);
         self.0.get(id).is_some_and(|(signal, at)| *signal == expected && at.elapsed() < STOPPING_TIME_MAX)
     }
@@ -71,19 +73,19 @@ mod tests {
     }
 
     #[test]
-    fn a_container_stops_from_its_own_signal_until_its_end() {
+    fn container_is_stopping_between_its_stop_signal_and_its_exit() {
         let mut signals = Signals::default();
         signals.note(&event("kill", "1"));
-        assert!(!signals.tell_to_stop("web", None), "SIGHUP makes many programs read their files again");
+        assert!(!signals.got_stop_signal("web", None), "SIGHUP makes many programs reload");
         signals.note(&event("kill", "15"));
-        assert!(signals.tell_to_stop("web", None) && signals.tell_to_stop("web", Some("SIGTERM")));
-        assert!(!signals.tell_to_stop("web", Some("SIGQUIT")) && !signals.tell_to_stop("other", None));
+        assert!(signals.got_stop_signal("web", None) && signals.got_stop_signal("web", Some("SIGTERM")));
+        assert!(!signals.got_stop_signal("web", Some("SIGQUIT")) && !signals.got_stop_signal("other", None));
         signals.note(&event("die", ""));
-        assert!(!signals.tell_to_stop("web", None));
+        assert!(!signals.got_stop_signal("web", None));
     }
 
     #[test]
-    fn signals_are_named_as_in_images() {
+    fn parses_stopsignal_names_and_numbers() {
         for (text, wanted) in [
             ("SIGQUIT", Some(3)),
             ("quit", Some(3)),

@@ -1,5 +1,5 @@
-//! What only Swarm knows about a container: the labels of its service (`deploy.labels` in a stack file), and the ports that the
-//! routing mesh publishes on every machine.
+//! Adds Swarm's information about a container: the labels of its service (`deploy.labels` in a stack file),
+//! and the ports that the routing mesh publishes on every machine.
 
 use bollard::Docker;
 use bollard::errors::Error;
@@ -10,7 +10,8 @@ use corediscover_model::registration::{Binding, Facts, Port};
 /// Label of a container with the id of its Swarm service.
 const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
 
-/// Adds that to the facts of a container that belongs to a Swarm service. Only managers know it; elsewhere nothing is added.
+/// Adds the service's labels and ports to a container that belongs to a Swarm service. Only managers have
+/// this information; on other nodes nothing is added.
 pub(super) async fn add_service(docker: &Docker, facts: &mut Facts) -> Result<(), Error> {
     let Some(id) = facts.labels.get(SERVICE_LABEL) else { return Ok(()) };
     let asked = docker.inspect_service(id, None::<InspectServiceOptions>).await;
@@ -19,7 +20,7 @@ pub(super) async fn add_service(docker: &Docker, facts: &mut Facts) -> Result<()
             add(service, facts);
             Ok(())
         }
-        // The service is gone; this engine is in no swarm; it is a worker.
+        // The service is gone (404), or this engine is not in a swarm (406) or is a worker (503).
         Err(Error::DockerResponseServerError { status_code: 404 | 406 | 503, .. }) => Ok(()),
         Err(error) => Err(error),
     }
@@ -55,7 +56,7 @@ mod tests {
     use super::{Binding, Facts, add};
 
     #[test]
-    fn a_service_gives_its_labels_and_the_ports_of_the_mesh() {
+    fn adds_service_labels_and_routing_mesh_ports() {
         let service = r#"{
             "Spec": { "Labels": { "SERVICE_NAME": "shop", "SERVICE_TAGS": "of-service" } },
             "Endpoint": { "Ports": [
@@ -72,6 +73,9 @@ mod tests {
         add(serde_json::from_slice(service.as_bytes()).unwrap(), &mut facts);
         assert_eq!((&*facts.labels["SERVICE_NAME"], &*facts.labels["SERVICE_TAGS"]), ("shop", "own"));
         assert_eq!(facts.published[&port("80/tcp")], [Binding { address: String::new(), port: 8080 }]);
-        assert!(facts.published[&port("81/tcp")].is_empty(), "the container's own binding tells that one");
+        assert!(
+            facts.published[&port("81/tcp")].is_empty(),
+            "host-mode ports come from the container's own binding"
+        );
     }
 }
