@@ -8,13 +8,13 @@ use anyhow::Context as _;
 use corediscover_host::files::{MODE_PUBLIC, read_if_there, remove_if_there, sync_folder, write_atomic};
 use corediscover_host::hint::WithHint as _;
 
-use super::system::{self, Again};
+use super::system::{self, Reread};
 use crate::model::{DELEGATE, UNSETTLED};
 
-/// Mode of folders that every user may read.
+/// Mode of world-readable directories.
 const MODE_PUBLIC_FOLDER: u32 = 0o755;
 
-/// Changes made so far. The resolver reads its files again once, after all changes.
+/// The changes made so far. The resolver is reloaded once, after all changes.
 #[derive(Debug)]
 pub(super) struct Changes {
     made: Vec<String>,
@@ -46,7 +46,7 @@ impl Changes {
         if !differs(Path::new(path), text)? {
             return Ok(());
         }
-        let needed = if path == DELEGATE { Again::Reload } else { Again::Restart };
+        let needed = if path == DELEGATE { Reread::Reload } else { Reread::Restart };
         // Record this first, so that after an interruption the next run still makes the resolver read the file.
         if unsettled()? < Some(needed) {
             set(UNSETTLED, Some(needed.word()))?;
@@ -56,14 +56,15 @@ impl Changes {
         Ok(())
     }
 
-    /// Makes the resolver read its files if one was changed, now or by an earlier run that was interrupted.
+    /// Reloads or restarts the resolver if one of its files was changed, by this run or by an interrupted
+    /// earlier one.
     pub(super) fn settle(&mut self) -> anyhow::Result<()> {
         let Some(how) = unsettled()? else { return Ok(()) };
         system::read_again(how, self.wait)?;
         set(UNSETTLED, None)?;
         self.made(match how {
-            Again::Reload => "the resolver read its files again",
-            Again::Restart => "restarted the resolver",
+            Reread::Reload => "reloaded the resolver",
+            Reread::Restart => "restarted the resolver",
         });
         Ok(())
     }
@@ -74,13 +75,14 @@ impl Changes {
     }
 }
 
-/// How the resolver must read files that it has not read since their last change.
-fn unsettled() -> anyhow::Result<Option<Again>> {
+/// The pending reload or restart, if the resolver has not yet read its changed files.
+fn unsettled() -> anyhow::Result<Option<Reread>> {
     let word = read_if_there(Path::new(UNSETTLED))?;
-    Ok(word.map(|word| if word == Again::Reload.word().as_bytes() { Again::Reload } else { Again::Restart }))
+    Ok(word
+        .map(|word| if word == Reread::Reload.word().as_bytes() { Reread::Reload } else { Reread::Restart }))
 }
 
-/// Makes a folder readable for the resolver, which does not run as root. The umask has no influence here.
+/// Creates a directory that the resolver, which does not run as root, can read. Ignores the umask.
 fn make_public(folder: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(folder)?;
     std::fs::set_permissions(folder, Permissions::from_mode(MODE_PUBLIC_FOLDER))
@@ -91,8 +93,8 @@ fn differs(path: &Path, text: Option<&str>) -> anyhow::Result<bool> {
     Ok(read_if_there(path)?.as_deref() != text.map(str::as_bytes))
 }
 
-/// Writes or removes a file; returns whether that was necessary. A folder that becomes empty is removed too, since it
-/// may be ours.
+/// Writes or removes a file, and returns whether that was necessary. A directory that becomes empty is
+/// removed too, since we may have created it.
 pub(super) fn set(path: &str, text: Option<&str>) -> anyhow::Result<bool> {
     let path = Path::new(path);
     if !differs(path, text)? {
@@ -102,7 +104,7 @@ pub(super) fn set(path: &str, text: Option<&str>) -> anyhow::Result<bool> {
     if let Some(text) = text {
         if !folder.exists() {
             make_public(folder)
-                .with_context(|| format!("cannot create the folder {}", folder.display()))
+                .with_context(|| format!("cannot create the directory {}", folder.display()))
                 .hint("in a systemd unit, add it to ReadWritePaths=")?;
         }
         match std::fs::canonicalize(path) {
@@ -112,7 +114,7 @@ pub(super) fn set(path: &str, text: Option<&str>) -> anyhow::Result<bool> {
         }
     } else {
         remove_if_there(path).with_context(|| format!("cannot remove {}", path.display()))?;
-        // Fails if the folder contains other files, which is fine.
+        // Fails if the directory contains other files, which is fine.
         drop(std::fs::remove_dir(folder));
     }
     Ok(true)
@@ -122,12 +124,13 @@ pub(super) fn set(path: &str, text: Option<&str>) -> anyhow::Result<bool> {
 fn write_as(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     write_atomic(path, text.as_bytes(), mode)?;
     std::fs::set_permissions(path, Permissions::from_mode(mode))
-        .with_context(|| format!("cannot let others read {}", path.display()))
+        .with_context(|| format!("cannot set the permissions of {}", path.display()))
 }
 
 /// Replaces the content of an existing file and keeps its owner, group and mode.
 fn replace(path: &Path, text: &str) -> anyhow::Result<()> {
-    let found = std::fs::metadata(path).with_context(|| format!("cannot look at {}", path.display()))?;
+    let found =
+        std::fs::metadata(path).with_context(|| format!("cannot read the metadata of {}", path.display()))?;
     let mode = found.permissions().mode() & 0o777;
     if is_ours(&found) {
         return write_as(path, text, mode);
@@ -135,7 +138,7 @@ fn replace(path: &Path, text: &str) -> anyhow::Result<()> {
     let beside = beside(path);
     let written = write_as(&beside, text, mode).and_then(|()| {
         chown(&beside, Some(found.uid()), Some(found.gid()))
-            .with_context(|| format!("cannot give {} the owner that it has now", path.display()))
+            .with_context(|| format!("cannot preserve the owner of {}", path.display()))
             .hint("systemd units may lack this permission: run the command once as root, or make root the owner of the file")?;
         std::fs::rename(&beside, path).with_context(|| format!("cannot write {}", path.display()))?;
         sync_folder(path.parent().unwrap_or(Path::new("/")))
@@ -152,7 +155,7 @@ fn is_ours(found: &Metadata) -> bool {
     (found.uid(), found.gid()) == (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw())
 }
 
-/// A temporary name in the same folder that no program reads.
+/// A temporary name in the same directory that no program reads.
 fn beside(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     path.with_file_name(format!(".{name}.corediscover"))

@@ -21,7 +21,7 @@ use crate::model::{LINK_ADDRESS, bridge as chosen};
 const DOCKER: &str = "docker.service";
 /// The interface of Docker's default bridge.
 pub(super) const BRIDGE: &str = "docker0";
-/// How long the list of containers may take. While dockerd hangs, it never comes.
+/// Timeout for listing containers, which never completes while dockerd is hung.
 const LIST_WAIT: Duration = Duration::from_secs(20);
 /// Hint for a settings file that dockerd could not read.
 const FILE_ADVICE: &str =
@@ -47,8 +47,8 @@ fn read() -> anyhow::Result<String> {
     String::from_utf8(bytes).with_context(|| format!("{DAEMON_FILE} is not text")).hint(FILE_ADVICE)
 }
 
-/// Checks, before anything is changed, that dockerd will start with our setting. It refuses a setting that is both in
-/// its flags and in its file, and a file with invalid JSON.
+/// Checks, before anything is changed, that dockerd will start with our setting. dockerd rejects a setting
+/// that is both in its flags and in its file, and a file with invalid JSON.
 pub(super) fn must_take_servers() -> anyhow::Result<()> {
     if system::runs_with_flag("dockerd", "--dns")? {
         return Err(fault(
@@ -72,17 +72,17 @@ pub(super) fn must_take_servers() -> anyhow::Result<()> {
         .map(drop)
 }
 
-/// Refuses an address that machines other than containers can reach: the resolver would be open to them.
+/// Rejects an address that other machines can reach, because the resolver would be open to them.
 ///
 /// # Errors
 /// If the address is not that of a container bridge, or the machine's addresses cannot be read.
 pub fn check_bridge(address: IpAddr) -> anyhow::Result<()> {
     chosen::check(address, &host::address::facts()?)
-        .hint("give the address of a bridge of containers (`ip address show docker0`), or leave --bridge out")
+        .hint("give the address of a container bridge (`ip address show docker0`), or leave --bridge out")
 }
 
-/// The bridge's current address, and the one after dockerd's next start. Containers with an explicit `--dns` may use
-/// them. Addresses that other machines can reach are excluded.
+/// Returns the bridge's current address and its address after dockerd's next start. Containers with an
+/// explicit `--dns` may use either. Addresses that other machines can reach are excluded.
 pub(super) fn bridges(asked: Option<IpAddr>, changes: &mut Changes) -> anyhow::Result<Vec<IpAddr>> {
     if let Some(address) = asked {
         return Ok(vec![address]);
@@ -152,7 +152,7 @@ pub(super) fn add(restart: Restart, changes: &mut Changes) -> anyhow::Result<()>
     };
     if restarts {
         restart_dockerd().hint(
-            "see `journalctl -u docker`; `corediscover resolved remove --docker` takes our setting away",
+            "see `journalctl -u docker`; `corediscover resolved remove --docker` removes our setting",
         )?;
         changes::set(UNREAD, None)?;
         changes.made("restarted dockerd");
@@ -175,10 +175,11 @@ pub(super) fn restart_if_idle(changes: &mut Changes) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Docker's unit allows three starts a minute. At a fourth, systemd would stop dockerd and leave it stopped, so the count is reset.
+/// Restarts dockerd, resetting its start counter first. Docker's unit allows three starts per minute, and
+/// systemd would leave dockerd stopped at the fourth.
 fn restart_dockerd() -> anyhow::Result<()> {
     system::run("systemctl", &["reset-failed", DOCKER])?;
-    system::run("systemctl", &["try-restart", DOCKER]).context("dockerd does not start again").map(drop)
+    system::run("systemctl", &["try-restart", DOCKER]).context("dockerd failed to restart").map(drop)
 }
 
 /// Whether no container is running; false if that cannot be determined.
@@ -209,7 +210,7 @@ fn still_gives(started: &str) -> anyhow::Result<bool> {
 pub(super) fn take(changes: &mut Changes) -> anyhow::Result<bool> {
     let text = read()?;
     let left = without_server(&text, address())
-        .with_context(|| format!("cannot take our server out of {DAEMON_FILE}"))
+        .with_context(|| format!("cannot remove our DNS server from {DAEMON_FILE}"))
         .hint(FILE_ADVICE)?;
     let giving = match started()? {
         Some(started) if still_gives(&started)? => Some(started),

@@ -23,12 +23,12 @@ const UFW_IS_ON: &str = "ENABLED=yes";
 
 /// Name of the interface inside the namespace, as in Docker's containers.
 const INSIDE: &str = "eth0";
-/// Hardware address of the outer interface. A bridge without its own address uses the lowest of its ports, and
-/// containers would remember ours after it is gone.
+/// MAC address of the outer interface. It is high because a bridge without its own address adopts the lowest
+/// one among its ports, and containers would keep ours cached after it is gone.
 const HIGHEST: &str = "fe:ff:ff:ff:ff:fe";
 /// Address and prefix length of our end if no bridge is used; link-local, like [`LINK_ADDRESS`].
 const OWN_NETWORK: (Ipv4Addr, u32) = (Ipv4Addr::new(169, 254, 53, 5), 30);
-/// Most addresses of the bridge that are tried; the kernel knows those that are in use.
+/// Maximum number of bridge addresses to try. The kernel's neighbour table shows which are in use.
 const ADDRESSES_MAX: usize = 16;
 
 /// The firewall that filters incoming packets; iptables if this user may not list nftables rules.
@@ -46,11 +46,11 @@ pub fn firewall() -> Firewall {
 /// in user-defined networks.
 pub(super) fn must_let_containers_ask() -> anyhow::Result<()> {
     if let Some(network) = interfaces::network(BRIDGE)? {
-        must_be_answered(Some(network), &format!("comes over {BRIDGE}"))?;
+        must_be_answered(Some(network), &format!("arrives on {BRIDGE}"))?;
     }
     must_be_answered(
         None,
-        &format!("comes over {BRIDGE_PREFIX}…, as the bridges of Docker's other networks are called"),
+        &format!("arrives on {BRIDGE_PREFIX}…, the bridges of Docker's user-defined networks"),
     )
 }
 
@@ -67,7 +67,7 @@ fn must_be_answered(bridge: Option<(Ipv4Addr, u32)>, what: &str) -> anyhow::Resu
             "containers cannot reach the resolver at {LINK_ADDRESS}:{STANDARD_PORT}, so Docker was not \
              configured to use it: a firewall on this machine blocks traffic that {what} ({why:#})"
         ),
-        format!("`{}`{kept}; then `corediscover resolved apply --docker` again", firewall.allow()),
+        format!("run `{}`{kept}; then run `corediscover resolved apply --docker` again", firewall.allow()),
     ))
 }
 
@@ -79,7 +79,8 @@ struct Outside {
 
 impl Drop for Outside {
     fn drop(&mut self) {
-        // The kernel removes it together with the namespace, but later. If that was faster, this fails harmlessly.
+        // The kernel also removes the link with the namespace, but asynchronously. If it already has, this
+        // fails harmlessly.
         drop(system::run("ip", &["link", "delete", &self.link]));
     }
 }
@@ -130,7 +131,7 @@ impl Outside {
         let mut candidates = highest_hosts(gateway, prefix).take(ADDRESSES_MAX);
         candidates
             .find(|address| !is_known(address))
-            .with_context(|| format!("{dev} has no free address to ask from"))
+            .with_context(|| format!("{dev} has no free address for the test query"))
             .hint("give Docker's bridge a wider network: `bip` in /etc/docker/daemon.json")
     }
 }

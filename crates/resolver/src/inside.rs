@@ -29,7 +29,7 @@ pub fn ask_inside(pid: u32, name: &str) -> anyhow::Result<Asked> {
     let process = PathBuf::from(format!("/proc/{pid}"));
     let path = process.join("root/etc/resolv.conf");
     let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-    let Some(server) = first_server(&text) else { bail!("{} names no server", path.display()) };
+    let Some(server) = first_server(&text) else { bail!("{} lists no nameserver", path.display()) };
     let name = name.to_owned();
     let network = Network::open(&process.join("ns/net"))?;
     network.within(move || {
@@ -52,7 +52,7 @@ mod tests {
     use super::first_server;
 
     #[test]
-    fn the_first_server_is_the_one_that_programs_ask() {
+    fn first_server_returns_the_first_nameserver() {
         let text = "# made by Docker\nsearch x\nnameserver 169.254.53.1\nnameserver 8.8.8.8\n";
         assert_eq!(first_server(text).unwrap().to_string(), "169.254.53.1");
         assert_eq!(first_server("search x\n"), None);

@@ -1,4 +1,5 @@
-//! Makes systemd-resolved ask the agent for names of its domain, and undoes that; optionally for containers too.
+//! Configures systemd-resolved to forward queries for the cluster's domain to the agent, optionally for
+//! containers too, and undoes that configuration.
 //!
 //! [`model`] decides on the content; the rest of the crate handles files, programs and sockets. Only differences are
 //! changed, so a repeated run does nothing, and the resolver restarts at most once.
@@ -33,11 +34,11 @@ use crate::model::{
 /// The desired configuration.
 #[derive(Debug, Clone)]
 pub struct Wanted {
-    /// How to configure the resolver; `None` for the best way.
+    /// How to configure the resolver; `None` for the best available mode.
     pub mode: Option<Mode>,
     /// The agent's DNS server and domain.
     pub target: Target,
-    /// Settings for containers, if they shall be served.
+    /// Settings for containers, if they are to be served.
     pub containers: Option<Containers>,
 }
 
@@ -61,7 +62,7 @@ pub struct Done {
     pub notes: Vec<String>,
 }
 
-/// Makes the resolver ask the agent for names of its domain.
+/// Configures the resolver to forward queries for the agent's domain to the agent.
 ///
 /// # Errors
 /// If this process is not root, the resolver is missing or too old, or a program fails.
@@ -77,9 +78,9 @@ pub fn apply(wanted: &Wanted) -> anyhow::Result<Done> {
     }
     let mut changes = Changes::default();
     let mut mode = chosen;
-    // Another way is only tried if the user did not choose one.
+    // Only fall back to another mode if the user did not choose one.
     let may_fall_back = wanted.mode.is_none();
-    // A `dns-delegate` file takes the machine's settings for DNSSEC and TLS, and the agent has neither.
+    // A `dns-delegate` file inherits the global DNSSEC and TLS settings, and the agent supports neither.
     if may_fall_back && mode == Mode::Delegate && link::is_needed()? {
         mode = Mode::Link;
     }
@@ -142,8 +143,9 @@ pub fn restore() -> anyhow::Result<(Vec<String>, Vec<String>)> {
     Ok(changes.into_parts())
 }
 
-/// Undoes [`apply`], whatever way it used; for containers only if `containers` is set. Without `wait`, a restart of
-/// the resolver is only requested. Systemd units need that: they and the restart would wait for each other.
+/// Undoes [`apply`], whichever mode it used. The setup for containers is undone only if `containers` is set.
+/// Without `wait`, a restart of the resolver is only requested; systemd units need that to avoid a deadlock
+/// with the restart.
 ///
 /// # Errors
 /// If this process is not root, or a program fails.
@@ -183,9 +185,9 @@ pub fn remove(containers: bool, wait: bool) -> anyhow::Result<(Vec<String>, Vec<
     Ok(changes.into_parts())
 }
 
-/// As [`remove`] for the machine and its containers, when this program goes away and cannot be run again. Returns the changes, and
-/// whether dockerd still gives our address to containers: then the resolver goes on answering there until the next boot, since all
-/// that makes it do so is in `/run`.
+/// Like [`remove`] for the machine and its containers, but for uninstalling, after which this program cannot
+/// run again. Returns the changes, and whether dockerd still gives our address to containers. If it does, the
+/// resolver keeps answering there until the next boot, since all of that configuration is in `/run`.
 ///
 /// # Errors
 /// As [`remove`].
@@ -203,14 +205,15 @@ pub fn withdraw() -> anyhow::Result<(Vec<String>, bool)> {
     Ok((made, serves()?))
 }
 
-/// Looks up a name of the domain as programs do. It spells its address, so that the agent answers it before there is a cluster, and
-/// is new each time, so that no cache does. Without an agent there is nothing to test.
+/// Tests that programs can resolve a name in the domain. The name encodes its own address, so the agent can
+/// answer before the cluster has formed, and it differs each time to bypass caches. The test is skipped if
+/// the agent does not answer.
 fn check_names(target: &Target, version: u32, changes: &mut Changes) -> anyhow::Result<()> {
     let name = format!("7f{:06x}.addr.{}", std::process::id() & 0x00ff_ffff, target.domain);
     if let Some(why) = reason(state::ask(target.agent, &name)) {
         changes.note(format!(
-            "whether names of {} are found was not tested, because the agent does not answer for them yet: {why}. \
-             `corediscover resolved status` tests it",
+            "did not test name resolution in {}, because the agent does not answer for that domain yet: {why}. \
+             Run `corediscover resolved status` to test it",
             target.domain
         ));
         return Ok(());
@@ -218,7 +221,7 @@ fn check_names(target: &Target, version: u32, changes: &mut Changes) -> anyhow::
     let Some(why) = reason(state::ask_resolver(&name, version)?) else { return Ok(()) };
     Err(fault(
         format!(
-            "the agent answers for {name}, but systemd-resolved, which was set up to ask it, does not: {why}"
+            "the agent resolves {name}, but systemd-resolved does not, although it is configured to query the agent: {why}"
         ),
         "`resolvectl status` shows its servers and settings: DNSSEC and DNSOverTLS must be off for the agent, and no other server \
          may have the domain; `corediscover resolved remove` undoes our settings",
@@ -257,7 +260,7 @@ fn must_serve_containers(version: u32) -> anyhow::Result<()> {
     if version < CONTAINERS_SINCE {
         return Err(fault(
             format!("--docker needs systemd {CONTAINERS_SINCE}, this machine has {version}"),
-            "let the agent answer containers: `-client \"127.0.0.1 172.17.0.1\" -dns-port 53 -recursor ADDRESS`",
+            "let the agent serve DNS to containers: `-client \"127.0.0.1 172.17.0.1\" -dns-port 53 -recursor ADDRESS`",
         ));
     }
     docker::must_take_servers()

@@ -1,5 +1,5 @@
-//! Our own network interface. It carries no traffic; it only exists so that systemd-resolved can have per-link DNS
-//! settings for it.
+//! Manages our dummy network interface. It carries no traffic, and exists only so that systemd-resolved can
+//! have per-link DNS settings for it.
 
 use anyhow::{Context as _, bail};
 use corediscover_host::hint::fault;
@@ -14,7 +14,7 @@ use crate::model::{LINK, LINK_ADDRESS, Target, UNMANAGED, machine_wide, unmanage
 /// protocols. If the machine requires DNSSEC or TLS globally, queries to the agent would otherwise fail.
 const PLAIN_DNS: &[(&str, &str)] =
     &[("default-route", "no"), ("llmnr", "no"), ("mdns", "no"), ("dnssec", "no"), ("dnsovertls", "no")];
-/// Settings by which a resolver asks all servers in ways that the agent does not support.
+/// Global resolver settings that enable protocols that the agent does not support.
 const SECURITY: [&str; 2] = ["dnssec", "dnsovertls"];
 /// Kinds of interfaces, by preference. Every kernel that runs Docker supports bridges.
 const KINDS: &[&str] = &["dummy", "bridge"];
@@ -23,7 +23,7 @@ pub(super) fn exists() -> bool {
     if_nametoindex(LINK).is_ok()
 }
 
-/// Whether the machine's settings ask for DNSSEC or TLS, which the link switches off for the agent.
+/// Whether the global settings enable DNSSEC or TLS, which the link turns off for the agent.
 pub(super) fn is_needed() -> anyhow::Result<bool> {
     for setting in SECURITY {
         let text = system::run("resolvectl", &[setting])?;
@@ -48,7 +48,7 @@ pub(super) fn make(changes: &mut Changes) -> anyhow::Result<()> {
     }
     if !exists() {
         add()?;
-        changes.made(format!("made the link {LINK}"));
+        changes.made(format!("created the link {LINK}"));
     }
     let has_address =
         interfaces::addresses()?.iter().any(|(name, address)| name == LINK && *address == LINK_ADDRESS);
@@ -69,12 +69,12 @@ fn add() -> anyhow::Result<()> {
         }
     }
     Err(fault(
-        format!("cannot make the link {LINK}: {}", reasons.join("; ")),
+        format!("cannot create the link {LINK}: {}", reasons.join("; ")),
         "this needs CAP_NET_ADMIN and a kernel with dummy or bridge interfaces; --mode drop-in works without them",
     ))
 }
 
-/// Makes the resolver ask the agent, through the link, for names of its domain only.
+/// Configures the link so that the resolver sends queries for the agent's domain, and no others, to the agent.
 pub(super) fn set(target: &Target, changes: &mut Changes) -> anyhow::Result<()> {
     let (server, route) = (target.server(), target.route());
     let wanted = [("dns", server.as_str()), ("domain", route.as_str())];
@@ -89,7 +89,7 @@ pub(super) fn set(target: &Target, changes: &mut Changes) -> anyhow::Result<()> 
     if let Some((setting, found)) = wrong(&all)? {
         bail!("the resolver did not accept `{setting}` for {LINK}: its value is `{found}`");
     }
-    changes.made(format!("{LINK} asks {server} for {route}"));
+    changes.made(format!("configured {LINK} to send queries for {route} to {server}"));
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! Network namespaces: a thread enters one of a container, or a new empty one.
+//! Runs code in a container's network namespace, or in a new empty one.
 
 use std::fs::File;
 use std::os::fd::AsFd as _;
@@ -37,10 +37,11 @@ impl Network {
         &self,
         call: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
     ) -> anyhow::Result<T> {
-        let network = self.0.try_clone().context("cannot hold the container's network")?;
+        let network =
+            self.0.try_clone().context("cannot duplicate the handle of the container's network namespace")?;
         on_a_thread(move || {
             move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))
-                .context("cannot enter the container's network")
+                .context("cannot enter the container's network namespace")
                 .hint("run this as root")?;
             call()
         })

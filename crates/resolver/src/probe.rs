@@ -14,18 +14,18 @@ const TRIES_MAX: u32 = 3;
 
 /// The important parts of an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Answered {
+pub(super) struct DnsAnswer {
     /// The response code; 0 means success.
     pub(super) rcode: u8,
     /// Number of answer records.
     pub(super) records: u16,
 }
 
-/// Asks a server for the addresses of a name: IPv4, and if it has none, IPv6.
+/// Queries a server for a name's IPv4 addresses and, if there are none, its IPv6 addresses.
 ///
 /// # Errors
 /// If the server does not answer.
-pub(super) fn ask(server: SocketAddr, name: &str) -> anyhow::Result<Answered> {
+pub(super) fn ask(server: SocketAddr, name: &str) -> anyhow::Result<DnsAnswer> {
     let name: Name = name.parse().with_context(|| format!("`{name}` is not a valid name"))?;
     let answer = ask_for(server, &name, RecordType::A)?;
     if answer.rcode == 0 && answer.records == 0 {
@@ -34,7 +34,7 @@ pub(super) fn ask(server: SocketAddr, name: &str) -> anyhow::Result<Answered> {
     Ok(answer)
 }
 
-fn ask_for(server: SocketAddr, name: &Name, kind: RecordType) -> anyhow::Result<Answered> {
+fn ask_for(server: SocketAddr, name: &Name, kind: RecordType) -> anyhow::Result<DnsAnswer> {
     let question = encode_query(name, kind);
     let any =
         if server.is_ipv4() { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { IpAddr::V6(Ipv6Addr::UNSPECIFIED) };
@@ -46,14 +46,14 @@ fn ask_for(server: SocketAddr, name: &Name, kind: RecordType) -> anyhow::Result<
             Err(_) if tries < TRIES_MAX => {}
             // The kernel's error for a timeout.
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-                bail!("no answer from {server} within {ANSWER_WAIT:?}, asked {tries} times");
+                bail!("no answer from {server} within {ANSWER_WAIT:?} ({tries} attempts)");
             }
             Err(error) => return Err(error).with_context(|| format!("no answer from {server}")),
         }
     }
 }
 
-fn ask_once(server: SocketAddr, any: IpAddr, question: &[u8]) -> std::io::Result<Answered> {
+fn ask_once(server: SocketAddr, any: IpAddr, question: &[u8]) -> std::io::Result<DnsAnswer> {
     let socket = UdpSocket::bind((any, 0))?;
     socket.connect(server)?;
     socket.set_read_timeout(Some(ANSWER_WAIT))?;
@@ -62,7 +62,7 @@ fn ask_once(server: SocketAddr, any: IpAddr, question: &[u8]) -> std::io::Result
     loop {
         let length = socket.recv(&mut answer)?;
         if length >= HEADER_BYTES && answer[..2] == question[..2] {
-            return Ok(Answered {
+            return Ok(DnsAnswer {
                 rcode: answer[3] & 0xf,
                 records: u16::from_be_bytes([answer[6], answer[7]]),
             });
@@ -77,10 +77,10 @@ mod tests {
     use corediscover_model::dns::RecordType;
     use corediscover_model::dns::wire::question_end;
 
-    use super::{Answered, ask};
+    use super::{DnsAnswer, ask};
 
     #[test]
-    fn a_name_with_an_ipv6_address_only_is_found() {
+    fn finds_name_with_only_an_ipv6_address() {
         let server = UdpSocket::bind("127.0.0.1:0").unwrap();
         let address = server.local_addr().unwrap();
         std::thread::spawn(move || {
@@ -94,6 +94,6 @@ mod tests {
             }
         });
         let found = ask(address, "consul.service.consul").unwrap();
-        assert_eq!(found, Answered { rcode: 0, records: 1 });
+        assert_eq!(found, DnsAnswer { rcode: 0, records: 1 });
     }
 }

@@ -22,7 +22,7 @@ const STUB: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
 pub enum Lookup {
     /// The name has an address.
     Found,
-    /// The server says that the name has no address.
+    /// The name has no address.
     Unknown,
     /// An error answer, or the query could not be sent; with the reason.
     Failed(String),
@@ -64,7 +64,7 @@ impl Status {
     }
 }
 
-/// Reads files and links, and looks up the cluster's servers, which every agent knows.
+/// Reads the files and link settings, and looks up the cluster's servers, which every agent can resolve.
 ///
 /// # Errors
 /// If systemd is missing, or something cannot be read.
@@ -124,7 +124,8 @@ pub(super) fn ask(server: SocketAddr, name: &str) -> Lookup {
     outcome(server, probe::ask(server, name))
 }
 
-/// An agent that answers SERVFAIL runs, but has no copy of the catalog yet: it does not know the name.
+/// Queries the agent. SERVFAIL means that it is running but has no copy of the catalog yet, so the name
+/// counts as unknown.
 fn ask_agent(agent: SocketAddr, name: &str) -> Lookup {
     match probe::ask(agent, name) {
         Ok(answer) if answer.rcode == Rcode::ServFail as u8 => Lookup::Unknown,
@@ -132,7 +133,7 @@ fn ask_agent(agent: SocketAddr, name: &str) -> Lookup {
     }
 }
 
-fn outcome(server: SocketAddr, answer: anyhow::Result<probe::Answered>) -> Lookup {
+fn outcome(server: SocketAddr, answer: anyhow::Result<probe::DnsAnswer>) -> Lookup {
     match answer {
         Ok(answer) if answer.rcode == 0 && answer.records > 0 => Lookup::Found,
         // Success, or "no such name".

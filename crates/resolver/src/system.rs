@@ -13,7 +13,7 @@ use crate::model::{self as resolved, RESOLVER};
 /// Runs a program and returns its output.
 ///
 /// # Errors
-/// If it fails; names the program, its arguments and its error output.
+/// If it fails. The error includes the program, its arguments and its error output.
 pub(super) fn run(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let output = output(program, arguments)?;
     if !output.status.success() {
@@ -23,10 +23,10 @@ pub(super) fn run(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// As [`run`], for a program that may hang: after `deadline` it is killed. Must not be called inside a runtime.
+/// Like [`run`], for a program that may hang: after `deadline` it is killed. Must not be called inside a runtime.
 ///
 /// # Errors
-/// As [`run`], and if it takes longer.
+/// If the program fails or times out.
 pub(super) fn run_within(deadline: Duration, program: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.context("cannot wait for a program")?.block_on(host::program::run(program, arguments, deadline))
@@ -40,7 +40,7 @@ pub(super) fn succeeds(program: &str, arguments: &[&str]) -> anyhow::Result<bool
     Ok(output(program, arguments)?.status.success())
 }
 
-/// Runs a program until it ends.
+/// Runs a program to completion.
 ///
 /// # Errors
 /// If it cannot be started.
@@ -94,8 +94,8 @@ pub(super) fn must_resolve() -> anyhow::Result<()> {
     }
     Err(fault(
         "systemd-resolved is not running on this machine",
-        "`corediscover doctor` prints the command that installs or starts it and keeps the servers of /etc/resolv.conf; or point \
-         the resolver that you have at the agent's DNS port",
+        "`corediscover doctor` prints the command that installs or starts it and keeps the servers from \
+         /etc/resolv.conf; or point your current resolver at the agent's DNS port",
     ))
 }
 
@@ -110,17 +110,17 @@ fn goes_down() -> anyhow::Result<bool> {
     Ok(String::from_utf8_lossy(&output.stdout).trim() == "stopping")
 }
 
-/// How the resolver must read its files again.
+/// How to make the resolver reread its files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Again {
+pub(super) enum Reread {
     /// A reload is enough, if the resolver supports it.
     Reload,
     /// A restart is required.
     Restart,
 }
 
-impl Again {
-    /// The word under which it is recorded until it is done.
+impl Reread {
+    /// The content of the marker file that records this pending action.
     pub(super) fn word(self) -> &'static str {
         match self {
             Self::Reload => "reload\n",
@@ -134,13 +134,13 @@ impl Again {
 ///
 /// # Errors
 /// If it is not running afterwards.
-pub(super) fn read_again(how: Again, wait: bool) -> anyhow::Result<()> {
+pub(super) fn read_again(how: Reread, wait: bool) -> anyhow::Result<()> {
     if !resolves()? || goes_down()? {
         return Ok(());
     }
     let verb = match how {
-        Again::Reload => "try-reload-or-restart",
-        Again::Restart => "try-restart",
+        Reread::Reload => "try-reload-or-restart",
+        Reread::Restart => "try-restart",
     };
     if !wait {
         // Without waiting, a failure would go unnoticed, so reset the counter in advance.
@@ -152,12 +152,12 @@ pub(super) fn read_again(how: Again, wait: bool) -> anyhow::Result<()> {
     }
     run("systemctl", &["reset-failed", RESOLVER])?;
     run("systemctl", &["start", RESOLVER])
-        .context("the resolver does not start again")
+        .context("the resolver failed to restart")
         .hint("see `journalctl -u systemd-resolved`; `corediscover resolved remove` undoes our settings")
         .map(drop)
 }
 
-/// Whether a program with this name is running with an argument that begins with `flag`.
+/// Whether a program with this name is running with the argument `flag` or `flag=VALUE`.
 pub(super) fn runs_with_flag(name: &str, flag: &str) -> anyhow::Result<bool> {
     Ok(value_of_flag(name, flag)?.is_some())
 }
@@ -167,7 +167,7 @@ pub(super) fn value_of_flag(name: &str, flag: &str) -> anyhow::Result<Option<Str
     let folder = std::fs::read_dir("/proc").context("cannot read /proc")?;
     for entry in folder {
         let path = entry.context("cannot read /proc")?.path();
-        // The process may have ended meanwhile.
+        // The process may have exited in the meantime.
         let Ok(line) = std::fs::read(path.join("cmdline")) else { continue };
         let line = String::from_utf8_lossy(&line);
         let mut words = line.split('\0');
@@ -193,7 +193,7 @@ mod tests {
     use super::run_within;
 
     #[test]
-    fn a_program_that_hangs_is_given_up() {
+    fn kills_a_program_that_hangs() {
         assert_eq!(run_within(Duration::from_mins(1), "echo", &["a"]).unwrap(), "a\n");
         let hung = run_within(Duration::from_millis(50), "sleep", &["1000"]).unwrap_err();
         assert!(hung.to_string().starts_with("`sleep 1000` takes longer"), "{hung}");

@@ -43,11 +43,11 @@ pub fn highest_hosts(own: Ipv4Addr, prefix: u32) -> impl Iterator<Item = Ipv4Add
         .filter(move |address| *address != own)
 }
 
-/// Refuses an address that other machines may reach. For a bridge that does not exist yet, any private address is accepted (RFC
-/// 1918, RFC 4193, RFC 3927).
+/// Rejects an address that other machines may reach. For a bridge that does not exist yet, any private
+/// address is accepted (RFC 1918, RFC 4193, RFC 3927).
 ///
 /// # Errors
-/// With the reason.
+/// Returns the reason why the address is unsuitable.
 pub fn check(asked: IpAddr, facts: &Facts) -> Result<(), BridgeError> {
     // Unwraps IPv4-mapped addresses: `::ffff:0.0.0.0` is `0.0.0.0`.
     let address = asked.to_canonical();
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_that_other_machines_can_reach_are_refused() {
+    fn rejects_addresses_that_other_machines_can_reach() {
         let outside = |address: IpAddr, interface: &str| BridgeError::Outside {
             address,
             interface: interface.to_owned(),
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_are_listed_from_the_highest_without_the_bridges_own() {
+    fn lists_hosts_highest_first_without_the_bridge_address() {
         let hosts = |own: &str, prefix: u32| {
             let found = highest_hosts(own.parse().unwrap(), prefix).take(3);
             found.map(|address: Ipv4Addr| address.to_string()).collect::<Vec<_>>()

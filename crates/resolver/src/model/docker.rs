@@ -7,14 +7,15 @@ use serde_json::Value;
 
 /// Docker's configuration file. dockerd reads it only when it starts.
 pub const DAEMON_FILE: &str = "/etc/docker/daemon.json";
-/// Holds the [start](start_of) of a dockerd that began before our setting was written, and so must be restarted. It is in the
-/// resolver's folder, because the unit may write there; the resolver only reads `*.conf`. Like all of `/run`, it is gone after a
-/// boot.
+/// Marker file with the [start id](start_of) of a dockerd that started before our setting was written, and so
+/// must be restarted. It is in the resolver's directory because the unit may write there; the resolver only
+/// reads `*.conf`. Like all of `/run`, it does not survive a reboot.
 pub const UNREAD: &str = "/run/systemd/resolved.conf.d/01-consul-containers.dockerd";
-/// Holds the start of a dockerd that still gives containers our address, although it was removed from the file: Docker
-/// keeps the old DNS address until it restarts. Until then, the resolver must keep answering there. In the same folder.
+/// Marker file with the start id of a dockerd that still gives containers our address after it was removed
+/// from the file, because Docker keeps the old DNS address until it restarts. Until then, the resolver must
+/// keep answering there. In the same directory as [`UNREAD`].
 pub const TOLD: &str = "/run/systemd/resolved.conf.d/01-consul-containers.told";
-/// The flag with which `systemctl show` prints what [`start_of`] reads.
+/// The `systemctl show` flag that prints the properties for [`start_of`].
 pub const START_FLAG: &str = "--property=InvocationID,ExecMainStartTimestampMonotonic";
 /// Default address of Docker's bridge.
 pub const BRIDGE_ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(172, 17, 0, 1));
@@ -22,7 +23,7 @@ pub const BRIDGE_ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(172, 17, 0
 /// Why the file cannot be edited.
 #[derive(Debug, thiserror::Error)]
 pub enum DaemonFileError {
-    /// Invalid JSON, which dockerd would refuse too. The error has line and column.
+    /// Invalid JSON, which dockerd would reject too. The error has line and column.
     #[error("it is not JSON: {0}")]
     Json(#[from] serde_json::Error),
     /// The outermost value is not an object.
@@ -33,8 +34,8 @@ pub enum DaemonFileError {
     NotAList,
 }
 
-/// What tells a unit's current start from its others since the boot. systemd before 232 has no `InvocationID`, but the time at which
-/// the main process started.
+/// Returns an id that distinguishes a unit's current start from its other starts since boot. systemd before
+/// 232 has no `InvocationID`, so the start time of the main process is used instead.
 pub fn start_of(shown: &str) -> &str {
     let value = |name: &str| {
         let found = shown.lines().find_map(|line| line.strip_prefix(name));
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_of_the_file_stays_and_removing_the_address_restores_it() {
+    fn preserves_rest_of_file_and_restores_it_on_removal() {
         for (before, after) in [
             (
                 "{\n    \"bip\": \"172.17.42.1/24\"\n}\n",
@@ -259,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_file_is_refused_with_line_and_column() {
+    fn rejects_invalid_file_with_line_and_column() {
         let error = with_server("{\n  \"bip\": 1,\n}", ours()).unwrap_err().to_string();
         assert!(error.contains("line 3 column 1"), "{error}");
         assert!(with_server("[]", ours()).is_err());

@@ -1,5 +1,5 @@
-//! The firewall rules that let containers query the resolver. They only match the interfaces of container networks, because for
-//! other machines the resolver must not be open.
+//! Builds the firewall rules that let containers query the resolver. The rules match only the interfaces of
+//! container networks, because the resolver must not be open to other machines.
 
 use std::fmt;
 
@@ -49,7 +49,7 @@ pub struct Chain {
     name: String,
 }
 
-/// The chain as commands of `nft` name it.
+/// Formats the chain as it is written in `nft` commands.
 impl fmt::Display for Chain {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} {}", self.family, self.table, self.name)
@@ -63,7 +63,7 @@ impl Chain {
         self.family == "ip" && self.table == "filter" && self.name == "INPUT"
     }
 
-    /// Whether packets of this IP version pass it.
+    /// Whether the chain sees packets of this IP version.
     pub fn sees(&self, is_v6: bool) -> bool {
         self.family == "inet" || !is_v6
     }
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn all_rules_are_limited_to_the_resolvers_address_and_container_networks() {
+    fn rules_are_limited_to_resolver_address_and_container_networks() {
         for firewall in all() {
             for rule in firewall.allow().split(" && ") {
                 assert!(rule.contains(&format!(" {LINK_ADDRESS} ")), "{rule}");
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn iptables_is_used_without_a_dropping_nft_chain_or_if_its_name_needs_quotes() {
+    fn falls_back_to_iptables_without_a_usable_nft_drop_chain() {
         let accepts = LISTED.replace(r#""policy": "drop""#, r#""policy": "accept""#);
         let of_iptables =
             LISTED.replace("inet", "ip").replace("incoming", "INPUT").replace(r#""own""#, r#""filter""#);

@@ -1,4 +1,5 @@
-//! How systemd-resolved is configured to ask the agent: the modes for its different versions, and the texts of its files.
+//! The systemd-resolved configuration that forwards queries to the agent: the modes for different versions,
+//! and the content of the files.
 //!
 //! All files except Docker's are under `/run`, so that after a reboot the machine first uses its own DNS servers again.
 
@@ -9,15 +10,16 @@ pub mod firewall;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-/// File of [`Mode::DropIn`] and [`Mode::Plain`]. The name sorts first, because the first server is asked first. It is the same as
-/// in consul-coreos.
+/// File of [`Mode::DropIn`] and [`Mode::Plain`]. The name sorts first so that the agent is the first server
+/// to be queried. consul-coreos uses the same name.
 pub const DROP_IN: &str = "/run/systemd/resolved.conf.d/00-consul-dns.conf";
 /// File of [`Mode::Delegate`].
 pub const DELEGATE: &str = "/run/systemd/dns-delegate.d/00-consul.dns-delegate";
 /// File that makes the resolver answer containers.
 pub const CONTAINERS: &str = "/run/systemd/resolved.conf.d/01-consul-containers.conf";
-/// Exists while the resolver has not loaded its changed files yet, and says how it must load them. It is in the resolver's
-/// folder, because the unit may write there; the resolver only reads `*.conf`.
+/// Marker file that exists until the resolver has loaded its changed files, and records whether that needs a
+/// reload or a restart. It is in the resolver's directory because the unit may write there; the resolver only
+/// reads `*.conf`.
 pub const UNSETTLED: &str = "/run/systemd/resolved.conf.d/02-consul.unsettled";
 /// Tells systemd-networkd to ignore [`LINK`]. The resolver accepts no settings for links that networkd manages.
 pub const UNMANAGED: &str = "/run/systemd/network/00-consul-dns.network";
@@ -44,17 +46,17 @@ pub const KEEP_SERVERS: &str = "( umask 022; if grep -s \"^nameserver\" /etc/res
 
 /// First version with `dns-delegate` files (systemd.dns-delegate(5)).
 const DELEGATE_SINCE: u32 = 258;
-/// First version that can answer on other addresses than 127.0.0.53 (resolved.conf(5)).
+/// First version that can answer on addresses other than 127.0.0.53 (resolved.conf(5)).
 pub const CONTAINERS_SINCE: u32 = 247;
 /// First version that accepts a port after a server's address (systemd's NEWS).
 pub const PORTS_SINCE: u32 = 246;
-/// First version with a resolver at 127.0.0.53 (systemd's NEWS). Before, programs ask the configured servers directly, and would
-/// send every query to the agent.
+/// First version with a stub resolver at 127.0.0.53 (systemd's NEWS). With older versions, programs query the
+/// configured servers directly and would send every query to the agent.
 const STUB_SINCE: u32 = 231;
 /// First version with drop-in files (systemd's NEWS).
 const DROP_INS_SINCE: u32 = 218;
 
-/// How the resolver is configured to ask the agent.
+/// How the resolver is configured to forward queries to the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// A `dns-delegate` file: only names in the domain go to the agent. Needs a reload, but no restart.
@@ -124,20 +126,22 @@ pub enum ModeError {
         version: u32,
     },
     /// The resolver can only use port 53.
-    #[error("the resolver of this machine (systemd {version}) can only ask the agent on port 53, not {port}")]
+    #[error(
+        "the resolver of this machine (systemd {version}) can only query the agent on port 53, not {port}"
+    )]
     Port {
         /// The installed version.
         version: u32,
         /// The agent's port.
         port: u16,
     },
-    /// Programs ask the DNS servers directly, without a resolver.
+    /// There is no stub resolver, so programs query the DNS servers directly.
     #[error("systemd {0} cannot send queries for a single domain to the agent")]
     NoStub(u32),
 }
 
 impl ModeError {
-    /// How to solve it.
+    /// The hint for this error.
     pub fn advice(&self) -> &'static str {
         match self {
             Self::Version { .. } => "omit --mode: then the best mode for this version is used",
@@ -180,7 +184,7 @@ impl Target {
         if self.agent.port() == STANDARD_PORT { self.agent.ip().to_string() } else { self.agent.to_string() }
     }
 
-    /// The domain in the form that only routes queries and is not a search domain.
+    /// The domain as a routing-only domain, which is not used as a search domain.
     pub fn route(&self) -> String {
         format!("~{}", self.domain)
     }
@@ -254,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn machine_wide_settings_are_told_from_those_of_links() {
+    fn machine_wide_ignores_per_link_settings() {
         let text = "Global: allow-downgrade\nLink 2 (eth0): no\nLink 3 (cdns0): no\n";
         assert_eq!(machine_wide(text), Some("allow-downgrade"));
         assert_eq!(machine_wide("Link 2 (eth0): no\n"), None);
