@@ -1,4 +1,4 @@
-//! Answers requests with user-data or parts of the binary.
+//! HTTP handler that serves user-data and the binary, with support for range and conditional requests.
 
 use std::net::SocketAddr;
 
@@ -21,7 +21,7 @@ const RETRY_SECONDS: &str = "5";
 /// The content of a response.
 struct Content {
     bytes: Bytes,
-    /// Its media type.
+    /// The media type.
     kind: &'static str,
     /// An `ETag` that changes with the content.
     tag: Option<String>,
@@ -38,7 +38,7 @@ impl Content {
     }
 }
 
-/// Answers a request that arrived at the address `local`.
+/// Handles a request that arrived on the local address `local`.
 pub(super) fn answer<B>(
     settings: &Settings,
     program: &Program,
@@ -52,7 +52,7 @@ pub(super) fn answer<B>(
             Ok(Err(reason)) => plain(StatusCode::NOT_FOUND, format!("{reason}\n")),
             Err(error) => {
                 let text = hint::causes(&error);
-                tracing::error!("cannot answer {}: {text}", request.uri().path());
+                tracing::error!("cannot serve {}: {text}", request.uri().path());
                 let mut response = plain(StatusCode::SERVICE_UNAVAILABLE, format!("{text}\n"));
                 set(&mut response, RETRY_AFTER, RETRY_SECONDS);
                 response
@@ -67,8 +67,8 @@ pub(super) fn answer<B>(
     if is_head { without_body(response) } else { response }
 }
 
-/// Finds the content for `path`. The inner error means that it can never exist with these settings; clients only
-/// retry after the outer one.
+/// Finds the content for `path`. The inner error is permanent: the content cannot exist with these settings.
+/// The outer error is temporary, and clients retry it.
 fn find(
     settings: &Settings,
     program: &Program,
@@ -148,9 +148,9 @@ fn send(content: Content, asked: &HeaderMap) -> Response<Full<Bytes>> {
 enum Range {
     /// The bytes from `start` up to but excluding `end`.
     Part { start: usize, end: usize },
-    /// A range outside of the content.
+    /// A range that lies outside the content.
     Outside,
-    /// Several ranges or an unknown format: everything is sent, as HTTP allows.
+    /// Multiple ranges or an unknown syntax. The whole content is sent, as HTTP allows.
     All,
 }
 
@@ -183,7 +183,7 @@ fn range(text: &str, length: usize) -> Range {
     }
 }
 
-/// Fuzz target: any text as a range, which never leaves the content.
+/// Fuzz target: parses arbitrary input as a `Range` header and checks that the result is within the content.
 #[cfg(any(test, feature = "testing"))]
 pub fn fuzz_range(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
@@ -201,10 +201,10 @@ fn plain(status: StatusCode, text: String) -> Response<Full<Bytes>> {
     response
 }
 
-/// A response without the body but with its length, for HEAD.
+/// Strips the body for a HEAD request but keeps `Content-Length`.
 fn without_body(mut response: Response<Full<Bytes>>) -> Response<Full<Bytes>> {
     use hyper::body::Body as _;
-    // The length in a 304 would be that of the file, which the client has already.
+    // A `Content-Length` in a 304 would have to be the length of the file, which the client already has.
     if response.status() != StatusCode::NOT_MODIFIED
         && let Some(length) = response.body().size_hint().exact()
     {
@@ -233,7 +233,7 @@ mod tests {
     use crate::model::draft::Draft;
 
     #[tokio::test]
-    async fn impossible_requests_get_a_status_that_is_not_retried() {
+    async fn permanent_failures_get_404_and_temporary_ones_503() {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         file.write_all(b"program").unwrap();
         let listen = "10.0.0.1:8080".parse().unwrap();

@@ -1,4 +1,4 @@
-//! Provisioning. [`model`] generates and checks user-data and units.
+//! Machine provisioning. [`model`] generates and validates user-data and systemd units.
 //!
 //! The rest of the crate serves the binary and user-data to booting machines over plain HTTP.
 //! Machines verify the binary by the digest in their user-data, but the user-data itself is not protected. So this server
@@ -29,8 +29,8 @@ use crate::model::served::{BINARY_PATH, Document, documents, index};
 pub struct Settings {
     /// The address to listen on.
     pub listen: SocketAddr,
-    /// The server's URL for the machines, without a slash at the end; `None` for the address that each machine
-    /// connects to.
+    /// The URL at which machines reach this server, without a trailing slash. If `None`, it is derived from
+    /// the address that each machine connects to.
     pub url: Option<String>,
     /// Path of the binary.
     pub program: PathBuf,
@@ -40,14 +40,14 @@ pub struct Settings {
     pub explained: bool,
 }
 
-/// All texts for one version of the binary.
+/// The generated documents and the index page for one version of the binary.
 pub(crate) struct Pages {
     pub(crate) documents: Vec<Document>,
     pub(crate) index: String,
 }
 
 impl Settings {
-    /// Generates all texts for machines that reach this server at `base`.
+    /// Generates the pages for machines that reach this server at `base`.
     ///
     /// # Errors
     /// If `base` is not a URL that can be used in user-data.
@@ -55,16 +55,16 @@ impl Settings {
         // The URL contains the digest: a machine with older user-data still gets the binary that it expects.
         let url: Url = format!("{base}{BINARY_PATH}/{digest}")
             .parse()
-            .with_context(|| format!("{base} cannot be the URL of this server"))
-            .hint("give one like http://10.0.0.1:8080 with --url")?;
+            .with_context(|| format!("{base} is not a valid URL for this server"))
+            .hint("pass a URL such as http://10.0.0.1:8080 to --url")?;
         let binary = Binary::Download { url, sha512: digest.to_owned() };
         let documents = documents(&self.draft, &binary, self.explained)?;
         let index = index(base, &documents, digest, self.draft.node.unwrap_or_default());
         Ok(Pages { documents, index })
     }
 
-    /// The URL for a machine that connected to `local`. The `Host` header is not used: a false one could reach other
-    /// machines through a cache.
+    /// The base URL for a machine that connected to `local`. The `Host` header is ignored, because a forged
+    /// value could reach other machines through a cache.
     pub(crate) fn base(&self, local: SocketAddr) -> String {
         // A dual-stack socket reports IPv4 addresses as IPv6, and the scope has no meaning for other machines.
         let local = SocketAddr::new(local.ip().to_canonical(), local.port());

@@ -1,8 +1,9 @@
-//! The served binary. It is kept in memory with its digest, and read again when the file changes.
+//! In-memory cache of the served binary and its digest, reloaded when the file changes.
 //!
 //! The previous binary is kept too, for machines whose user-data has its digest.
 //!
-//! A response uses one copy in memory, so that a change of the file during a download cannot mix old and new content.
+//! Each response is served from a single in-memory copy, so a change to the file during a download cannot mix
+//! old and new content.
 
 use std::fs::{File, Metadata};
 use std::io::Read as _;
@@ -16,9 +17,9 @@ use corediscover_host::hint;
 use parking_lot::Mutex;
 use ring::digest::{SHA512, digest};
 
-/// Largest file in bytes; about ten times the size of our binary.
+/// Maximum file size in bytes, about ten times the size of our binary.
 const PROGRAM_BYTES_MAX: u64 = 256 << 20;
-/// Attempts to read a file that keeps changing.
+/// Maximum number of attempts to read a file that keeps changing.
 const READS_MAX: usize = 3;
 
 /// One version of the file.
@@ -53,21 +54,21 @@ impl Stamp {
     }
 }
 
-/// The file and its known versions.
+/// The binary's path and its cached versions.
 #[derive(Debug)]
 pub struct Program {
     path: PathBuf,
-    known: Mutex<Known>,
+    known: Mutex<Versions>,
 }
 
 #[derive(Debug)]
-struct Known {
+struct Versions {
     last: Snapshot,
     /// The version before the last change.
     before: Option<Snapshot>,
 }
 
-impl Known {
+impl Versions {
     fn with_digest(&self, digest: &str) -> Option<Snapshot> {
         let all = std::iter::once(&self.last).chain(&self.before);
         all.into_iter().find(|snapshot| &*snapshot.digest == digest).cloned()
@@ -80,23 +81,24 @@ impl Program {
     /// # Errors
     /// If the file cannot be served.
     pub fn open(path: PathBuf) -> anyhow::Result<Self> {
-        let known = Known { last: read(&path)?, before: None };
+        let known = Versions { last: read(&path)?, before: None };
         Ok(Self { path, known: Mutex::new(known) })
     }
 
-    /// The current version. Reads the file if it has changed. While a new one is being copied, the last whole one is current.
+    /// Returns the current version, reloading the file if it has changed. While a new file is still being
+    /// copied, returns the last complete version.
     ///
     /// # Errors
     /// If the file is missing.
     pub fn look(&self) -> anyhow::Result<Snapshot> {
-        let found = std::fs::metadata(&self.path)
-            .with_context(|| format!("cannot look at {}", self.path.display()))?;
+        let found =
+            std::fs::metadata(&self.path).with_context(|| format!("cannot stat {}", self.path.display()))?;
         let mut known = self.known.lock();
         if known.last.stamp != Stamp::of(&found) {
             let now = match read(&self.path) {
                 Ok(now) => now,
                 Err(error) => {
-                    tracing::warn!("the last whole program is served: {}", hint::causes(&error));
+                    tracing::warn!("serving the last complete binary: {}", hint::causes(&error));
                     return Ok(known.last.clone());
                 }
             };
@@ -112,7 +114,7 @@ impl Program {
     /// The current or previous version with this digest.
     ///
     /// # Errors
-    /// As [`Program::look`], unless the digest is already known.
+    /// Same as [`Program::look`], unless the digest is already cached.
     pub fn with_digest(&self, digest: &str) -> anyhow::Result<Option<Snapshot>> {
         if let Some(found) = self.known.lock().with_digest(digest) {
             return Ok(Some(found));
@@ -126,21 +128,21 @@ fn read(path: &Path) -> anyhow::Result<Snapshot> {
     let name = path.display();
     for _ in 0..READS_MAX {
         let mut file = File::open(path).with_context(|| format!("cannot open {name}"))?;
-        let before = file.metadata().with_context(|| format!("cannot look at {name}"))?;
+        let before = file.metadata().with_context(|| format!("cannot stat {name}"))?;
         ensure!(before.is_file(), "{name} is not a file");
         ensure!(before.size() > 0, "{name} is empty");
-        ensure!(before.size() <= PROGRAM_BYTES_MAX, "{name} has more than {PROGRAM_BYTES_MAX} bytes");
+        ensure!(before.size() <= PROGRAM_BYTES_MAX, "{name} is larger than {PROGRAM_BYTES_MAX} bytes");
         let mut content = Vec::new();
         file.by_ref()
             .take(PROGRAM_BYTES_MAX + 1)
             .read_to_end(&mut content)
             .with_context(|| format!("cannot read {name}"))?;
-        let after = file.metadata().with_context(|| format!("cannot look at {name}"))?;
+        let after = file.metadata().with_context(|| format!("cannot stat {name}"))?;
         let stamp = Stamp::of(&before);
         if stamp == Stamp::of(&after) && content.len() as u64 == stamp.bytes {
             ensure!(
                 !is_incomplete(&content),
-                "{name} is incomplete: it is still being copied, or the copy broke off"
+                "{name} is incomplete: it is still being copied, or the copy was interrupted"
             );
             let digest: String =
                 digest(&SHA512, &content).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
@@ -150,8 +152,8 @@ fn read(path: &Path) -> anyhow::Result<Snapshot> {
     bail!("{name} is being written to")
 }
 
-/// Whether the end of a program is missing: linkers put the table of its sections there (elf(5)). A slow copy does not show
-/// otherwise, because the file does not change between two writes.
+/// Whether an ELF binary is truncated, judging by the section header table, which linkers put at the end
+/// (elf(5)). A slow copy cannot be detected otherwise, because the file is stable between writes.
 fn is_incomplete(content: &[u8]) -> bool {
     // 64 bits, little-endian.
     if !content.starts_with(b"\x7fELF\x02\x01") {
@@ -173,7 +175,7 @@ mod tests {
     use super::Program;
 
     #[test]
-    fn a_replaced_file_is_noticed_and_the_previous_one_kept() {
+    fn detects_a_replaced_file_and_keeps_the_previous_version() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("program");
         write_atomic(&path, b"abc", MODE_PUBLIC).unwrap();
@@ -189,7 +191,7 @@ mod tests {
         assert!(program.look().is_err());
         for snapshot in [&first, &second] {
             let found = program.with_digest(&snapshot.digest).unwrap().unwrap();
-            assert_eq!(found.content, snapshot.content, "machines that know its digest still get it");
+            assert_eq!(found.content, snapshot.content, "a cached version is still served by digest");
         }
         write_atomic(&path, b"abe", MODE_PUBLIC).unwrap();
         program.look().unwrap();
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn while_a_program_is_being_copied_the_last_whole_one_is_served() {
+    fn serves_the_last_complete_binary_during_a_copy() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("program");
         let whole = std::fs::read("/bin/sh").unwrap();
@@ -213,11 +215,14 @@ mod tests {
         assert!(error.contains("is incomplete"), "{error}");
         write_atomic(&path, &whole, MODE_PUBLIC).unwrap();
         assert_eq!(program.look().unwrap().content, whole);
-        assert!(program.with_digest(&old.digest).unwrap().is_some(), "no part took the place of the old one");
+        assert!(
+            program.with_digest(&old.digest).unwrap().is_some(),
+            "partial copies must not evict the old version"
+        );
     }
 
     #[test]
-    fn unusable_files_are_refused_by_name() {
+    fn rejects_directories_and_empty_or_missing_files() {
         let folder = tempfile::tempdir().unwrap();
         let error = Program::open(folder.path().to_owned()).unwrap_err().to_string();
         assert!(error.ends_with("is not a file"), "{error}");

@@ -17,25 +17,25 @@ use tokio_util::sync::CancellationToken;
 use super::answer::answer;
 use super::{Program, Settings};
 
-/// Most open connections. If more machines boot at the same time, they wait in the kernel's queue.
+/// Maximum number of open connections. Further connections wait in the kernel's accept queue.
 const CONNECTIONS_MAX: usize = 256;
-/// Most bytes of a request's header; programs that fetch user-data send a few hundred.
+/// Maximum size of a request head in bytes. Clients that fetch user-data send a few hundred.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
-/// Most header fields of a request.
+/// Maximum number of header fields in a request.
 const HEADERS_MAX: usize = 64;
 /// Request-header timeout.
 const HEAD_DEADLINE: Duration = Duration::from_secs(10);
-/// Time without acknowledgement of sent data after which the kernel closes the connection.
+/// How long sent data may remain unacknowledged before the kernel closes the connection.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(30);
-/// Longest duration of a connection, so that slow readers cannot occupy all slots. It is enough for the 30 MB of the
-/// binary at 300 kbit/s; slower clients can continue with a range request.
+/// Maximum lifetime of a connection, so that slow readers cannot occupy all slots. It is enough to download
+/// the 30 MB binary at 300 kbit/s; slower clients can resume with a range request.
 const CONNECTION_DEADLINE: Duration = Duration::from_mins(15);
-/// Time for downloads to finish after a stop request; less than the stop deadline of all tasks.
+/// Grace period for downloads at shutdown. It is shorter than the overall shutdown deadline for tasks.
 const STOP_GRACE: Duration = Duration::from_secs(5);
-/// Pause after a failed accept, for example for lack of file descriptors, to avoid a busy loop.
+/// Delay after a failed accept, for example when file descriptors run out, to avoid a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A server that listens but does not answer yet.
+/// A server that has bound its address but is not yet serving requests.
 pub struct Bound {
     listener: TcpListener,
     settings: Arc<Settings>,
@@ -46,16 +46,16 @@ impl Bound {
     /// The bound address.
     ///
     /// # Errors
-    /// The operating system's error.
+    /// If the operating system cannot report the address.
     pub fn address(&self) -> anyhow::Result<SocketAddr> {
         self.listener.local_addr().context("the socket has no address")
     }
 }
 
-/// Reads the binary, generates all texts once as a test, and binds the address.
+/// Reads the binary, generates all documents once to validate them, and binds the address.
 ///
 /// # Errors
-/// If the binary or a text cannot be served, or the address is in use.
+/// If the binary or the documents cannot be served, or the address is in use.
 pub async fn bind(settings: Settings) -> anyhow::Result<Bound> {
     let program = Program::open(settings.program.clone()).hint("choose the file to serve with --program")?;
     let pages = settings.pages(&settings.base(settings.listen), &program.look()?.digest)?;
@@ -76,7 +76,7 @@ pub async fn bind(settings: Settings) -> anyhow::Result<Bound> {
     Ok(Bound { listener, settings: Arc::new(settings), program: Arc::new(program) })
 }
 
-/// Answers requests until `stop` is cancelled.
+/// Serves requests until `stop` is cancelled.
 ///
 /// # Errors
 /// Never fails: errors only affect their connection.
@@ -106,7 +106,7 @@ pub async fn run(bound: Bound, stop: CancellationToken) -> anyhow::Result<()> {
         }
     };
     if tokio::time::timeout(STOP_GRACE, all).await.is_err() {
-        tracing::warn!("{} downloads were cut off by the stop", connections.len());
+        tracing::warn!("{} downloads were aborted at shutdown", connections.len());
         connections.shutdown().await;
     }
     Ok(())
@@ -116,7 +116,7 @@ fn report(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
     {
-        tracing::error!(%error, "a connection panicked");
+        tracing::error!(%error, "a connection task panicked");
     }
 }
 
@@ -131,7 +131,7 @@ async fn serve(
     let local = match set.and_then(|()| stream.local_addr()) {
         Ok(local) => local,
         Err(error) => {
-            tracing::debug!(%peer, %error, "a connection ended at once");
+            tracing::debug!(%peer, %error, "cannot set up an accepted connection");
             return;
         }
     };
@@ -171,7 +171,7 @@ async fn serve(
         }
     };
     let Ok(ended) = tokio::time::timeout(CONNECTION_DEADLINE, all).await else {
-        tracing::warn!(%peer, "a connection was cut off after {CONNECTION_DEADLINE:?}");
+        tracing::warn!(%peer, "closed a connection that exceeded its deadline of {CONNECTION_DEADLINE:?}");
         return;
     };
     if let Err(error) = ended {
@@ -191,7 +191,7 @@ mod tests {
     use super::{CONNECTION_DEADLINE, Program, Settings, serve};
     use crate::model::draft::Draft;
 
-    /// More than the socket buffers hold, so that most of it waits for the client.
+    /// Larger than the socket buffers, so that the server has to wait for the client to read.
     const PROGRAM_BYTES: usize = 64 << 20;
 
     #[tokio::test(start_paused = true)]
@@ -223,6 +223,6 @@ mod tests {
         let mut rest = Vec::new();
         // A reset also ends the connection.
         drop(client.read_to_end(&mut rest).await);
-        assert!(rest.len() < PROGRAM_BYTES, "{} bytes came", rest.len());
+        assert!(rest.len() < PROGRAM_BYTES, "received {} bytes", rest.len());
     }
 }

@@ -1,4 +1,4 @@
-//! How a machine gets the binary: it is installed already, downloaded, or copied from a container image.
+//! The source of the binary on a machine: preinstalled, downloaded, or copied from a container image.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,30 +7,30 @@ use super::endpoint::is_plain_path;
 use super::etcd::Url;
 use super::spec::SpecError;
 
-/// Usual path of the binary on the machines. CoreOS and Flatcar have a read-only `/usr`.
+/// Default path of the binary on the machines. CoreOS and Flatcar have a read-only `/usr`.
 pub const BINARY_PATH: &str = "/opt/bin/corediscover";
-/// A link to it, for people: `/opt/bin` is on the `PATH` of CoreOS and Flatcar, and of no other system.
+/// Symlink to the binary for interactive use. Only CoreOS and Flatcar have `/opt/bin` on the `PATH`.
 pub const LINK_PATH: &str = "/usr/local/bin/corediscover";
 /// Path of the binary in an image made by `make image`.
 pub const IMAGE_BINARY_PATH: &str = "/bin/corediscover";
-/// Longest image name in bytes: 255 for the repository and 128 for the tag (OCI distribution specification).
+/// Maximum length of an image name in bytes: 255 for the repository and 128 for the tag (OCI distribution
+/// specification).
 const IMAGE_BYTES_MAX: usize = 384;
-/// Hexadecimal digits of a SHA-512 digest.
+/// Number of hex digits in a SHA-512 digest.
 pub const SHA512_DIGITS: usize = 128;
 
 /// How a machine gets the binary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Binary {
-    /// It is installed already, at this path.
+    /// Preinstalled at this path.
     Path(String),
-    /// It is downloaded at the first boot, and used only if it has this digest.
+    /// Downloaded on first boot, and used only if its digest matches.
     Download {
-        /// Its URL.
         url: Url,
         /// SHA-512 of the binary, in lower case.
         sha512: String,
     },
-    /// It is copied from this container image.
+    /// Copied from this container image.
     Image(String),
 }
 
@@ -69,8 +69,9 @@ impl FromStr for Binary {
     }
 }
 
-/// The line for a shell by which people find the program at `path` by its name; `None` if they do anyway. It keeps another program
-/// of that name, and changes nothing where the folder is read-only, as on Flatcar.
+/// Returns a shell command that symlinks the binary at `path` into the `PATH`, or `None` if it is already
+/// there. The command does not overwrite an existing file, and does nothing if the directory is read-only, as
+/// on Flatcar.
 pub(super) fn link_line(path: &str) -> Option<String> {
     let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
     let (link_folder, _) = LINK_PATH.rsplit_once('/')?;
@@ -79,7 +80,7 @@ pub(super) fn link_line(path: &str) -> Option<String> {
         .then(|| format!("test -e {LINK_PATH} || test ! -w {link_folder} || ln -sf {path} {LINK_PATH}"))
 }
 
-/// Whether the text is a digest with this number of hexadecimal digits.
+/// Whether `text` consists of exactly `digits` hex digits.
 pub(super) fn is_digest(text: &str, digits: usize) -> bool {
     text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
@@ -97,7 +98,7 @@ fn parse_path(text: &str) -> Result<String, SpecError> {
 /// Checks that an image name has only characters that registries allow.
 ///
 /// # Errors
-/// With the text, if it is not a valid name.
+/// If `text` is not a valid image name.
 pub fn parse_image(text: &str) -> Result<String, SpecError> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:@".contains(&byte);
     let fits = (1..=IMAGE_BYTES_MAX).contains(&text.len())
@@ -112,7 +113,7 @@ mod tests {
     use super::{BINARY_PATH, Binary, link_line};
 
     #[test]
-    fn the_binary_has_a_path_an_image_or_a_url_with_digest() {
+    fn parses_path_image_and_url_with_digest() {
         let digest = "AB".repeat(64);
         let binary: Binary = format!("url=https://a.example/c?x=1,2,sha512={digest}").parse().unwrap();
         let expected = digest.to_ascii_lowercase();
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn people_find_the_program_by_its_name() {
+    fn links_the_binary_unless_it_is_on_the_path() {
         for there in ["/usr/bin/corediscover", "/usr/local/bin/corediscover"] {
             assert_eq!(link_line(there), None);
         }
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_source_of_the_binary_is_refused() {
+    fn rejects_invalid_binary_sources() {
         refused("/opt/bin/corediscover", "not a valid source of the binary");
         refused("url=https://a.example/c", "sha512sum");
         refused("url=https://a.example/c,sha512=12", "sha512sum");

@@ -1,4 +1,5 @@
-//! Writes Butane configs. Butane is the readable form of Ignition, and can be merged with a user's own config.
+//! Generates Butane configs. Butane is the human-readable form of Ignition and can be merged with a user's
+//! own config.
 
 use std::str::FromStr;
 
@@ -26,7 +27,6 @@ pub enum Variant {
 }
 
 impl Variant {
-    /// All variants.
     pub const ALL: [Self; 3] = [Self::Flatcar1_0, Self::Flatcar1_1, Self::Fcos1_5];
 
     /// The values of `variant` and `version` in the config.
@@ -38,7 +38,7 @@ impl Variant {
         }
     }
 
-    /// The operating system that it is for.
+    /// The target operating system.
     pub fn system(self) -> System {
         match self {
             Self::Flatcar1_0 | Self::Flatcar1_1 => System::Flatcar,
@@ -82,10 +82,10 @@ struct UnitValues {
     contents: String,
 }
 
-/// The Butane config of `spec`.
+/// Generates the Butane config for `spec`.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn butane(spec: &Spec, variant: Variant) -> Result<String, RenderError> {
     let (name, version) = variant.words();
     let file = match &spec.binary {
@@ -114,7 +114,7 @@ mod tests {
     use super::Variant;
 
     #[test]
-    fn a_variant_is_named_with_or_without_its_version() {
+    fn parses_variant_with_or_without_version() {
         for variant in Variant::ALL {
             let (name, version) = variant.words();
             assert_eq!(format!("{name}-{version}").parse(), Ok(variant));

@@ -1,5 +1,4 @@
-//! What the units have in common that a machine gets only on request: each runs a command of this program that asks the
-//! machine's agent.
+//! Template values shared by the optional units, each of which runs a subcommand that queries the local agent.
 
 use serde::Serialize;
 
@@ -7,14 +6,14 @@ use super::directives::Directives;
 use super::spec::Spec;
 use super::units::Manager;
 
-/// Values for the template of such a unit.
+/// Template values for an optional unit.
 #[derive(Serialize)]
 pub(super) struct ClientUnit<'a> {
     head: String,
     #[serde(flatten)]
     directives: Directives,
     binary: &'a str,
-    /// Where the agent answers.
+    /// The agent's HTTP address.
     agent: String,
     ending: &'static str,
 }

@@ -1,4 +1,4 @@
-//! Writes user-data for CoreOS: one `#cloud-config` that is the same for all machines and all boots.
+//! Generates user-data for CoreOS: a single `#cloud-config` that is the same for every machine and every boot.
 //!
 //! On the machine, coreos-cloudinit replaces `$private_ipv4` and `$public_ipv4`, and nothing else.
 
@@ -26,7 +26,7 @@ struct Values {
     units: Vec<UnitValues>,
 }
 
-/// TLS files for etcd, as fleet's settings name them.
+/// TLS files for etcd, as they appear in fleet's settings.
 #[derive(Serialize)]
 struct TlsValues {
     ca: String,
@@ -65,10 +65,10 @@ struct ChecksValues {
     placeholder: bool,
 }
 
-/// The cloud-config of `spec`.
+/// Generates the cloud-config for `spec`.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn cloud_config(spec: &Spec) -> Result<String, RenderError> {
     let discovery = match &spec.etcd {
         Etcd::Local { discovery: Some(url) } => Some(url.to_string()),
@@ -88,7 +88,7 @@ pub fn cloud_config(spec: &Spec) -> Result<String, RenderError> {
     }
     for file in unit_files(spec, Manager::Systemd)? {
         units.push(UnitValues {
-            // The agent's unit starts this one and waits for it.
+            // The agent's unit starts the install unit and waits for it.
             start: file.name != INSTALL,
             content: Some(indented(&file.text, CONTENT_INDENT)),
             ..plain(file.name)
@@ -128,7 +128,7 @@ mod tests {
     use crate::model::spec::AddressSource;
 
     #[test]
-    fn the_machines_own_etcd_is_configured_with_the_discovery_url() {
+    fn configures_local_etcd_with_the_discovery_url() {
         let spec = Spec {
             etcd: Etcd::Local { discovery: Some("https://discovery.example/1".parse().unwrap()) },
             address: AddressSource::Public,
@@ -142,14 +142,14 @@ mod tests {
     }
 
     #[test]
-    fn without_a_discovery_url_the_file_has_a_placeholder_and_etcd2_refuses_to_start() {
+    fn missing_discovery_url_leaves_a_placeholder_that_blocks_etcd2() {
         let text = cloud_config(&Spec::default()).unwrap();
         assert!(text.contains("# BEFORE THE FIRST BOOT: replace <token>"), "{text}");
         assert!(text.contains("*\"<token>\") echo"), "{text}");
     }
 
     #[test]
-    fn machines_with_an_external_etcd_do_not_run_their_own() {
+    fn external_etcd_disables_local_etcd() {
         let draft = Draft {
             etcd: ["https://10.0.0.9:2379", "https://10.0.0.8:2379"].map(|url| url.parse().unwrap()).to_vec(),
             etcd_files: TlsFiles {

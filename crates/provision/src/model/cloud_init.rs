@@ -1,6 +1,7 @@
-//! Writes user-data for cloud-init, for Debian, Ubuntu and other systems with systemd and apt.
+//! Generates cloud-init user-data for Debian, Ubuntu and other systems with systemd and apt.
 //!
-//! cloud-init writes files and runs commands only at the first boot. Whatever has to happen at every boot is in the units.
+//! cloud-init writes files and runs commands only on first boot. Anything that must happen on every boot is
+//! in the units.
 
 use corediscover_resolver::model::{KEEP_SERVERS, PACKAGES as PACKAGES_RESOLVER};
 use serde::Serialize;
@@ -12,7 +13,7 @@ use super::units::{INSTALL, Manager, RESOLVED, UnitFile, unit_files};
 
 /// The unit that installs missing packages. Only cloud-init machines have it, because it needs apt.
 pub(super) const PACKAGES: &str = "corediscover-packages.service";
-/// Longest pause between two attempts, in seconds.
+/// Maximum delay between retries, in seconds.
 const PAUSE_MAX: u8 = 60;
 /// Indentation of a unit's text, which is under `content:` in `write_files`.
 const CONTENT_INDENT: usize = 6;
@@ -20,9 +21,9 @@ const CONTENT_INDENT: usize = 6;
 #[derive(Serialize)]
 struct Values {
     servers: u8,
-    /// First version of systemd that the units work with.
+    /// Minimum systemd version that the units require.
     since: u32,
-    /// A command that puts the program on the `PATH`.
+    /// A command that puts the binary on the `PATH`.
     link: Option<String>,
     files: Vec<FileValues>,
     units: Vec<String>,
@@ -38,7 +39,7 @@ struct FileValues {
 #[derive(Serialize)]
 struct Need {
     program: &'static str,
-    /// What the program was called before systemd 239.
+    /// The program's name before systemd 239.
     old_name: Option<&'static str>,
     /// Debian packages with the program and its dependencies. They are installed only if the program is missing, because older
     /// systems have it in another package.
@@ -50,14 +51,14 @@ struct Need {
 #[derive(Serialize)]
 struct PackagesValues {
     needs: Vec<Need>,
-    /// The unit to restart after the installation. It does not wait for this one, because without a network it would wait for
-    /// ever.
+    /// The unit to restart after the installation. It is not ordered after the packages unit, because without
+    /// a network it would wait forever.
     awaited_by: &'static str,
     pause_max: u8,
     ending: &'static str,
 }
 
-/// `corediscover-packages.service`.
+/// Generates `corediscover-packages.service`.
 fn packages_unit(spec: &Spec) -> Result<UnitFile, RenderError> {
     let need = |program, packages| Need { program, old_name: None, packages, before: None };
     let mut needs = match spec.binary {
@@ -84,10 +85,10 @@ fn packages_unit(spec: &Spec) -> Result<UnitFile, RenderError> {
     Ok(UnitFile { name: PACKAGES, text: render("packages", &values)? })
 }
 
-/// The user-data of `spec`.
+/// Generates the cloud-init user-data for `spec`.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn cloud_init(spec: &Spec) -> Result<String, RenderError> {
     let mut files = vec![packages_unit(spec)?];
     files.extend(unit_files(spec, Manager::Systemd)?);
@@ -125,10 +126,10 @@ mod tests {
         let start = commands.last().unwrap().as_array().unwrap();
         assert_eq!(start[..3], ["systemctl", "--no-block", "start"], "{text}");
         assert!(start.contains(&"corediscover-agent.service".into()), "{text}");
-        assert!(!text.contains("curl"), "nothing is downloaded: {text}");
+        assert!(!text.contains("curl"), "nothing should be downloaded: {text}");
         assert!(commands[0].as_str().unwrap().contains("ln -sf /opt/bin/corediscover "), "{text}");
         let installed = Spec { binary: "path=/usr/bin/corediscover".parse().unwrap(), ..Spec::default() };
-        assert!(!cloud_init(&installed).unwrap().contains("ln -sf"), "it is on the PATH");
+        assert!(!cloud_init(&installed).unwrap().contains("ln -sf"), "the binary is already on the PATH");
     }
 
     #[test]
@@ -139,7 +140,8 @@ mod tests {
         let (kept, asked_for) = line.split_once("resolved.conf.d/50-kept.conf; fi ); ").unwrap();
         assert!(kept.contains("/etc/resolv.conf"), "the machine's DNS servers are kept: {kept}");
         assert!(asked_for.contains("$$missing systemd-resolved libnss-resolve\""), "{asked_for}");
-        // An installed resolver is configured at once, even without a network; a missing one after its installation.
+        // An installed resolver is configured immediately, even without a network. A missing resolver is
+        // configured after it has been installed.
         let (_, later) = text.split_once("test -z \"$$installed\" || ").unwrap();
         assert!(
             later.starts_with("systemctl --no-block restart corediscover-resolved.service || :'"),
@@ -152,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_proxy_needs_haproxy() {
+    fn proxy_installs_haproxy() {
         let text = cloud_init(&Spec { proxy: true, ..Spec::default() }).unwrap();
         assert!(
             text.contains("command -v haproxy >/dev/null || { missing=\"$$missing haproxy\"; }; "),
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_that_downloads_the_binary_gets_curl() {
+    fn downloading_the_binary_installs_curl() {
         let binary = format!("url=https://a.example/c,sha512={}", "0".repeat(128)).parse().unwrap();
         let text = cloud_init(&Spec { binary, ..Spec::default() }).unwrap();
         assert!(text.contains("command -v curl"), "{text}");

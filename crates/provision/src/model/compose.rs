@@ -1,4 +1,4 @@
-//! Writes a compose file that runs the agent and the registrator as containers, on any machine with Docker.
+//! Generates a compose file that runs the agent and the registrator as containers on any machine with Docker.
 //!
 //! Values that differ between machines are `${NAME}` variables, which compose takes from its environment. If one is missing,
 //! compose does not start, and prints the command to use.
@@ -15,7 +15,7 @@ use super::yaml::quoted;
 
 /// The default image, which `make image` builds.
 pub const IMAGE_DEFAULT: &str = "corediscover:latest";
-/// The node name, as a variable of compose.
+/// The node name, as a compose variable.
 const MACHINE_ID: &str = "${MACHINE_ID:?set it to the content of /etc/machine-id}";
 
 #[derive(Serialize)]
@@ -28,14 +28,14 @@ struct Values<'a> {
     registry: String,
 }
 
-/// The compose file of `spec`.
+/// Generates the compose file for `spec`.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn compose(spec: &Spec) -> Result<String, RenderError> {
     let image = match &spec.binary {
         Binary::Image(name) => name.as_str(),
-        // `Draft::into_spec` refuses these for compose files.
+        // `Draft::into_spec` rejects these sources for compose files.
         Binary::Path(_) | Binary::Download { .. } => IMAGE_DEFAULT,
     };
     render(
@@ -54,8 +54,8 @@ pub fn compose(spec: &Spec) -> Result<String, RenderError> {
     )
 }
 
-/// The agent's arguments. They repeat all settings of the image's own configuration, because that is for a container with its own
-/// network.
+/// The agent's arguments. They override every setting in the image's built-in configuration, which assumes a
+/// container with its own network.
 fn command(spec: &Spec) -> Vec<String> {
     let advertise = match &spec.address {
         // The container cannot read /etc/environment on the machine.
@@ -115,14 +115,14 @@ mod tests {
     }
 
     #[test]
-    fn the_agents_addresses_come_from_the_spec_and_not_from_the_image() {
+    fn agent_addresses_come_from_the_spec_not_the_image() {
         let words = agent(Draft::default());
         assert_eq!(words[..3], ["bootstrap", "--etcd", "http://127.0.0.1:2379"]);
         assert_eq!(words[words.len() - 4..], ["-dns-port", "8600", "-client", "127.0.0.1"]);
     }
 
     #[test]
-    fn the_machines_tls_files_are_mounted_into_the_agents_container() {
+    fn mounts_tls_files_into_the_agent_container() {
         let files = ["ca", "cert", "key"].map(|name| Some(format!("/etc/etcd/{name}.pem").parse().unwrap()));
         let [ca, cert, key] = files;
         let etcd = vec!["https://10.0.0.9".parse().unwrap()];
@@ -132,7 +132,8 @@ mod tests {
         assert!(words.contains(flags), "{words}");
         let text = compose(&draft.into_spec(Format::Compose).unwrap()).unwrap();
         assert!(text.contains("      - \"/etc/etcd/key.pem:/etc/etcd/key.pem:ro\"\n"), "{text}");
-        // Without it, root in the container may not read a key of mode 0600 that belongs to etcd's user.
+        // Without this capability, root in the container cannot read a key with mode 0600 that etcd's user
+        // owns.
         assert!(text.contains("      - \"DAC_OVERRIDE\"\n"), "{text}");
         let open = compose(&Draft::default().into_spec(Format::Compose).unwrap()).unwrap();
         assert!(!open.contains("DAC_OVERRIDE"), "{open}");
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_template_is_passed_to_the_agent_unchanged() {
+    fn passes_address_template_to_the_agent_unchanged() {
         let template = r#"{{ GetAllInterfaces | include "name" "^eth\\d$" | attr "address" }}"#;
         let words = agent(Draft { advertise: Some(template.parse().unwrap()), ..Draft::default() });
         assert!(words.contains(&template.replace('$', "$$")), "{words:?}");

@@ -1,8 +1,8 @@
-//! Which directives of systemd the units may use: those that the oldest systemd among the machines knows.
+//! Selects the systemd directives that units may use, based on the oldest systemd version among the machines.
 //!
-//! An older systemd ignores a directive that it does not know. Without `DynamicUser` the unit then runs as root, and without
-//! `StateDirectory` its folder is missing. So old units do without both: they create a user and the folder themselves, and the
-//! program changes to that user.
+//! systemd ignores directives that it does not support. If it ignores `DynamicUser`, the unit runs as root,
+//! and if it ignores `StateDirectory`, the directory is missing. Units for old versions therefore use
+//! neither: they create the user and the directory themselves, and the binary switches to that user.
 
 pub use corediscover_model::installation::USER_VARIABLE;
 use serde::Serialize;
@@ -11,34 +11,34 @@ use super::spec::Spec;
 use super::system::Systemd;
 use super::units::Manager;
 
-/// The user of old units.
+/// The user that units for old systemd versions run as.
 const USER: &str = "corediscover";
-/// System calls that old units refuse. Groups of calls only exist since systemd 231, and the names must be known to the library of
-/// 2015.
+/// System calls that are denied in units for old systemd versions. System call groups require systemd 231,
+/// and each name must be known to the seccomp library as of 2015.
 const REFUSED_CALLS: &str = "acct add_key adjtimex chroot clock_adjtime clock_settime delete_module finit_module init_module \
      ioperm iopl kexec_load keyctl lookup_dcookie mount open_by_handle_at perf_event_open pivot_root process_vm_readv \
      process_vm_writev ptrace quotactl reboot request_key setdomainname sethostname settimeofday swapoff swapon syslog umount2 \
      uselib ustat vhangup";
 
-/// Values for the templates of units.
+/// Values for the unit templates.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub(super) struct Directives {
-    /// Whether the unit must work with every supported version.
+    /// Whether the unit must work with every supported systemd version.
     old: bool,
-    /// The first version that it works with.
+    /// Minimum systemd version that the unit requires.
     #[serde(skip)]
     since: u32,
     user: &'static str,
     user_variable: &'static str,
     refused_calls: &'static str,
-    /// Whether the unit may create network namespaces, to test DNS from there as a container would.
+    /// Whether the unit may create network namespaces, which it uses to test DNS as a container would see it.
     creates_networks: bool,
-    /// Whether a program that the unit starts may change to another user.
+    /// Whether a process started by the unit may switch to another user.
     changes_user: bool,
 }
 
 impl Directives {
-    /// For units of these machines. fleet only runs with old versions.
+    /// Selects the directives for the machines of `spec`. fleet only runs on systems with an old systemd.
     pub(super) fn new(spec: &Spec, manager: Manager) -> Self {
         let systemd = if manager == Manager::Fleet { Systemd::OLDEST } else { spec.systemd };
         Self {
@@ -60,10 +60,10 @@ impl Directives {
         self.changes_user = true;
     }
 
-    /// First comment in units that are the same on all machines.
+    /// The header comment of units that are identical on all machines.
     pub(super) fn head(&self) -> String {
         format!(
-            "Written by corediscover, for systemd {} and later. The same text serves every machine of the cluster.",
+            "Written by corediscover, for systemd {} and later. This file is identical on every machine in the cluster.",
             self.since
         )
     }
@@ -79,7 +79,7 @@ mod tests {
     use crate::model::units::{Manager, packaged_unit_files, unit_files};
     use crate::model::{reboot, template};
 
-    /// Directives that all supported versions of systemd know.
+    /// Directives available in every supported systemd version.
     const ALWAYS: &[&str] = &[
         "After=",
         "AssertFileIsExecutable=",
@@ -126,7 +126,7 @@ mod tests {
         "Wants=",
     ];
 
-    /// The others, and values that came later than their directive: the first version that knows them.
+    /// Newer directives and values, each with the systemd version that introduced it.
     const SINCE: &[(&str, u32)] = &[
         ("AmbientCapabilities=", 229),
         ("StartLimitIntervalSec=", 230),
@@ -150,7 +150,7 @@ mod tests {
         ("Upholds=", 249),
     ];
 
-    /// Restrictions that an older systemd may ignore: without them the unit works too.
+    /// Hardening directives that an older systemd may ignore, because the unit also works without them.
     const OPTIONAL: &[(&str, u32)] = &[
         ("ProtectHostname=", 242),
         ("RestrictSUIDSGID=", 242),
@@ -158,7 +158,7 @@ mod tests {
         ("ProtectClock=", 245),
     ];
 
-    /// The first version that knows this line, and whether the unit needs it.
+    /// Returns the systemd version that introduced the directive in `line`, and whether the unit requires it.
     fn since(line: &str) -> (u32, bool) {
         let always = ALWAYS.iter().map(|start| (*start, Systemd::OLDEST.number(), true));
         let later = SINCE.iter().map(|(start, since)| (*start, *since, true));
@@ -166,11 +166,11 @@ mod tests {
         let known = always.chain(later).chain(optional).filter(|(start, ..)| line.starts_with(start));
         let (_, since, needed) = known
             .max_by_key(|(start, ..)| start.len())
-            .unwrap_or_else(|| panic!("add the first version of systemd that knows `{line}` to the table"));
+            .unwrap_or_else(|| panic!("add the systemd version that introduced `{line}` to the table"));
         (since, needed)
     }
 
-    /// The lines of a document that are directives of its units.
+    /// Extracts the unit directives from a generated document.
     fn directives(text: &str) -> Vec<String> {
         let json: Option<serde_json::Value> = serde_json::from_str(text).ok();
         let units = json.iter().flat_map(|json| json["systemd"]["units"].as_array().into_iter().flatten());
@@ -180,7 +180,7 @@ mod tests {
             let key = line.split_once('=').map_or("", |(key, _)| key);
             key.starts_with(|first: char| first.is_ascii_uppercase())
                 && key.bytes().all(|byte| byte.is_ascii_alphabetic())
-                // Not a variable, such as `ID` of an extension.
+                // Excludes variables, such as the `ID` of a system extension.
                 && key.bytes().any(|byte| byte.is_ascii_lowercase())
         };
         text.lines().map(str::trim_start).filter(is_directive).map(str::to_owned).collect()
@@ -191,16 +191,16 @@ mod tests {
         let found = directives(text);
         for line in &found {
             let (since, needed) = since(line);
-            assert!(since <= version || !needed, "{name}: systemd {version} does not know `{line}`");
-            // An old systemd warns at each line that it does not know.
+            assert!(since <= version || !needed, "{name}: systemd {version} does not support `{line}`");
+            // An old systemd logs a warning for each unknown directive.
             assert!(since <= version || version >= 239, "{name}: `{line}`");
         }
-        // Before @system-service, an allow-list would refuse calls that the program needs.
+        // Before `@system-service` existed, an allow-list would deny system calls that the binary needs.
         let allows = found.iter().any(|line| line.starts_with("SystemCallFilter=@"));
         assert!(!allows || version >= 239, "{name}");
     }
 
-    /// Settings that together use all parts of the templates.
+    /// Drafts that together cover every part of the templates.
     fn drafts() -> Vec<Draft> {
         let path = |name: &str| Some(format!("/etc/etcd/{name}").parse().unwrap());
         let files = TlsFiles { ca: path("ca"), cert: path("cert"), key: path("key") };
@@ -216,18 +216,18 @@ mod tests {
     }
 
     #[test]
-    fn every_form_uses_only_what_its_systemd_knows() {
+    fn every_format_uses_only_directives_its_systemd_supports() {
         for format in Format::ALL {
             for systemd in [None, Some("219"), Some("237"), Some("239")] {
                 let version = match (format, systemd) {
                     (Format::CloudConfig, None) | (_, Some("219" | "237")) => 219,
                     _ => 239,
                 };
-                // The target of a system extension starts units in a way that came later.
+                // The target unit of a system extension starts units with a newer directive.
                 let version = if format == Format::Sysext { 249 } else { version };
                 for draft in drafts() {
                     let systemd = systemd.map(|number| number.parse().unwrap());
-                    // Containers have the binary in their image, whatever the machine would do, and no HAProxy.
+                    // Containers always take the binary from their image and do not include HAProxy.
                     let binary = draft.binary.clone().filter(|_| format != Format::Compose);
                     let proxy = draft.proxy.filter(|_| format != Format::Compose);
                     let spec = Draft { proxy, binary, systemd, ..draft }.into_spec(format).unwrap();
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn units_for_fleet_and_of_the_package_use_only_what_their_systemd_knows() {
+    fn fleet_and_packaged_units_use_only_supported_directives() {
         for draft in drafts() {
             let spec = draft.into_spec(Format::Units).unwrap();
             let others =
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn units_say_from_which_systemd_on_they_work() {
+    fn units_state_their_minimum_systemd_version() {
         for (manager, since) in [(Manager::Systemd, 239), (Manager::Fleet, 219)] {
             for file in unit_files(&Spec::default(), manager).unwrap() {
                 let said = format!("for systemd {since} and later");

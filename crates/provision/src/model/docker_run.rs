@@ -1,8 +1,8 @@
 //! `cmd:run`: prints the docker command that starts an agent container, as the image progrium/consul did.
 //!
-//! The text is the same as that image's, byte for byte and with its tabs, because scripts run it as `$(docker run --rm IMAGE
-//! cmd:run 10.0.0.1 -d)`. The container publishes DNS on the bridge's port 53. The agent in it has to listen on 0.0.0.0, with DNS
-//! on port 53.
+//! The output matches that image's byte for byte, including tabs, because scripts run it as
+//! `$(docker run --rm IMAGE cmd:run 10.0.0.1 -d)`. The container publishes DNS on port 53 of the bridge. The
+//! agent inside must listen on 0.0.0.0, with DNS on port 53.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -45,9 +45,8 @@ pub enum DockerRunError {
     /// The shell would change this argument.
     #[error("the argument {argument:?} cannot be printed: {reason}")]
     Word {
-        /// The argument.
         argument: String,
-        /// Why it would be changed.
+        /// Why the shell would change it.
         reason: WordError,
     },
 }
@@ -127,7 +126,8 @@ impl FromStr for RunSpec {
     }
 }
 
-/// Returns the host at the start of `text` (`None` if the text starts with a separator), and the text after its separator.
+/// Splits `text` into the leading host (`None` if `text` starts with a separator) and the rest after the
+/// separator.
 fn take_host(text: &str) -> Result<(Option<Host>, Option<&str>), DockerRunError> {
     if let Some(inner) = text.strip_prefix('[') {
         let fault = || DockerRunError::Address(text.to_owned());
@@ -151,7 +151,7 @@ fn take_host(text: &str) -> Result<(Option<Host>, Option<&str>), DockerRunError>
     Ok((host, rest))
 }
 
-/// Whether `text` starts like an IPv6 address: with two groups of hexadecimal digits, or because all of it is one.
+/// Whether `text` starts with two groups of hex digits or is a valid IPv6 address.
 fn looks_like_ipv6(text: &str) -> bool {
     let is_group = |field: &str| field.len() <= 4 && field.bytes().all(|byte| byte.is_ascii_hexdigit());
     let groups =
@@ -179,18 +179,16 @@ pub struct DockerRun {
     pub bridge: IpAddr,
     /// Number of servers to wait for.
     pub expect: u32,
-    /// The image.
     pub image: String,
-    /// The container's name.
     pub name: String,
     /// The container's host name; `None` for `$HOSTNAME`, which the shell replaces.
     pub hostname: Option<String>,
-    /// More arguments for `docker run`.
+    /// Extra arguments for `docker run`.
     pub arguments: Vec<String>,
 }
 
 impl DockerRun {
-    /// The command, with a line break at its end.
+    /// Formats the command, including a trailing newline.
     ///
     /// # Errors
     /// When the shell would change an argument in `$(…)`.
@@ -209,7 +207,7 @@ impl DockerRun {
         }
         let arguments =
             self.arguments.iter().map(|argument| word(argument)).collect::<Result<Vec<_>, _>>()?.join(" ");
-        // A client has two spaces here, as in the output of progrium/consul.
+        // For a client, the empty mode leaves two spaces, as in the output of progrium/consul.
         let mode = if self.spec.client { "" } else { "-server" };
         let meeting = match &self.spec.join {
             Some(join) => format!("-join {join}"),
@@ -243,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_argument_decides_on_the_flags() {
+    fn first_argument_determines_the_agent_flags() {
         assert_eq!(flags("10.0.0.2"), "-server -advertise 10.0.0.2 -bootstrap-expect 3");
         for spec in ["10.0.0.2:10.0.0.1", "10.0.0.2::10.0.0.1"] {
             assert_eq!(flags(spec), "-server -advertise 10.0.0.2 -join 10.0.0.1");
@@ -267,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn ipv6_without_brackets_is_refused_with_the_form_to_use() {
+    fn rejects_unbracketed_ipv6_and_shows_the_correct_form() {
         for spec in [
             "fd00::1",
             "fd00::",
@@ -284,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_addresses_are_refused() {
+    fn rejects_invalid_addresses() {
         for spec in
             ["", ":10.0.0.1", "10.0.0", "10.0.0.1 ", "-d", "10.0.0.1::a;b", "[fd00::1", "[x]", "[fd00::1]x"]
         {

@@ -1,4 +1,4 @@
-//! The settings that a user gave in flags or a file. Missing ones are filled with defaults, which makes a [`Spec`].
+//! Partial settings from flags or a spec file. Filling in the defaults turns them into a [`Spec`].
 
 use std::net::IpAddr;
 
@@ -10,18 +10,18 @@ use super::format::Format;
 use super::spec::{AddressSource, DnsPort, Domain, NodeSource, Servers, Spec, SpecError};
 use super::system::{System, Systemd};
 
-/// Optional settings, named as the flags and the keys of `corediscover.yaml`.
+/// Optional settings, named after the flags and the keys of `corediscover.yaml`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Draft {
     /// Number of servers in the cluster.
     pub servers: Option<Servers>,
     /// Endpoints of an existing etcd.
     pub etcd: Vec<Endpoint>,
-    /// TLS files for it, on the machines.
+    /// Paths on the machines of the TLS files for etcd.
     pub etcd_files: TlsFiles<MachineFile>,
-    /// File with a user for it, on the machines.
+    /// Path on the machines of the file with the etcd credentials.
     pub etcd_user: Option<MachineFile>,
-    /// File with the cluster key, on the machines.
+    /// Path on the machines of the file with the cluster key.
     pub encrypt_file: Option<MachineFile>,
     /// Discovery URL for the machines' own etcd2.
     pub discovery: Option<Url>,
@@ -47,13 +47,14 @@ pub struct Draft {
     pub client: Vec<IpAddr>,
     /// The oldest systemd among the machines.
     pub systemd: Option<Systemd>,
-    /// The machines' operating system. Only flags set it, because a file may be for several systems.
+    /// The machines' operating system. Only flags can set it, because a spec file may cover several systems.
     pub system: Option<System>,
 }
 
 impl Draft {
-    /// Merges two drafts; values in `self` take precedence. `etcd`, `discovery` and `join` count as one setting: if `self` has
-    /// one of them, those of `below` are ignored, and so are the files for its etcd.
+    /// Merges two drafts; values in `self` take precedence. `etcd`, `discovery` and `join` are treated as one
+    /// setting: if `self` sets any of them, all three are ignored in `below`, along with its etcd TLS and
+    /// credentials files.
     #[must_use]
     pub fn over(self, below: Self) -> Self {
         let meets = !self.etcd.is_empty() || self.discovery.is_some() || !self.join.is_empty();
@@ -85,7 +86,7 @@ impl Draft {
         }
     }
 
-    /// Makes the spec. Missing settings get the usual values for the systems that use `format`.
+    /// Builds the spec. Missing settings get the defaults for the systems that use `format`.
     ///
     /// # Errors
     /// When settings contradict each other, or the format does not support one of them.
@@ -117,7 +118,7 @@ impl Draft {
         let systemd = self.systemd.unwrap_or_else(|| format.usual_systemd(fleet));
         let system = self.system.unwrap_or_default();
         let mut binary = self.binary.unwrap_or_else(|| format.usual_binary());
-        // A spec file names the usual path for all systems.
+        // A spec file contains the default path regardless of the system.
         if binary == Binary::default() {
             binary = Binary::Path(system.binary_path().to_owned());
         }
@@ -152,7 +153,7 @@ mod tests {
     use crate::model::spec::{AddressSource, SpecError};
 
     #[test]
-    fn flags_override_the_file_and_a_new_etcd_replaces_the_discovery_url() {
+    fn flags_override_the_file_and_etcd_replaces_the_discovery_url() {
         let file = Draft {
             servers: Some("5".parse().unwrap()),
             discovery: Some("https://discovery.example/1".parse().unwrap()),
@@ -171,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn an_etcd_with_tls_needs_a_ca_file_and_another_etcd_does_not_inherit_its_files() {
+    fn tls_requires_a_ca_and_overriding_etcd_drops_tls_files() {
         let file = |path: &str| Some(path.parse().unwrap());
         let closed = Draft { etcd: vec!["https://10.0.0.9".parse().unwrap()], ..Draft::default() };
         for format in Format::ALL {
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_belongs_to_one_etcd() {
+    fn overriding_etcd_drops_its_credentials_file() {
         let user = Some("/etc/corediscover/etcd-user".parse().unwrap());
         let etcd = |url: &str| vec![url.parse().unwrap()];
         let file = Draft { etcd: etcd("http://10.0.0.9"), etcd_user: user.clone(), ..Draft::default() };
@@ -205,7 +206,7 @@ mod tests {
             servers: Some("1".parse().unwrap()),
             ..Draft::default()
         };
-        assert!(join.clone().over(file).into_spec(Format::Units).is_ok(), "it was for the etcd of the file");
+        assert!(join.clone().over(file).into_spec(Format::Units).is_ok(), "--join drops the etcd user");
         let both = Draft { etcd_user: user, ..join };
         assert_eq!(both.into_spec(Format::Units), Err(SpecError::UserWithoutEtcd));
     }
@@ -221,8 +222,9 @@ mod tests {
     }
 
     #[test]
-    fn each_formats_default_dns_port_works_with_its_systems_resolver() {
-        // The last Container Linux, and so fleet, had systemd 241. The other systems have newer versions.
+    fn default_dns_port_works_with_the_resolver_of_each_format() {
+        // The last Container Linux release, and hence fleet, had systemd 241. The other systems have newer
+        // versions.
         for (format, fleet, systemd, version) in [
             (Format::CloudConfig, None, None, 241),
             (Format::CloudConfig, Some(false), None, 241),
@@ -239,14 +241,14 @@ mod tests {
     }
 
     #[test]
-    fn on_fedora_coreos_the_binary_is_where_units_may_execute_it() {
+    fn fedora_coreos_puts_the_binary_where_units_may_execute_it() {
         let system = Some("fedora-coreos".parse().unwrap());
-        // The printed spec file of any format names the usual path.
+        // The spec file printed for any format contains the default path.
         for binary in [None, Some("path=/opt/bin/corediscover"), Some("image=a:1")] {
             let binary = binary.map(|text| text.parse().unwrap());
             let spec = Draft { binary, system, ..Draft::default() }.into_spec(Format::Ignition).unwrap();
             assert_eq!(spec.binary_path(), "/usr/local/bin/corediscover");
-            assert_eq!(spec.dns_port.number(), 53, "the resolver may use no other port over TCP");
+            assert_eq!(spec.dns_port.number(), 53, "the resolver may only use port 53 over TCP");
         }
         let binary = Some("path=/opt/bin/corediscover".parse().unwrap());
         let refused = Format::Ignition.check_flags(&Draft { binary, system, ..Draft::default() });
@@ -254,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_a_format_does_not_support_are_refused() {
+    fn rejects_settings_that_the_format_does_not_support() {
         let one = "1".parse().unwrap();
         let join = Draft { join: vec!["10.0.0.1".parse().unwrap()], servers: Some(one), ..Draft::default() };
         let few = Draft { servers: None, ..join.clone() };

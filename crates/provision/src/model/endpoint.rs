@@ -1,5 +1,5 @@
-//! etcd's endpoints and TLS files. The generators and `bootstrap` use the same checks, so that no generated unit is refused by
-//! `bootstrap`.
+//! Validation of etcd endpoints and TLS files. The generators and `bootstrap` share these checks, so
+//! `bootstrap` never rejects the arguments in a generated unit.
 
 use std::fmt;
 use std::net::Ipv6Addr;
@@ -9,15 +9,15 @@ use super::spec::SpecError;
 
 /// Default port of an endpoint.
 const ETCD_PORT: u16 = 2379;
-/// Longest host name in bytes, as in DNS.
+/// Maximum length of a host name in bytes, as in DNS.
 const HOST_BYTES_MAX: usize = 253;
 
-/// URL of an etcd: scheme, host and port.
+/// An etcd URL: scheme, host and port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint(String);
 
 impl Endpoint {
-    /// Whether it uses TLS.
+    /// Whether the endpoint uses TLS.
     pub fn is_encrypted(&self) -> bool {
         self.0.starts_with("https://")
     }
@@ -70,10 +70,10 @@ impl FromStr for Endpoint {
 /// Why endpoints and TLS files do not match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TlsError {
-    /// One client is used for all endpoints.
+    /// The schemes must match, because all endpoints share one client.
     #[error("--etcd mixes http and https")]
     Mixed,
-    /// Without the CA, a false etcd could not be recognised.
+    /// Without the CA, the server's identity cannot be verified.
     #[error("--etcd with https needs the CA certificate that signed etcd's certificate")]
     NoAuthority,
     /// Without TLS, there is no certificate to verify.
@@ -88,27 +88,27 @@ pub enum TlsError {
 }
 
 impl TlsError {
-    /// How to solve it.
+    /// A hint on how to fix the error.
     pub fn advice(self) -> &'static str {
         match self {
             Self::Mixed => "use the same scheme in all URLs",
-            Self::NoAuthority => "give its PEM file with --etcd-ca",
+            Self::NoAuthority => "pass the CA's PEM file to --etcd-ca",
             Self::AuthorityWithoutTls | Self::IdentityWithoutTls => {
                 "use https:// in the URLs of --etcd, or omit the file"
             }
-            Self::HalfAnIdentity => "give both PEM files, or neither",
+            Self::HalfAnIdentity => "pass both PEM files, or neither",
         }
     }
 }
 
-/// The TLS files that a user gave.
+/// The TLS files specified by the user, not yet validated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles<P> {
     /// The CA certificate that signed etcd's certificate.
     pub ca: Option<P>,
     /// The client certificate.
     pub cert: Option<P>,
-    /// Its private key.
+    /// The private key of the client certificate.
     pub key: Option<P>,
 }
 
@@ -128,13 +128,13 @@ pub struct Tls<P> {
 }
 
 impl<P> TlsFiles<P> {
-    /// These files; missing ones are taken from `below`.
+    /// Fills in missing files from `below`.
     #[must_use]
     pub fn or(self, below: Self) -> Self {
         Self { ca: self.ca.or(below.ca), cert: self.cert.or(below.cert), key: self.key.or(below.key) }
     }
 
-    /// The files for connecting to these endpoints; `None` without TLS.
+    /// Validates the files against `endpoints`. Returns `None` if the endpoints do not use TLS.
     ///
     /// # Errors
     /// When files and endpoints do not match.
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn an_etcd_with_tls_needs_a_ca_file_and_one_without_needs_none() {
+    fn ca_file_is_required_only_for_https_endpoints() {
         let check = |urls: &[&str], files: [Option<u8>; 3]| {
             let endpoints: Vec<Endpoint> = urls.iter().map(|url| url.parse().unwrap()).collect();
             let [ca, cert, key] = files;
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_on_the_machines_needs_an_absolute_path_without_special_characters() {
+    fn machine_file_must_be_absolute_without_special_characters() {
         assert!("/etc/etcd/ca.pem".parse::<MachineFile>().is_ok());
         for wrong in ["", "ca.pem", "/etc/../ca.pem", "/etc/a b", "/etc/$x", "/etc/%h", "/etc/"] {
             assert!(wrong.parse::<MachineFile>().is_err(), "{wrong}");

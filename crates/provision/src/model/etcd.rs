@@ -1,4 +1,5 @@
-//! How the machines find each other: in an etcd, or by gossip at given addresses. Also URLs for units and YAML.
+//! Settings for how machines discover each other: through etcd, or by gossip with fixed addresses. Also
+//! defines a URL type that is safe in units and YAML.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -9,21 +10,21 @@ use super::spec::{Servers, SpecError, is_domain_name};
 
 /// Endpoint of the machine's own etcd.
 pub const ETCD_LOCAL: &str = "http://127.0.0.1:2379";
-/// Placeholder for a missing discovery URL. With it, `etcd2` refuses to start and says why.
+/// Placeholder for a missing discovery URL. While it is present, `etcd2` fails to start and logs the reason.
 pub const DISCOVERY_PLACEHOLDER: &str = "https://discovery.etcd.io/<token>";
-/// Longest URL in bytes. It must fit into one line of a unit with every `%` doubled, and fleet refuses lines of 2048 bytes.
+/// Maximum URL length in bytes. The URL must fit on one unit line with every `%` doubled, and fleet rejects
+/// lines of 2048 bytes.
 pub const URL_BYTES_MAX: usize = 800;
-/// Most etcd endpoints. All of them are in one line of a unit.
+/// Maximum number of etcd endpoints. They must all fit on one unit line.
 pub const ENDPOINTS_MAX: usize = 16;
-/// Most machines to join. One that answers is enough.
+/// Maximum number of machines to join. One reachable machine is enough.
 pub const PEERS_MAX: usize = 16;
 
-/// A URL with only such characters as need no escapes in YAML, units and quoted shell words.
+/// A URL that needs no escaping in YAML, units or quoted shell words.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Url(String);
 
 impl Url {
-    /// The URL as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -51,7 +52,7 @@ impl FromStr for Url {
     }
 }
 
-/// Another machine, by address or host name. The port is always that of gossip.
+/// The address or host name of another machine. The port is always the gossip port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer(String);
 
@@ -91,23 +92,24 @@ pub enum Etcd {
     },
     /// An existing etcd.
     Given {
-        /// Its endpoints.
         endpoints: Vec<Endpoint>,
         /// TLS files on the machines; `None` without TLS.
         tls: Option<Tls<MachineFile>>,
     },
     /// No etcd: the servers find each other by gossip.
     Absent {
-        /// Machines to join. The first ones are the servers, as many as the cluster shall have. Only they may found it.
+        /// Machines to join. The first N are the servers, where N is the configured server count. Only they
+        /// may bootstrap the cluster.
         join: Vec<Peer>,
     },
 }
 
 impl Etcd {
-    /// Makes it from a user's settings: endpoints, a discovery URL, machines to join, or nothing; and TLS files.
+    /// Validates the user's settings: at most one of `endpoints`, `discovery` and `join`, plus the TLS files.
     ///
     /// # Errors
-    /// When more than one of them is given, or too many endpoints or machines, or if the files do not match.
+    /// If more than one of the three is set, there are too many endpoints or machines, or the TLS files do
+    /// not match the endpoints.
     pub fn new(
         endpoints: Vec<Endpoint>,
         discovery: Option<Url>,
@@ -170,7 +172,7 @@ mod tests {
     use crate::model::SpecError;
 
     #[test]
-    fn urls_that_need_escapes_are_refused() {
+    fn rejects_urls_that_need_escaping() {
         let kept = "https://releases.example.org:8443/corediscover%20v1?arch=x86_64&x=[1]";
         assert_eq!(kept.parse::<Url>().unwrap().as_str(), kept);
         for wrong in [
@@ -187,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_discovery_url_and_an_etcd_exclude_each_other() {
+    fn rejects_conflicting_settings_and_too_many_addresses() {
         let endpoint: Endpoint = "http://10.0.0.1:2379".parse().unwrap();
         let url: Url = "https://discovery.etcd.io/1".parse().unwrap();
         let new = |endpoints, discovery, join| Etcd::new(endpoints, discovery, join, TlsFiles::default());
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_to_join_is_an_address_or_a_host_name() {
+    fn peer_is_an_ip_address_or_host_name() {
         for right in ["10.0.0.1", "fd00::1", "host-1", "a.example.org"] {
             assert_eq!(right.parse::<Peer>().unwrap().to_string(), right);
         }

@@ -1,43 +1,46 @@
-//! `--explain`: adds comments to the output that give the reason for its lines.
+//! Implements `--explain`, which annotates the generated output with explanatory comments.
 //!
 //! All formats except JSON have `#` comments, so one table is enough: each comment goes above the first line with its prefix.
 
-/// Prefix of a line, without indentation and list dashes, and the reason for the line.
+/// Pairs of a line prefix (without indentation and list dashes) and the comment that explains the line.
 const REASONS: &[(&str, &str)] = &[
     // Units.
     (
         "Wants=network-online.target",
-        "Wants and not Requires: the agent itself waits for the network and for the other machines",
+        "Wants rather than Requires: the agent itself waits for the network and for the other machines",
     ),
     (
         "Wants=docker.service corediscover-agent.service",
-        "Wants and not Requires: the registrator itself waits for Docker and the agent, and keeps running if they stop",
+        "Wants rather than Requires: the registrator itself waits for Docker and the agent, and keeps running if they stop",
     ),
-    ("Wants=docker.service", "Wants and not Requires: without Docker, the machine keeps its current binary"),
+    (
+        "Wants=docker.service",
+        "Wants rather than Requires: without Docker, the machine keeps its current binary",
+    ),
     ("Requires=corediscover-install.service", "installs the binary before it is needed"),
     ("After=", "only sets the order; units that do not exist are ignored"),
     (
         "Before=docker.service",
-        "Docker's settings name an address that this unit has to create again after each boot",
+        "Docker's configuration refers to an address that this unit must recreate after each boot",
     ),
     (
         "ConditionFileIsExecutable=",
-        "at the first boot the binary may not be installed yet, and Docker is not configured for it either",
+        "on first boot the binary may not be installed yet, in which case Docker is not configured to use it either",
     ),
     (
         "AssertFileIsExecutable=",
-        "if the binary is missing, the unit fails with a clear message instead of restarting for ever",
+        "if the binary is missing, the unit fails with a clear message instead of restarting forever",
     ),
     ("StartLimitInterval", "no restart limit: a machine may have to wait a long time for the others"),
     (
         "Type=notify",
-        "the unit counts as started when the agent answers or waits for other machines, or when all templates are written",
+        "the unit is started once the agent is serving or waiting for peers, or once all templates are rendered",
     ),
-    ("TimeoutStartSec=0", "no start timeout: what it waits for may come late, as the other machines do"),
-    ("TimeoutStopSec=", "time to leave the cluster before it is killed"),
+    ("TimeoutStartSec=0", "no start timeout: its dependencies, such as the other machines, may come up late"),
+    ("TimeoutStopSec=", "gives the agent time to leave the cluster before it is killed"),
     (
         "EnvironmentFile=/etc/environment",
-        "has this machine's address, in a variable with the same name on all machines",
+        "provides this machine's address, in a variable with the same name on all machines",
     ),
     (
         "ExecStartPre=/bin/sh -c 'test -n",
@@ -57,50 +60,50 @@ const REASONS: &[(&str, &str)] = &[
     ),
     (
         "ConfigurationDirectory=docker",
-        "/etc/docker must be writable: Docker's settings there name the DNS server for containers",
+        "/etc/docker must be writable: the DNS server for containers is configured there",
     ),
-    ("ExecStopPost=-", "removes the settings that this unit has made"),
+    ("ExecStopPost=-", "reverts this unit's configuration changes"),
     (
         "ExecStart=/bin/sh -c 'pause=",
-        "repeated until it succeeds, at every boot: there may be no network yet, or another program may have locked apt",
+        "retried on every boot until it succeeds: there may be no network yet, or another program may have locked apt",
     ),
     (
         "ExecStart=/bin/sh -c 'cd",
-        "repeated with growing pauses; the new binary replaces the old one atomically; if all attempts fail, the old one is kept",
+        "retried with backoff; the new binary replaces the old one atomically; if all attempts fail, the old one is kept",
     ),
     ("ExecStart=", "the same on every machine: each one finds its own name and address"),
-    ("ExecReload=", "systemctl reload reads the configuration files again"),
+    ("ExecReload=", "systemctl reload reloads the configuration files"),
     ("Restart=on-failure", "restarts after a crash, but not after a normal stop"),
     ("Restart=always", "it should never exit, so it is always restarted"),
     (
         "PermissionsStartOnly=yes",
-        "the commands before the program run as root; the program itself changes to its own user",
+        "the ExecStartPre commands run as root; the main process switches to its own user",
     ),
     (
         "ExecStartPre=/bin/sh -c 'id",
-        "creates the user that the program changes to; systemd creates one itself only since version 232",
+        "creates the service's user; systemd can only do that itself since version 232",
     ),
     (
         "ExecStartPre=/bin/sh -c 'cd /var/lib",
-        "the folder for the raft log, the replica and this machine's identity; data in systemd's private folder moves here",
+        "creates the directory for the Raft log, replica and machine identity, and migrates data from systemd's private directory",
     ),
-    ("Environment=COREDISCOVER_USER=", "the program changes to this user before it does anything else"),
+    ("Environment=COREDISCOVER_USER=", "the process switches to this user before it does anything else"),
     ("SystemCallFilter=~a", "system calls that the program does not need"),
-    ("RuntimeDirectory=", "a folder that only this unit can read, removed when it stops"),
-    ("ExecStartPre=+", "runs as root, because the unit's own user may not read the files for etcd"),
+    ("RuntimeDirectory=", "a directory that only this unit can read, removed when the unit stops"),
+    ("ExecStartPre=+", "runs as root, because the unit's own user is not allowed to read the etcd files"),
     (
         "LimitNOFILE=",
         "each connection needs a file descriptor, and the default of 1024 is too low for an agent",
     ),
-    ("DynamicUser=yes", "not root, but a separate user that only exists while the unit runs"),
-    ("StateDirectory=", "/var/lib/corediscover: the raft log, the replica and this machine's identity"),
-    ("StateDirectoryMode=", "the raft log contains the values of all keys"),
+    ("DynamicUser=yes", "runs as an unprivileged user that only exists while the unit runs"),
+    ("StateDirectory=", "/var/lib/corediscover: the Raft log, the replica and this machine's identity"),
+    ("StateDirectoryMode=", "restricts access, because the Raft log contains all KV values"),
     ("AmbientCapabilities=", "the only root privilege that is needed: to use port 53 for DNS"),
     ("SupplementaryGroups=docker", "gives access to Docker"),
     ("NoNewPrivileges=yes", "this and the following lines forbid everything that the program does not need"),
-    ("ProtectSystem=strict", "the file system is read-only, except for the folders named here"),
-    ("ReadWritePaths=", "the only folder that the program writes to"),
-    ("PartOf=", "stops and starts with the agent, so that the resolver never asks a stopped agent"),
+    ("ProtectSystem=strict", "the file system is read-only, except for the directories listed here"),
+    ("ReadWritePaths=", "the only directory that the program writes to"),
+    ("PartOf=", "stops and starts with the agent, so that the resolver never queries a stopped agent"),
     ("ConditionPathIsDirectory=", "skips this unit on machines without systemd-resolved"),
     ("RemainAfterExit=yes", "the unit stays active after its commands have finished, until it is stopped"),
     ("Global=true", "runs on all machines, including new ones"),
@@ -110,10 +113,10 @@ const REASONS: &[(&str, &str)] = &[
         "a system extension cannot enable units, so this target starts them, and restarts them if they stop",
     ),
     // cloud-config.
-    ("etcd2:", "the machines run their own etcd, and find each other in it"),
+    ("etcd2:", "the machines run their own etcd, and use it to discover each other"),
     ("discovery:", "the etcd members find each other with this URL at their first start"),
-    ("advertise_client_urls:", "coreos-cloudinit replaces the variable by this machine's address"),
-    ("fleet:", "starts units on all machines from any one of them"),
+    ("advertise_client_urls:", "coreos-cloudinit replaces the variable with this machine's address"),
+    ("fleet:", "lets you start units across the cluster from any machine"),
     ("drop_ins:", "extends a unit of the operating system"),
     ("command: \"start\"", "starts the unit at every boot"),
     // cloud-init.
@@ -128,7 +131,7 @@ const REASONS: &[(&str, &str)] = &[
     ("variant:", "the operating system"),
     ("overwrite:", "replaces the file if the image already has one"),
     ("mode:", "0755 as a decimal number, because versions of YAML differ on octal numbers"),
-    ("hash:", "the download is refused if its digest differs"),
+    ("hash:", "the download is rejected if its digest differs"),
     ("enabled:", "starts the unit at every boot"),
     // compose.
     ("network_mode:", "the agent uses the machine's own addresses"),
@@ -136,18 +139,18 @@ const REASONS: &[(&str, &str)] = &[
     ("stop_grace_period:", "time to leave the cluster before it is killed"),
     ("read_only:", "the container can only write to its volume"),
     ("cap_drop:", "drops all root privileges"),
-    ("cap_add:", "except the one to use port 53 for DNS"),
-    ("\"DAC_OVERRIDE\"", "and the one to read the files for etcd, whoever owns them"),
+    ("cap_add:", "adds back the capability to bind port 53 for DNS"),
+    ("\"DAC_OVERRIDE\"", "and the capability to read the etcd files regardless of their owner"),
     (
         "- \"corediscover:/data\"",
-        "keeps the raft log, the replica and this machine's identity when the container is replaced",
+        "keeps the Raft log, the replica and this machine's identity when the container is replaced",
     ),
-    ("- \"/etc/machine-id:", "identifies this machine when the first servers are chosen"),
+    ("- \"/etc/machine-id:", "identifies this machine when the initial servers are chosen"),
     ("- \"/var/run/docker.sock:", "gives access to Docker"),
     // Vagrant.
     (
         "machine.vm.network",
-        "the address for the other machines; the box's first network has the same address on all of them",
+        "the address that other machines use; the box's default network has the same address on every machine",
     ),
     ("machine.vm.provision \"shell\"", "runs the same script on all machines"),
 ];
@@ -188,10 +191,10 @@ mod tests {
     use crate::model::units::{Manager, unit_files};
 
     #[test]
-    fn a_comment_is_shown_once_and_never_inside_a_continued_line() {
+    fn comments_appear_once_and_never_inside_a_continued_line() {
         assert_eq!(
             explain("[Service]\n  Type=notify\nType=notify\nExecStart=a \\\nmode: 1\n"),
-            "[Service]\n  # the unit counts as started when the agent answers or waits for other machines, or when all templates are written\n  Type=notify\n\
+            "[Service]\n  # the unit is started once the agent is serving or waiting for peers, or once all templates are rendered\n  Type=notify\n\
              Type=notify\n# the same on every machine: each one finds its own name and address\nExecStart=a \\\nmode: 1\n"
         );
     }

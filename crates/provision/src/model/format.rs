@@ -26,16 +26,15 @@ pub enum Format {
     Compose,
     /// A system extension, for Flatcar.
     Sysext,
-    /// Virtual machines for trying it out.
+    /// Virtual machines for evaluation.
     Vagrant,
 }
 
 /// A generated file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutputFile {
-    /// Its path within the output folder.
+    /// The path relative to the output directory.
     pub path: String,
-    /// Its text.
     pub text: String,
 }
 
@@ -88,7 +87,8 @@ impl Format {
         }
     }
 
-    /// Default for the oldest systemd among the machines. `CoreOS` with cloud-config and fleet had 219 to 241.
+    /// Default for the oldest systemd among the machines. CoreOS with cloud-config and fleet shipped versions
+    /// 219 to 241.
     pub(super) fn usual_systemd(self, fleet: bool) -> Systemd {
         if self == Self::CloudConfig || fleet { Systemd::OLDEST } else { Systemd::default() }
     }
@@ -102,11 +102,11 @@ impl Format {
         }
     }
 
-    /// Refuses flags that this format does not support. Settings from a file are not checked, because it may be for several
-    /// formats.
+    /// Rejects flags that this format does not support. Settings from a spec file are not checked, because
+    /// the file may be shared by several formats.
     ///
     /// # Errors
-    /// With the setting.
+    /// If a flag is not supported.
     pub fn check_flags(self, flags: &Draft) -> Result<(), SpecError> {
         match (self, &flags.binary) {
             (Self::Sysext, Some(binary)) if *binary != self.usual_binary() => {
@@ -121,10 +121,10 @@ impl Format {
         }
     }
 
-    /// The generated files, in the default version of the format.
+    /// Generates the files, using the default version of the format.
     ///
     /// # Errors
-    /// Only if one of this program's templates is broken.
+    /// Only if a built-in template is broken.
     pub fn files(self, spec: &Spec) -> Result<Vec<OutputFile>, RenderError> {
         let one = |name: &str, text: String| vec![OutputFile::new(name, text)];
         Ok(match self {

@@ -1,6 +1,7 @@
-//! Writes Ignition configs. Flatcar and Fedora CoreOS apply them once, before the first boot.
+//! Generates Ignition configs. Flatcar and Fedora CoreOS apply them once, before the first boot.
 //!
-//! Ignition itself downloads and verifies the binary, so no unit is needed for that. It replaces a binary that the image has.
+//! Ignition downloads and verifies the binary itself, so no install unit is needed. The download overwrites
+//! any binary in the OS image.
 
 use std::str::FromStr;
 
@@ -11,7 +12,8 @@ use super::render::RenderError;
 use super::spec::{Spec, SpecError};
 use super::units::{Manager, UnitFile, unit_files};
 
-/// File mode of programs, as a number. Butane files have it in decimal, because versions of YAML differ on octal numbers.
+/// File mode of executables. Butane files contain it in decimal, because YAML versions parse octal numbers
+/// differently.
 pub(super) const MODE_PROGRAM: u32 = 0o755;
 
 /// Version of Ignition's specification.
@@ -94,10 +96,10 @@ struct Unit<'a> {
     contents: &'a str,
 }
 
-/// The units for machines whose binary comes with Ignition, so that none has to download it.
+/// Generates the units, omitting the install unit if Ignition downloads the binary.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub(super) fn units_after_fetch(spec: &Spec) -> Result<Vec<UnitFile>, RenderError> {
     match spec.binary {
         Binary::Download { .. } => {
@@ -108,10 +110,10 @@ pub(super) fn units_after_fetch(spec: &Spec) -> Result<Vec<UnitFile>, RenderErro
     }
 }
 
-/// The Ignition config of `spec`.
+/// Generates the Ignition config for `spec`.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn ignition(spec: &Spec, version: Version) -> Result<String, RenderError> {
     let files = units_after_fetch(spec)?;
     let storage = match &spec.binary {
@@ -178,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn unsupported_versions_are_refused() {
+    fn rejects_unsupported_versions() {
         assert_eq!("3.4.0".parse(), Ok(Version::V3_4));
         assert!("3.5.0".parse::<Version>().unwrap_err().to_string().contains("3.3.0"));
     }

@@ -1,6 +1,7 @@
-//! The settings file of a machine that is set up already. Its units name the file in an environment variable, and what it says takes
-//! precedence over their flags. So a setting is changed without new units; those of earlier releases, and those that user-data
-//! writes again at each boot, only get a drop-in.
+//! The settings file of a machine that is already provisioned. The units refer to the file through an
+//! environment variable, and its settings take precedence over their flags. Changing a setting therefore does
+//! not require new units. Units from earlier releases, and units that user-data rewrites on every boot, only
+//! need a drop-in.
 
 use std::net::IpAddr;
 
@@ -17,16 +18,17 @@ use super::yaml::quoted;
 
 /// Path of the file. It has the format of a spec file.
 pub const FILE: &str = "/etc/corediscover/corediscover.yaml";
-/// Where a new version of it waits until the units restart.
+/// Path at which a new version of the file is staged until the units restart.
 pub const NEW_FILE: &str = "/etc/corediscover/.corediscover.yaml.new";
-/// The environment variable that names it.
+/// The environment variable that holds the path of the file.
 pub const VARIABLE: &str = "COREDISCOVER_SETTINGS";
 /// Name of the drop-in that sets the variable for a unit.
 pub const DROP_IN: &str = "corediscover-settings.conf";
 /// The units that read the file.
 pub const READERS: [&str; 6] = [AGENT, REGISTRATOR, RESOLVED, PROXY, TEMPLATE, REBOOT];
 
-/// The settings that a restart of the units changes. All other settings of a spec count only while a machine is set up.
+/// The settings that can be changed by restarting the units. All other settings of a spec only apply during
+/// provisioning.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct InForce {
     /// The DNS domain.
@@ -41,7 +43,7 @@ impl InForce {
     /// Reads the settings from the flags in the agent's unit.
     ///
     /// # Errors
-    /// With the flag and its value, if it was changed by hand and cannot be parsed.
+    /// If a flag was edited by hand and cannot be parsed. The error contains the flag and its value.
     pub fn of(unit: &str) -> Result<Self, String> {
         let client = flag_in_unit(unit, "client").unwrap_or_default();
         let addresses: Result<_, _> = client.split_whitespace().map(str::parse).collect();
@@ -52,7 +54,7 @@ impl InForce {
         })
     }
 
-    /// These settings, where `file` says nothing else.
+    /// Overrides these settings with those that `file` sets.
     #[must_use]
     pub fn under(self, file: &Draft) -> Self {
         Self {
@@ -73,7 +75,7 @@ impl InForce {
         ]
     }
 
-    /// The text of the file.
+    /// Formats the content of the settings file.
     pub fn text(&self) -> String {
         let mut text = "# Settings of this machine, written by corediscover. They take precedence over the flags in its units.\n\
                         # `corediscover fleet apply` changes them on all machines, one after the other.\n"
@@ -84,19 +86,19 @@ impl InForce {
         text
     }
 
-    /// A spec with these settings.
+    /// Returns the default spec with these settings applied.
     pub fn spec(&self) -> Spec {
         let Self { domain, dns_port, client } = self.clone();
         Spec { domain, dns_port, client, ..Spec::default() }
     }
 
-    /// Whether the resolver has to answer containers, and not the agent.
+    /// Whether containers must send DNS queries to the resolver rather than directly to the agent.
     pub fn needs_resolver_for_containers(&self) -> bool {
         serves_containers(&self.spec())
     }
 }
 
-/// The text of the drop-in.
+/// Returns the content of the drop-in.
 pub fn drop_in() -> String {
     format!(
         "# Written by corediscover: the settings in this file take precedence over the unit's flags.\n\
@@ -104,7 +106,7 @@ pub fn drop_in() -> String {
     )
 }
 
-/// The settings in `draft` that only count while a machine is set up, by their names in a spec file.
+/// Returns the spec file keys of the settings in `draft` that only apply during provisioning.
 pub fn only_at_setup(draft: &Draft) -> Vec<&'static str> {
     let files = &draft.etcd_files;
     let said = [
@@ -160,7 +162,7 @@ mod tests {
     use crate::model::spec_file;
 
     #[test]
-    fn the_file_is_read_as_the_settings_that_it_was_written_from() {
+    fn settings_file_round_trips() {
         let own = InForce {
             domain: "corp.example".parse().unwrap(),
             dns_port: "53".parse().unwrap(),
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_printed_spec_names_what_only_counts_at_setup() {
+    fn lists_the_provisioning_only_settings_of_a_printed_spec() {
         let spec = Draft::default().into_spec(Format::CloudInit).unwrap();
         let printed = spec_file::read(&spec_file::print(&spec, Format::CloudInit).unwrap()).unwrap();
         assert_eq!(

@@ -1,7 +1,7 @@
-//! Generates everything that a new machine needs: user-data, unit files and docker commands. All of it is made from a [`Spec`].
+//! Generates everything that a new machine needs from a [`Spec`]: user-data, unit files and docker commands.
 //!
-//! The same spec always gives the same text, for every machine; each machine finds its own name and address. `cli` writes the
-//! files.
+//! The output is deterministic and the same for every machine; each machine detects its own name and address.
+//! `cli` writes the files.
 
 pub mod binary;
 pub mod butane;

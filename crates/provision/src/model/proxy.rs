@@ -1,4 +1,4 @@
-//! The unit of the reverse proxy. Machines get it only on request, because it opens port 80.
+//! Generates the reverse proxy's unit. It is opt-in, because it opens port 80.
 
 use super::client_unit::ClientUnit;
 use super::directives::Directives;
@@ -6,16 +6,15 @@ use super::render::{RenderError, render};
 use super::spec::Spec;
 use super::units::{Manager, UnitFile};
 
-/// The unit's name.
 pub const PROXY: &str = "corediscover-proxy.service";
 
-/// Makes the unit for `spec`.
+/// Generates the unit for `spec`.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn unit_file(spec: &Spec, manager: Manager) -> Result<UnitFile, RenderError> {
     let mut directives = Directives::new(spec, manager);
-    // HAProxy changes from root to an unprivileged user once it listens.
+    // HAProxy drops from root to an unprivileged user after binding its ports.
     directives.allow_other_users();
     let values = ClientUnit::new(spec, manager, directives);
     Ok(UnitFile { name: PROXY, text: render("proxy", &values)? })

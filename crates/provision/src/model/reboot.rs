@@ -1,5 +1,5 @@
-//! The unit that reboots a machine after updates, when the cluster can spare it. Machines get it only on request: systems such as
-//! Fedora CoreOS have a program of their own for this.
+//! Generates the unit that reboots a machine after updates, when the cluster can spare it. It is opt-in,
+//! because systems such as Fedora CoreOS have their own reboot manager.
 
 use super::client_unit::ClientUnit;
 use super::directives::Directives;
@@ -7,13 +7,12 @@ use super::render::{RenderError, render};
 use super::spec::Spec;
 use super::units::{Manager, UnitFile};
 
-/// The unit's name.
 pub const REBOOT: &str = "corediscover-reboot.service";
 
-/// Makes the unit for `spec`.
+/// Generates the unit for `spec`.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn unit_file(spec: &Spec, manager: Manager) -> Result<UnitFile, RenderError> {
     let values = ClientUnit::new(spec, manager, Directives::new(spec, manager));
     Ok(UnitFile { name: REBOOT, text: render("reboot", &values)? })

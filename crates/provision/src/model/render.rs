@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use tera::{Context, Tera};
 
-/// The templates, by the name that other templates include them with.
+/// The templates, keyed by the name used to include them.
 const TEMPLATES: [(&str, &str); 18] = [
     ("agent", include_str!("../../../../templates/agent.service.tera")),
     ("registrator", include_str!("../../../../templates/registrator.service.tera")),
@@ -26,17 +26,18 @@ const TEMPLATES: [(&str, &str); 18] = [
     ("own-user", include_str!("../../../../templates/own-user.tera")),
 ];
 
-/// The parsed templates, or why they cannot be parsed. They are parsed once, because `serve-provision` renders about thirty
-/// texts for each request.
+/// The parsed templates, or the parse error. They are parsed only once, because `serve-provision` renders
+/// about thirty templates per request.
 static ENGINE: LazyLock<Result<Tera, String>> = LazyLock::new(|| {
     let mut engine = Tera::new();
     engine.add_raw_templates(TEMPLATES).map_err(|error| error.to_string())?;
     Ok(engine)
 });
 
-/// A template needs a value that it does not get. This is a bug in this program, not a mistake of the user.
+/// A built-in template failed to render, for example because a value is missing. This is a bug, not a user
+/// error.
 #[derive(Debug, thiserror::Error)]
-#[error("the template {template} cannot be filled: {reason}")]
+#[error("cannot render the template {template}: {reason}")]
 pub struct RenderError {
     template: &'static str,
     reason: String,
@@ -48,7 +49,7 @@ impl RenderError {
     }
 }
 
-/// Renders a template. The text ends with exactly one newline.
+/// Renders a template. The output ends with exactly one newline.
 ///
 /// # Errors
 /// When the template uses a missing value.

@@ -1,5 +1,5 @@
-//! The units that configure the machine's resolver to ask the agent, and to answer containers. They run `corediscover resolved`
-//! with the spec's settings.
+//! Generates the units that configure the machine's resolver to forward to the agent and to serve containers.
+//! They run `corediscover resolved` with the spec's settings.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -24,7 +24,7 @@ struct Values<'a> {
     ending: &'a str,
 }
 
-/// The flags of `resolved apply` for settings that differ from its defaults, each after a space.
+/// Returns the `resolved apply` flags for non-default settings, each preceded by a space.
 pub fn flags(spec: &Spec) -> String {
     let mut flags = String::new();
     let mut add = |flag: &str, value: &str| {
@@ -44,15 +44,16 @@ pub fn flags(spec: &Spec) -> String {
     flags
 }
 
-/// Whether the resolver has to answer containers. It does not if the agent answers them itself on port 53.
+/// Whether the resolver must serve containers, which is unnecessary if they can reach the agent directly on
+/// port 53.
 pub(super) fn serves_containers(spec: &Spec) -> bool {
     spec.dns_port.number() != STANDARD_PORT || spec.client.iter().all(IpAddr::is_loopback)
 }
 
-/// `corediscover-resolved.service`.
+/// Generates `corediscover-resolved.service`.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn unit(spec: &Spec, manager: Manager) -> Result<String, RenderError> {
     let mut directives = Directives::new(spec, manager);
     if serves_containers(spec) {
@@ -81,11 +82,12 @@ struct ContainersValues<'a> {
     ending: &'a str,
 }
 
-/// `corediscover-containers.service`. After a boot, Docker's settings still name the resolver's address for containers, and this
-/// unit creates it again. `None` if the agent answers containers itself, and for fleet, which starts its units after Docker.
+/// Generates `corediscover-containers.service`. After a reboot, Docker's configuration still refers to the
+/// resolver's address for containers, and this unit recreates that address. Returns `None` if the agent
+/// serves containers directly, and for fleet, which starts its units after Docker.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn containers_unit(spec: &Spec, manager: Manager) -> Result<Option<String>, RenderError> {
     if !serves_containers(spec) || manager == Manager::Fleet {
         return Ok(None);
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_resolver_does_not_answer_containers_if_the_agent_does() {
+    fn resolver_does_not_serve_containers_if_the_agent_does() {
         for (client, lines) in [("127.0.0.1", 3), ("172.17.0.1", 2), ("0.0.0.0", 2)] {
             let spec = Spec {
                 dns_port: "53".parse().unwrap(),

@@ -1,5 +1,5 @@
-//! The documents that `serve-provision` offers to booting machines besides the binary: user-data in all formats that a machine
-//! can download, and a page with instructions.
+//! The documents that `serve-provision` serves alongside the binary: user-data in every format that a machine
+//! can download, and an index page with instructions.
 
 use super::binary::Binary;
 use super::draft::Draft;
@@ -9,11 +9,11 @@ use super::spec::{NodeSource, SpecError};
 use super::system::System;
 use super::{butane, cloud_config, cloud_init, explain, ignition, units};
 
-/// Path of the binary. With `/` and its sha512 appended, it is only valid for this version.
+/// URL path of the binary. Appending `/` and a SHA-512 digest selects a specific version.
 pub const BINARY_PATH: &str = "/corediscover";
 /// Path of the binary's digest, in the format of `sha512sum -c`.
 pub const DIGEST_PATH: &str = "/corediscover.sha512";
-/// cloud-init runs again if the instance id changes, so it is always the same.
+/// The instance id is constant, because cloud-init runs again whenever it changes.
 const META_DATA: &str = "instance-id: corediscover\n";
 
 /// The Ignition config for Fedora `CoreOS`.
@@ -28,24 +28,23 @@ const DOCUMENTS: [(Format, &str); 6] = [
     (Format::Units, "/units/"),
 ];
 
-/// A document.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Document {
-    /// Its path on the server.
+    /// The URL path.
     pub path: String,
-    /// Its content type for HTTP.
+    /// The HTTP `Content-Type`.
     pub content_type: &'static str,
-    /// The text, or why this format does not support the settings.
+    /// The content, or the reason why this format does not support the settings.
     pub text: Result<String, SpecError>,
 }
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const YAML: &str = "text/yaml; charset=utf-8";
 
-/// Makes all documents for the settings in `draft`. `binary` is used unless the draft has its own.
+/// Generates all documents for the settings in `draft`. `binary` is used unless the draft sets its own.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn documents(draft: &Draft, binary: &Binary, explained: bool) -> Result<Vec<Document>, RenderError> {
     let mut documents = Vec::new();
     for (format, path) in DOCUMENTS {
@@ -93,16 +92,17 @@ pub fn documents(draft: &Draft, binary: &Binary, explained: bool) -> Result<Vec<
     Ok(documents)
 }
 
-/// Note on the page for machines without their own host names.
-const NAMES: &str = "Machines are named by their host names. If DHCP gives them none, all are `localhost` or `ubuntu`, and \
-                     cannot form a cluster. Then use:\n  serve-provision --node machine-id";
+/// A note on the index page about machines that lack unique host names.
+const NAMES: &str = "Machines use their host names as node names. If DHCP assigns none, all are named `localhost` or `ubuntu`, and \
+                     cannot form a cluster. In that case, use:\n  serve-provision --node machine-id";
 
-/// The page at `/`: the available documents, and the commands to use them. `base` is the server's URL without a final slash.
+/// Generates the index page at `/`, which lists the documents and the commands to use them. `base` is the
+/// server's URL without a trailing slash.
 pub fn index(base: &str, documents: &[Document], digest: &str, names: NodeSource) -> String {
     let is_there =
         |path: &str| documents.iter().any(|document| document.path == path && document.text.is_ok());
     let mut lines = vec![
-        "corediscover offers these files to booting machines.".to_owned(),
+        "corediscover serves these files to booting machines.".to_owned(),
         String::new(),
         format!("The binary, sha512 {digest}:"),
         format!(
@@ -114,24 +114,24 @@ pub fn index(base: &str, documents: &[Document], digest: &str, names: NodeSource
     }
     let ways = [
         (
-            "Debian, Ubuntu: cloud-init, by the kernel's command line or as the machine's SMBIOS serial number",
+            "Debian, Ubuntu: cloud-init, on the kernel command line or as the machine's SMBIOS serial number",
             "/cloud-init/user-data",
             format!("ds=nocloud;s={base}/cloud-init/"),
         ),
         (
-            "Flatcar, by the kernel's command line",
+            "Flatcar, on the kernel command line",
             "/ignition",
             format!("flatcar.first_boot=1 ignition.config.url={base}/ignition"),
         ),
         (
-            "Fedora CoreOS, when it is installed",
+            "Fedora CoreOS, during installation",
             FEDORA_COREOS,
             format!(
                 "coreos-installer install /dev/sda --insecure-ignition --ignition-url {base}{FEDORA_COREOS}"
             ),
         ),
         (
-            "CoreOS, by the kernel's command line",
+            "CoreOS, on the kernel command line",
             "/cloud-config",
             format!("cloud-config-url={base}/cloud-config"),
         ),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_format_that_does_not_support_the_settings_is_reported_on_the_page() {
+    fn index_page_lists_unsupported_formats_with_the_reason() {
         let join = ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(|peer| peer.parse().unwrap()).to_vec();
         let draft = Draft { join, fleet: Some(true), ..Draft::default() };
         let all = documents(&draft, &"image=a".parse().unwrap(), false).unwrap();

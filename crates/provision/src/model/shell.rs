@@ -1,8 +1,8 @@
-//! Quotes words so that a shell that runs `$(command)` without quotes gets them unchanged. The command prints `eval …`.
+//! Shell quoting for commands that print `eval …` and are run as an unquoted `$(command)`.
 //!
-//! The shell splits the output at spaces and expands file name patterns. `eval` then joins the parts with single spaces and
-//! parses the result as a command line. So quotes are enough unless a word has several spaces in a row or a pattern. Such words
-//! are printed as octal escapes for `printf`.
+//! The shell splits the output at whitespace and expands globs. `eval` then joins the parts with single
+//! spaces and parses the result as a command line. Quotes are therefore enough unless a word contains
+//! consecutive spaces or a glob. Such words are printed as octal escapes for `printf`.
 
 use std::fmt::Write as _;
 
@@ -12,17 +12,17 @@ pub enum WordError {
     /// `$(…)` removes line breaks from the end of the output.
     #[error("it ends in a line break, which `$(…)` removes")]
     EndsInLineBreak,
-    /// Arguments of programs cannot contain NUL.
+    /// Process arguments cannot contain NUL.
     #[error("it contains a NUL byte, which is not possible in an argument")]
     Nul,
 }
 
-/// Returns a text that `$(…)` and `eval` turn into exactly `word`, in dash and in bash.
+/// Quotes `word` so that `$(…)` and `eval` reproduce it exactly, in both dash and bash.
 ///
 /// Words without special characters are returned unchanged.
 ///
 /// # Errors
-/// When that is not possible.
+/// If `word` contains a NUL byte or ends with a newline.
 pub fn eval_word(word: &str) -> Result<String, WordError> {
     if word.contains('\0') {
         return Err(WordError::Nul);
@@ -70,14 +70,14 @@ mod tests {
     }
 
     #[test]
-    fn plain_words_stay_as_they_are() {
+    fn plain_words_are_unchanged() {
         check("-v", "-v");
         check("/mnt:/data", "/mnt:/data");
         check("A=b,c%d", "A=b,c%d");
     }
 
     #[test]
-    fn words_with_characters_of_the_shell_are_quoted() {
+    fn quotes_words_with_shell_metacharacters() {
         check("", "''");
         check("A=b c", "'A=b c'");
         check("$HOME;`reboot`", "'$HOME;`reboot`'");
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn words_that_cannot_survive_are_refused() {
+    fn rejects_trailing_newline_and_nul() {
         assert_eq!(eval_word("a\n"), Err(WordError::EndsInLineBreak));
         assert_eq!(eval_word("a\0b"), Err(WordError::Nul));
     }

@@ -1,7 +1,7 @@
-//! The settings that all provisioning output is made from. They are validated when a [`Spec`] is built.
+//! The settings from which all provisioning output is generated. They are validated when a [`Spec`] is built.
 //!
-//! They are the same for all machines. For values that differ, such as the address, the host name and the machine-id, they only
-//! say where a machine finds them. So one text works for all machines.
+//! The settings are the same for all machines. For per-machine values, such as the address, host name and
+//! machine-id, they only specify the source, so the same output works on every machine.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
@@ -17,9 +17,9 @@ use super::endpoint::{MachineFile, TlsError};
 use super::etcd::{ENDPOINTS_MAX, Etcd, PEERS_MAX};
 use super::system::{System, Systemd};
 
-/// Default number of servers. With three, one may fail.
+/// Default number of servers. Three servers tolerate one failure.
 pub const SERVERS_DEFAULT: u8 = 3;
-/// Longest DNS name, in bytes, without the final dot.
+/// Maximum length of a DNS name in bytes, without the trailing dot.
 const NAME_BYTES_MAX: usize = 253;
 /// Consul's default port for DNS. It can be used without root privileges.
 pub const DNS_PORT_DEFAULT: u16 = 8600;
@@ -29,15 +29,15 @@ const HTTP_PORT: u16 = 8500;
 /// Why a value cannot be used in a [`Spec`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
-    /// An even number of servers tolerates no more failures than one server less.
-    #[error("{0} servers are not possible: use an odd number up to {SERVERS_MAX}, usually 3 or 5")]
+    /// An even number of servers tolerates no more failures than the next lower odd number.
+    #[error("cannot use {0} servers: use an odd number up to {SERVERS_MAX}, usually 3 or 5")]
     Servers(String),
     /// Not a URL, or it needs escapes in unit files and YAML.
     #[error("`{0}` is not a usable URL: it needs http:// or https:// and a host, and no spaces or quotes")]
     Url(String),
-    /// etcd's URL may have no path, user or query.
+    /// An etcd URL must not have a path, user or query.
     #[error(
-        "`{0}` is not a URL of etcd (hint: use http://HOST:PORT or https://HOST:PORT, with nothing after the port)"
+        "`{0}` is not a valid etcd URL (hint: use http://HOST:PORT or https://HOST:PORT, with nothing after the port)"
     )]
     Endpoint(String),
     /// The port is not between 1 and 65535.
@@ -50,18 +50,18 @@ pub enum SpecError {
     #[error("`{0}` is not a usable path on the machines: use an absolute path of letters, digits and `/._-`")]
     MachineFile(String),
     /// No endpoint, or so many that the line in the unit is too long for fleet.
-    #[error("{0} etcd endpoints are not possible: use 1 to {ENDPOINTS_MAX}")]
+    #[error("cannot use {0} etcd endpoints: use 1 to {ENDPOINTS_MAX}")]
     EndpointCount(usize),
     /// The settings name two different etcd clusters.
     #[error(
-        "a discovery URL is only for the machines' own etcd2: use either that or the URLs of another etcd"
+        "a discovery URL is only for the machines' own etcd2: use either the discovery URL or the URLs of an external etcd"
     )]
     DiscoveryWithEndpoints,
     /// Neither an address nor a host name.
     #[error("`{0}` cannot be joined: use an address or a host name, without a port")]
     Peer(String),
     /// Too many machines to join.
-    #[error("{0} machines to join are not possible: use 1 to {PEERS_MAX}; one that answers is enough")]
+    #[error("cannot join {0} machines: list 1 to {PEERS_MAX}; one reachable machine is enough")]
     PeerCount(usize),
     /// The machines find each other either in etcd or by gossip.
     #[error("the machines find each other either with --etcd or with --join: use only one of them")]
@@ -77,23 +77,24 @@ pub enum SpecError {
         /// Number of servers.
         servers: u8,
     },
-    /// Only an etcd asks for a user.
-    #[error("--etcd-user-file is for machines that meet in an etcd: leave it out with --join")]
+    /// etcd credentials were given, but the machines do not use etcd.
+    #[error("--etcd-user-file only applies to discovery through etcd: omit it when using --join")]
     UserWithoutEtcd,
     /// fleet needs etcd for its units.
     #[error("fleet needs etcd: use --etcd, or omit fleet and use plain units")]
     FleetWithoutEtcd,
     /// The binary is part of the container image.
-    #[error("containers have the binary in their image: use image=NAME, or omit the binary")]
+    #[error("containers take the binary from their image: use image=NAME, or omit the binary")]
     NeedsImage,
-    /// The proxy starts HAProxy, which the image of the containers does not have.
+    /// The proxy starts HAProxy, which the container image does not include.
     #[error(
-        "the image of these containers has no HAProxy: omit --proxy, or `proxy` in the spec file, and start the proxy beside \
-         them, as root on each machine: `docker cp corediscover-agent:{IMAGE_BINARY_PATH} /usr/local/bin/ && corediscover proxy`"
+        "the container image does not include HAProxy: omit --proxy (or `proxy` in the spec file) and run the proxy outside \
+         the containers, as root on each machine: \
+         `docker cp corediscover-agent:{IMAGE_BINARY_PATH} /usr/local/bin/ && corediscover proxy`"
     )]
     ProxyInContainer,
     /// The binary is part of this output.
-    #[error("this output contains the binary, at {0}: omit the source of the binary")]
+    #[error("this output already contains the binary at {0}: do not specify a source for the binary")]
     HoldsBinary(&'static str),
     /// Not a supported version of Ignition.
     #[error("version `{0}` of Ignition is not supported: use 3.3.0 or 3.4.0")]
@@ -107,9 +108,9 @@ pub enum SpecError {
     )]
     SysextHost(String),
     /// No machines, or more than there are addresses for.
-    #[error("`{0}` machines are not possible: use 1 to {1}")]
+    #[error("`{0}` is not a valid number of machines: use 1 to {1}")]
     Machines(String, u8),
-    /// With fewer machines than servers, the machines would wait for each other for ever.
+    /// With fewer machines than servers, the machines would wait for each other forever.
     #[error(
         "{machines} machines are not enough for {servers} servers: use more --machines or fewer --servers"
     )]
@@ -119,25 +120,25 @@ pub enum SpecError {
         /// Number of servers.
         servers: u8,
     },
-    /// Not a name of a Vagrant box.
-    #[error("`{0}` is not a name of a box: use letters, digits and `/._-`, as in `ubuntu/jammy64`")]
+    /// Not a valid Vagrant box name.
+    #[error("`{0}` is not a valid box name: use letters, digits and `/._-`, as in `ubuntu/jammy64`")]
     BoxName(String),
     /// Not a valid source of the binary.
     #[error(
         "`{0}` is not a valid source of the binary: use url=URL,sha512=DIGEST or image=NAME or path=/PATH"
     )]
     Binary(String),
-    /// Without the digest, the download could be replaced on the network.
+    /// The digest is missing or malformed. Without it, the download could be tampered with in transit.
     #[error(
         "the sha512 of the binary must have {SHA512_DIGITS} hexadecimal digits: use the output of `sha512sum corediscover`"
     )]
     Digest,
     /// Not an absolute path, or it needs quotes in units or shells.
-    #[error("`{0}` is not a usable path of the binary: use an absolute path of letters, digits and `/._-`")]
+    #[error("`{0}` is not a usable path for the binary: use an absolute path of letters, digits and `/._-`")]
     Path(String),
     /// systemd deletes the files in `/tmp` at boot.
     #[error(
-        "`{0}` is not a usable path of the binary: /tmp is emptied at boot, and may not allow programs to run; use {BINARY_PATH}"
+        "`{0}` is not a usable path for the binary: /tmp is emptied at boot and may be mounted noexec; use {BINARY_PATH}"
     )]
     TemporaryPath(String),
     /// Not a valid image name.
@@ -155,7 +156,7 @@ pub enum SpecError {
     /// Not a valid source of a node name.
     #[error("`{0}` is not a valid source of the node name: use hostname or machine-id")]
     NodeSource(String),
-    /// Not a version of systemd that units can be written for.
+    /// Not a systemd version that the generated units support.
     #[error(
         "`{0}` is not a version of systemd that the units support: use the number that `systemctl --version` prints, {oldest} or \
          later",
@@ -165,9 +166,9 @@ pub enum SpecError {
     /// Not a system that Ignition sets up.
     #[error("`{0}` is not a system for Ignition: use flatcar or fedora-coreos")]
     System(String),
-    /// `SELinux` would refuse to start the units.
+    /// `SELinux` would prevent the units from starting.
     #[error(
-        "Fedora CoreOS does not let units execute {0}, because it is below /opt: use path={usual}",
+        "Fedora CoreOS does not let units execute {0}, because it is under /opt: use path={usual}",
         usual = System::FedoraCoreos.binary_path()
     )]
     NotExecutable(String),
@@ -181,7 +182,6 @@ pub enum SpecError {
 pub struct Servers(u8);
 
 impl Servers {
-    /// The number.
     pub fn count(self) -> u8 {
         self.0
     }
@@ -213,7 +213,6 @@ impl FromStr for Servers {
 pub struct Domain(String);
 
 impl Domain {
-    /// The domain as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -285,14 +284,14 @@ impl FromStr for NodeSource {
     }
 }
 
-/// All settings for provisioning output. Their types make sure that they are valid.
+/// The validated settings for provisioning output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Spec {
     /// Number of servers in the cluster.
     pub servers: Servers,
     /// How the machines find each other.
     pub etcd: Etcd,
-    /// File on the machines with `USER:PASSWORD` for an etcd with users.
+    /// Path on the machines of a file with `USER:PASSWORD`, if etcd requires authentication.
     pub etcd_user: Option<MachineFile>,
     /// File on the machines with the cluster key.
     pub encrypt_file: Option<MachineFile>,
@@ -316,7 +315,7 @@ pub struct Spec {
     pub client: Vec<IpAddr>,
     /// The oldest systemd among the machines.
     pub systemd: Systemd,
-    /// The machines' operating system, where Ignition sets it up.
+    /// The machines' operating system, if they are provisioned with Ignition.
     pub system: System,
 }
 
@@ -377,12 +376,12 @@ impl DnsPort {
     /// The default port of DNS.
     pub const STANDARD: Self = Self(STANDARD_PORT);
 
-    /// The number.
     pub fn number(self) -> u16 {
         self.0
     }
 
-    /// The default for these machines: one that their resolver can ask. It listens on 127.0.0.53 itself, and the agent on 127.0.0.1.
+    /// The default port for these machines, which is one that their resolver can forward to. Port 53 does not
+    /// clash, because the resolver listens on 127.0.0.53 and the agent on 127.0.0.1.
     pub(super) fn usual(systemd: Systemd, system: System) -> Self {
         let only_standard = systemd.needs_standard_port() || system == System::FedoraCoreos;
         if only_standard { Self::STANDARD } else { Self::default() }
@@ -410,7 +409,7 @@ mod tests {
     use super::{Domain, Servers, SpecError};
 
     #[test]
-    fn servers_are_an_odd_number() {
+    fn server_count_must_be_odd() {
         assert_eq!("3".parse::<Servers>().unwrap().count(), 3);
         for wrong in ["0", "2", "11", "-1", "three", ""] {
             assert!(matches!(wrong.parse::<Servers>(), Err(SpecError::Servers(_))), "{wrong}");
@@ -418,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn a_domain_is_made_of_labels() {
+    fn validates_domain_labels_and_length() {
         assert_eq!("Corp.Example.".parse::<Domain>().unwrap().as_str(), "corp.example");
         for wrong in ["", ".", "a..b", "-a", "a b", "~consul"] {
             assert!(wrong.parse::<Domain>().is_err(), "{wrong}");
@@ -426,6 +425,6 @@ mod tests {
         let long = |bytes: usize| format!("{}.example", vec!["a"; (bytes - 7) / 2].join("."));
         assert_eq!(long(199).len(), 199);
         assert!(long(199).parse::<Domain>().is_ok());
-        assert!(long(201).parse::<Domain>().is_err(), "the agent refuses 200 bytes and more");
+        assert!(long(201).parse::<Domain>().is_err(), "the agent rejects 200 bytes and more");
     }
 }

@@ -1,4 +1,5 @@
-//! `corediscover.yaml`: a cluster's settings in a file. The keys and values are the same as those of the flags.
+//! Reads and writes `corediscover.yaml`, the spec file with a cluster's settings. Its keys and values match
+//! the flags.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,7 +14,7 @@ use super::spec::{DnsPort, Spec};
 use super::system::System;
 use super::yaml::{Kind, Node, Type, parse, quoted, second_document};
 
-/// Largest file that is read, in bytes. Valid settings need far less.
+/// Maximum size of a spec file in bytes. Valid files are far smaller.
 pub const SPEC_FILE_BYTES_MAX: usize = 64 << 10;
 /// All keys, in the order in which [`print`] writes them.
 const NAMES: [&str; 19] = [
@@ -45,11 +46,10 @@ const CURLY_QUOTES: [char; 6] = ['“', '”', '„', '‘', '’', '‚'];
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {reason}")]
 pub struct SpecFileError {
-    /// Line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// Column, from 1.
+    /// The column number, starting at 1.
     pub column: usize,
-    /// The problem.
     pub reason: String,
 }
 
@@ -59,7 +59,7 @@ impl SpecFileError {
     }
 }
 
-/// Whether this is one of the keys of a spec file, which may have `-` instead of `_`.
+/// Whether `key` is a valid spec file key. `-` is accepted in place of `_`.
 pub(super) fn is_setting(key: &str) -> bool {
     NAMES.contains(&key.trim().to_ascii_lowercase().replace('-', "_").as_str())
 }
@@ -67,13 +67,13 @@ pub(super) fn is_setting(key: &str) -> bool {
 /// Parses a spec file.
 ///
 /// # Errors
-/// With the position and the reason.
+/// If the file is invalid. The error includes the position.
 pub fn read(text: &str) -> Result<Draft, SpecFileError> {
     if text.len() > SPEC_FILE_BYTES_MAX {
-        let reason = format!("a spec file has at most {SPEC_FILE_BYTES_MAX} bytes");
+        let reason = format!("a spec file must not exceed {SPEC_FILE_BYTES_MAX} bytes");
         return Err(SpecFileError { line: 1, column: 1, reason });
     }
-    // Text from web pages has blanks that YAML does not take for blanks.
+    // Text copied from web pages may contain non-breaking spaces, which YAML does not treat as whitespace.
     let text = &text.replace('\u{a0}', " ");
     let root = parse(text).map_err(|fault| SpecFileError {
         line: fault.line,
@@ -81,7 +81,7 @@ pub fn read(text: &str) -> Result<Draft, SpecFileError> {
         reason: fault.reason,
     })?;
     if let Some(line) = second_document(text) {
-        let reason = "a spec file has only one YAML document: remove this `---`".to_owned();
+        let reason = "a spec file may contain only one YAML document: remove this `---`".to_owned();
         return Err(SpecFileError { line, column: 1, reason });
     }
     let mut draft = Draft::default();
@@ -89,7 +89,10 @@ pub fn read(text: &str) -> Result<Draft, SpecFileError> {
         return Ok(draft);
     };
     if !matches!(root.kind, Kind::Map { .. }) {
-        return Err(SpecFileError::at(&root, "a spec file has one setting per line, such as `servers: 3`"));
+        return Err(SpecFileError::at(
+            &root,
+            "a spec file must have one setting per line, such as `servers: 3`",
+        ));
     }
     let mut seen: Vec<String> = Vec::new();
     for (key, value) in root.entries() {
@@ -111,7 +114,7 @@ pub fn read(text: &str) -> Result<Draft, SpecFileError> {
 /// Parses one setting in the form `NAME=VALUE`, for a flag.
 ///
 /// # Errors
-/// With the reason.
+/// If the syntax, the name or the value is invalid.
 pub fn read_one(text: &str) -> Result<Draft, String> {
     let form = "write it as NAME=VALUE, for example dns-port=8600";
     let (name, value) = text.split_once('=').ok_or(form)?;
@@ -121,7 +124,7 @@ pub fn read_one(text: &str) -> Result<Draft, String> {
     read(&format!("{}: {}", quoted(name), quoted(value))).map_err(|error| error.reason)
 }
 
-/// Sets the setting with this name; `None` if there is none.
+/// Applies the setting `name` to `draft`. Returns `None` if there is no such setting.
 fn set(draft: &mut Draft, name: &str, value: &Node) -> Option<Result<(), SpecFileError>> {
     Some(match name {
         "servers" => one(value, &mut draft.servers),
@@ -152,7 +155,7 @@ fn text_of(node: &Node) -> Result<&str, SpecFileError> {
     match node.text() {
         Some(text) => Ok(text.trim().trim_matches(CURLY_QUOTES).trim()),
         None if matches!(node.kind, Kind::Alias) => {
-            Err(SpecFileError::at(node, "a reference with `*` is not read here: write the value itself"))
+            Err(SpecFileError::at(node, "YAML aliases (`*`) are not supported: write the value itself"))
         }
         None => Err(SpecFileError::at(node, "a single value is expected here")),
     }
@@ -215,7 +218,8 @@ struct Values {
     domain: String,
     advertise: String,
     node: &'static str,
-    /// Whether to write the port. The default is left out, because it depends on the format, and the file is for all of them.
+    /// Whether to write the port. The default is omitted, because it depends on the format and the file is
+    /// shared by all formats.
     says_dns_port: bool,
     dns_port: u16,
     client: Vec<String>,
@@ -224,10 +228,11 @@ struct Values {
     systemd: u32,
 }
 
-/// Writes the file for `spec`, with a comment for each setting. `format` is the format that the spec was made for.
+/// Formats `spec` as a spec file, with a comment for each setting. `format` is the format that the spec was
+/// built for.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn print(spec: &Spec, format: Format) -> Result<String, RenderError> {
     let (etcd, discovery, join) = match &spec.etcd {
         Etcd::Given { endpoints, .. } => {
@@ -288,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_however_it_was_typed() {
+    fn tolerates_case_line_endings_bom_and_curly_quotes() {
         let wanted =
             read("servers: 5\nfleet: false\ndns_port: 53\nclient: [127.0.0.1, '::1']\nnode: machine-id\n");
         let wanted = wanted.unwrap();
@@ -305,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_printed_spec_is_read_as_the_same_spec() {
+    fn printed_spec_round_trips() {
         let join = Draft {
             join: vec!["10.0.0.1".parse().unwrap(), "fd00::1".parse().unwrap()],
             servers: Some("1".parse().unwrap()),
@@ -330,14 +335,14 @@ mod tests {
     }
 
     #[test]
-    fn only_a_port_that_differs_from_the_formats_default_is_written() {
+    fn prints_dns_port_only_if_it_differs_from_the_default() {
         for (format, fleet) in
             Format::ALL.map(|format| (format, None)).into_iter().chain([(Format::Units, Some(true))])
         {
             let spec = Draft { fleet, ..Draft::default() }.into_spec(format).unwrap();
             let draft = read(&print(&spec, format).unwrap()).unwrap();
             assert_eq!(draft.dns_port, None, "{format:?}");
-            // Otherwise the resolver of the last CoreOS release could not ask the agent.
+            // Otherwise the resolver of the last CoreOS release could not query the agent.
             assert_eq!(draft.into_spec(Format::CloudConfig).unwrap().dns_port.number(), 53, "{format:?}");
         }
         let own = Draft { dns_port: Some("5353".parse().unwrap()), ..Draft::default() };
@@ -346,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn one_setting_is_read_from_a_flag() {
+    fn parses_a_single_setting_from_a_flag() {
         for (text, file) in [
             ("dns-port=53", "dns_port: 53"),
             ("domain = corp.example", "domain: corp.example"),
@@ -375,10 +380,10 @@ mod tests {
 
     #[test]
     fn errors_have_line_and_column() {
-        refused("servers: 2\n", (1, 10), "2 servers are not possible");
+        refused("servers: 2\n", (1, 10), "cannot use 2 servers");
         refused("servers: 3\nserver: 3\n", (2, 1), "server");
         refused("servers: 3\nservers: 5\n", (2, 1), "twice");
-        refused("etcd:\n  - \"10.0.0.1\"\n", (2, 5), "is not a URL of etcd");
+        refused("etcd:\n  - \"10.0.0.1\"\n", (2, 5), "is not a valid etcd URL");
         refused("domain: a b\n", (1, 9), "is not a domain");
         refused("fleet: maybe\n", (1, 8), "`maybe` is neither true nor false");
         refused("dns_port: 53\ndns-port: 53\n", (2, 1), "twice");

@@ -1,4 +1,5 @@
-//! Writes a system extension: the files of an image that adds the binary and its units to a read-only `/usr`.
+//! Generates a system extension: the files of an image that adds the binary and its units to a read-only
+//! `/usr`.
 //!
 //! systemd-sysext only uses the image if its `extension-release` matches the machine's os-release. Units of an extension cannot
 //! be enabled, so `multi-user.target` starts them with `Upholds=` (systemd 249).
@@ -59,10 +60,10 @@ impl FromStr for Host {
     }
 }
 
-/// The files of the image, without the binary.
+/// Generates the files of the image, except for the binary.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn sysext(spec: &Spec, host: &Host) -> Result<Vec<OutputFile>, RenderError> {
     let spec = Spec { binary: Binary::Path(BINARY_PATH.to_owned()), ..spec.clone() };
     let units = unit_files(&spec, Manager::Systemd)?;
@@ -92,7 +93,7 @@ mod tests {
     use crate::model::Spec;
 
     #[test]
-    fn the_image_names_the_system_that_it_is_for() {
+    fn extension_release_identifies_the_target_system() {
         let release = |host: &Host| sysext(&Spec::default(), host).unwrap().remove(0).text;
         assert_eq!(release(&Host::default()), "ID=flatcar\nSYSEXT_LEVEL=1.0\n");
         assert_eq!(release(&"fedora=2.0".parse().unwrap()), "ID=fedora\nSYSEXT_LEVEL=2.0\n");
@@ -103,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn the_units_run_the_images_binary_and_are_started_by_a_target() {
+    fn units_run_the_bundled_binary_and_are_started_by_a_target() {
         let files = sysext(&Spec::default(), &Host::default()).unwrap();
         let text = |end: &str| &files.iter().find(|file| file.path.ends_with(end)).unwrap().text;
         assert!(text("corediscover-agent.service").contains("ExecStart=/usr/bin/corediscover bootstrap"));

@@ -1,4 +1,4 @@
-//! The system that the machines run: the version of its systemd, and where its units may execute a binary.
+//! Properties of the machines' operating system: the systemd version, and where units may execute a binary.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,8 +8,9 @@ use corediscover_resolver::model::PORTS_SINCE;
 use super::binary::BINARY_PATH;
 use super::spec::SpecError;
 
-/// First version of systemd that knows all directives of our usual units; the last of them is the group `@system-service` of system
-/// calls. An older one ignores this name but keeps the allow-list, which then refuses almost every call.
+/// The first systemd version that supports every directive in the default units. The newest of these is the
+/// system call group `@system-service`. An older systemd ignores that name but keeps the allow-list, which
+/// then denies almost every system call.
 const USUAL_SINCE: u32 = 239;
 
 /// The oldest version of systemd among the machines.
@@ -17,30 +18,29 @@ const USUAL_SINCE: u32 = 239;
 pub struct Systemd(u32);
 
 impl Systemd {
-    /// The oldest version that units are written for: `CoreOS` of 2015, RHEL 7.
+    /// The oldest supported version, as shipped in CoreOS of 2015 and RHEL 7.
     pub const OLDEST: Self = Self(219);
 
-    /// The version that a machine has; the default if it is not known.
+    /// Wraps a version detected on a machine, falling back to the default if it is unknown.
     pub fn found(version: Option<u32>) -> Self {
         version.map_or_else(Self::default, Self)
     }
 
-    /// The number.
     pub fn number(self) -> u32 {
         self.0
     }
 
-    /// Whether the units may only use what every version from [`OLDEST`](Self::OLDEST) on knows.
+    /// Whether the units must be limited to the directives available in [`OLDEST`](Self::OLDEST).
     pub fn is_old(self) -> bool {
         self.0 < USUAL_SINCE
     }
 
-    /// The first version that the units work with.
+    /// The minimum systemd version that the generated units require.
     pub(super) fn units_since(self) -> u32 {
         if self.is_old() { Self::OLDEST.0 } else { USUAL_SINCE }
     }
 
-    /// Whether the resolver can only ask the agent on port 53.
+    /// Whether the resolver can only forward to the agent on port 53.
     pub(super) fn needs_standard_port(self) -> bool {
         self.0 < PORTS_SINCE
     }
@@ -80,11 +80,11 @@ pub enum System {
 }
 
 impl System {
-    /// Path of the binary, in a writable folder whose files units may execute.
+    /// Path of the binary, in a writable directory from which units may execute files.
     pub fn binary_path(self) -> &'static str {
         match self {
             Self::Flatcar => BINARY_PATH,
-            // The folder that Fedora's documentation uses for programs of units.
+            // The directory that Fedora's documentation uses for binaries run by units.
             Self::FedoraCoreos => "/usr/local/bin/corediscover",
         }
     }
@@ -106,7 +106,7 @@ mod tests {
     use super::{System, Systemd};
 
     #[test]
-    fn versions_before_the_oldest_one_are_refused() {
+    fn rejects_unsupported_versions_and_systems() {
         assert_eq!("219".parse(), Ok(Systemd::OLDEST));
         for wrong in ["218", "", "v219", "-1"] {
             assert!(wrong.parse::<Systemd>().unwrap_err().to_string().contains("219"), "{wrong}");

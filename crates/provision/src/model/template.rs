@@ -1,4 +1,4 @@
-//! The unit that keeps files from templates up to date. Machines get it only on request: it needs templates.
+//! Generates the unit that keeps rendered templates up to date. It is opt-in, because it needs templates.
 
 pub use corediscover_model::installation::TEMPLATES_FOLDER as FOLDER;
 use serde::Serialize;
@@ -9,7 +9,6 @@ use super::render::{RenderError, render};
 use super::spec::Spec;
 use super::units::{Manager, UnitFile};
 
-/// The unit's name.
 pub const TEMPLATE: &str = "corediscover-template.service";
 
 #[derive(Serialize)]
@@ -19,10 +18,10 @@ struct Values<'a> {
     folder: &'a str,
 }
 
-/// Makes the unit for `spec`.
+/// Generates the unit for `spec`.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn unit_file(spec: &Spec, manager: Manager) -> Result<UnitFile, RenderError> {
     let unit = ClientUnit::new(spec, manager, Directives::new(spec, manager));
     Ok(UnitFile { name: TEMPLATE, text: render("template", &Values { unit, folder: FOLDER })? })
@@ -35,7 +34,7 @@ mod tests {
     use crate::model::units::Manager;
 
     #[test]
-    fn the_unit_asks_the_machines_agent_and_counts_as_started_when_the_files_are_there() {
+    fn unit_uses_the_local_agent_and_waits_for_readiness() {
         let spec = Spec { client: vec!["10.0.0.7".parse().unwrap()], ..Spec::default() };
         for (manager, ending) in
             [(Manager::Systemd, "\n\n[Install]\nWantedBy="), (Manager::Fleet, "\n\n[X-Fleet]\nGlobal=")]
@@ -50,7 +49,7 @@ mod tests {
             ] {
                 assert!(unit.contains(line), "{line}: {unit}");
             }
-            // Its files may be anywhere.
+            // The unit is not sandboxed, because templates may write files anywhere.
             assert!(!unit.contains("Protect") && !unit.contains("DynamicUser"), "{unit}");
         }
     }

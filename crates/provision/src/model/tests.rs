@@ -1,5 +1,5 @@
-//! The documents in `units/`, `cloud-config/` and `vagrant/` are what the forms give without any setting. `UPDATE_EXPECT=1` writes
-//! them; review the difference.
+//! Checks that the files in `units/`, `cloud-config/` and `vagrant/` match the output for default settings.
+//! Run with `UPDATE_EXPECT=1` to regenerate them, then review the diff.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ fn units(files: Vec<UnitFile>) -> Vec<OutputFile> {
     files.into_iter().map(|file| OutputFile::new(file.name, file.text)).collect()
 }
 
-/// The committed files of a format, each with its folder.
+/// Generates the committed files of a format, grouped by directory.
 fn documents(format: Format) -> Vec<(&'static str, Vec<OutputFile>)> {
     let draft = Draft::default();
     let spec = draft.clone().into_spec(format).unwrap();
@@ -46,7 +46,7 @@ fn documents(format: Format) -> Vec<(&'static str, Vec<OutputFile>)> {
 }
 
 #[test]
-fn the_committed_documents_are_what_the_forms_give() {
+fn committed_files_match_the_generated_output() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     for (folder, files) in Format::ALL.into_iter().flat_map(documents) {
         for file in files {
@@ -55,7 +55,7 @@ fn the_committed_documents_are_what_the_forms_give() {
                 corediscover_model::testing::regenerate(&path, &file.text);
             }
             let committed = std::fs::read_to_string(&path).unwrap_or_default();
-            assert_eq!(committed, file.text, "{} is old: make regenerate", path.display());
+            assert_eq!(committed, file.text, "{} is out of date: run `make regenerate`", path.display());
         }
     }
 }

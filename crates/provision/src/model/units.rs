@@ -1,4 +1,4 @@
-//! Writes the unit files of a machine, for systemd or for fleet.
+//! Generates a machine's unit files, for systemd or for fleet.
 
 use std::net::IpAddr;
 
@@ -15,17 +15,18 @@ use super::{proxy, reboot, resolved, template};
 pub const AGENT: &str = "corediscover-agent.service";
 /// The registrator's unit.
 pub const REGISTRATOR: &str = "corediscover-registrator.service";
-/// The unit that configures the machine's resolver to ask the agent.
+/// The unit that configures the machine's resolver to forward to the agent.
 pub const RESOLVED: &str = "corediscover-resolved.service";
-/// The unit that lets the resolver answer containers before Docker starts them.
+/// The unit that makes the resolver available to containers before Docker starts them.
 pub const CONTAINERS: &str = "corediscover-containers.service";
-/// The unit that downloads the binary or copies it from an image. Only written if that is needed.
+/// The unit that downloads the binary or copies it from an image. It is only generated if needed.
 pub const INSTALL: &str = "corediscover-install.service";
 
-/// The units that machines get without being asked for, in start order. [`unit_files`] decides which of them one needs.
+/// The default units, in start order. [`unit_files`] decides which of them a machine needs.
 pub const ALL: [&str; 5] = [INSTALL, AGENT, REGISTRATOR, CONTAINERS, RESOLVED];
 
-/// Everything that may be installed on a machine: also the units that only some user-data has, or only a package.
+/// Every unit that may be installed on a machine, including those that only come with certain user-data or
+/// with a package.
 pub const INSTALLED: [&str; 9] = [
     PACKAGES,
     INSTALL,
@@ -48,20 +49,20 @@ pub fn has_use(name: &str, docker: bool, resolver: bool) -> bool {
     }
 }
 
-/// Attempts to get a new binary before the machine continues with its old one. With the pauses, they take about 15 seconds, which
-/// is acceptable at boot. A machine without a binary keeps trying.
+/// Number of attempts to fetch a new binary before the machine continues with its old one. Including backoff
+/// they take about 15 seconds, which is acceptable at boot. A machine without a binary retries indefinitely.
 const TRIES: u8 = 5;
-/// Longest pause between two attempts, in seconds.
+/// Maximum delay between retries, in seconds.
 const PAUSE_MAX: u8 = 60;
 /// Where the Debian package puts the binary.
 const PACKAGED_BINARY: &str = "/usr/bin/corediscover";
-/// Where it puts the agent's configuration.
+/// Where the Debian package puts the agent's configuration.
 const PACKAGED_CONFIG: &str = "/etc/corediscover";
 
 /// The program that starts the units.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Manager {
-    /// systemd, by `systemctl enable --now`.
+    /// systemd, with `systemctl enable --now`.
     Systemd,
     /// fleet, with global units that run on all machines, including new ones.
     Fleet,
@@ -81,27 +82,25 @@ impl Manager {
 /// One unit file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnitFile {
-    /// Its name.
     pub name: &'static str,
-    /// Its text.
     pub text: String,
 }
 
 /// Name of the copy of the cluster key that the agent's user can read.
 const KEY_COPY: &str = "cluster-key";
 
-/// A file on the machines that `bootstrap` needs for etcd, or the agent itself.
+/// A file on the machines that is needed by `bootstrap` to access etcd, or by the agent.
 #[derive(Debug, Serialize)]
 pub(super) struct EtcdFile {
-    /// Its flag; empty if it is none of `bootstrap`.
+    /// The `bootstrap` flag that takes the file; empty if the file is for the agent.
     pub(super) flag: &'static str,
-    /// Where it is. Only root may be able to read it.
+    /// The original path, which may be readable only by root.
     pub(super) path: String,
     /// Name of the copy that the agent's user can read.
     copy: &'static str,
 }
 
-/// The files for the etcd of `spec`; none without one.
+/// The files needed to access the etcd of `spec`; empty if there is no etcd.
 pub(super) fn etcd_files(spec: &Spec) -> Vec<EtcdFile> {
     let tls = spec.etcd.tls();
     let identity = tls.and_then(|tls| tls.identity.as_ref());
@@ -134,12 +133,12 @@ struct AgentValues<'a> {
     etcd: Option<String>,
     etcd_files: Vec<EtcdFile>,
     join: Vec<String>,
-    /// Addresses of the servers. If empty, `is_server` says whether this machine is one.
+    /// Addresses of the servers. If empty, `is_server` determines whether this machine is a server.
     server_at: Vec<String>,
     is_server: bool,
     servers: u8,
     agent_flags: String,
-    /// The folder of configuration files that say all the above; empty: the command line says it.
+    /// The directory of configuration files that hold the settings above. If empty, they are passed as flags.
     config_dir: &'a str,
     ending: &'a str,
 }
@@ -171,18 +170,18 @@ struct InstallValues<'a> {
 /// The settings of one machine, for a cluster whose servers are chosen beforehand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place<'a> {
-    /// First comment in its agent's unit.
+    /// The header comment of the agent's unit.
     pub head: &'a str,
-    /// The address where the other machines reach it.
+    /// The address at which other machines reach this machine.
     pub advertise: IpAddr,
-    /// Whether it is one of the first servers.
+    /// Whether this machine is one of the initial servers.
     pub is_server: bool,
 }
 
-/// Makes all unit files for `spec`, in start order.
+/// Generates all unit files for `spec`, in start order.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn unit_files(spec: &Spec, manager: Manager) -> Result<Vec<UnitFile>, RenderError> {
     all_files(spec, manager, Agent::default())
 }
@@ -190,27 +189,28 @@ pub fn unit_files(spec: &Spec, manager: Manager) -> Result<Vec<UnitFile>, Render
 /// Like [`unit_files`], but for a single machine.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn unit_files_at(spec: &Spec, place: Place<'_>) -> Result<Vec<UnitFile>, RenderError> {
     all_files(spec, Manager::Systemd, Agent { place: Some(place), ..Agent::default() })
 }
 
-/// The units of the Debian package. Its agent reads all settings from files, so the same text serves every cluster.
+/// Generates the units of the Debian package. The agent reads all settings from files, so the same units work
+/// for every cluster.
 ///
 /// # Errors
-/// Never for a template of this program.
+/// Only if a built-in template is broken.
 pub fn packaged_unit_files() -> Result<Vec<UnitFile>, RenderError> {
     let spec = Spec { binary: Binary::Path(PACKAGED_BINARY.to_owned()), ..Spec::default() };
     let agent = Agent { config_dir: PACKAGED_CONFIG, ..Agent::default() };
     let mut files = all_files(&spec, Manager::Systemd, agent)?;
-    // Nothing in the package is enabled by itself.
+    // The optional units can be included, because the package enables nothing automatically.
     files.push(proxy::unit_file(&spec, Manager::Systemd)?);
     files.push(template::unit_file(&spec, Manager::Systemd)?);
     files.push(reboot::unit_file(&spec, Manager::Systemd)?);
     Ok(files)
 }
 
-/// Where an agent's settings come from, beside the spec.
+/// Sources of agent settings in addition to the spec.
 #[derive(Default)]
 struct Agent<'a> {
     place: Option<Place<'a>>,
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn the_agent_gets_flags_only_for_settings_that_differ_from_its_defaults() {
+    fn agent_gets_flags_only_for_non_default_settings() {
         let spec = Spec {
             servers: "5".parse().unwrap(),
             datacenter: "ams".parse().unwrap(),
@@ -410,14 +410,14 @@ mod tests {
     }
 
     #[test]
-    fn the_agent_gets_copies_of_etcds_files_that_it_may_read() {
+    fn agent_gets_readable_copies_of_the_etcd_files() {
         let path = |name: &str| Some(format!("/etc/etcd/{name}").parse().unwrap());
         let files = TlsFiles { ca: path("ca.pem"), cert: path("a.crt"), key: path("a.key") };
         let endpoints = vec!["https://10.0.0.9".parse().unwrap()];
         let etcd = Etcd::new(endpoints, None, vec![], files).unwrap();
         let spec = Spec { etcd, etcd_user: path("user"), fleet: false, ..Spec::default() };
         let unit = text(&spec, Manager::Systemd, super::AGENT);
-        // The agent's user may not read root's files.
+        // The agent's user cannot read files that are private to root.
         for line in [
             "DynamicUser=yes",
             "RuntimeDirectory=corediscover-etcd",
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn a_global_unit_has_no_install_section_and_a_plain_one_no_fleet_section() {
+    fn units_end_with_either_x_fleet_or_install() {
         for UnitFile { name, text } in unit_files(&Spec::default(), Manager::Fleet).unwrap() {
             assert!(text.ends_with("\n\n[X-Fleet]\nGlobal=true\n") && !text.contains("[Install]"), "{name}");
         }
@@ -465,13 +465,13 @@ mod tests {
     }
 
     #[test]
-    fn the_proxy_is_only_there_on_request_and_asks_the_machines_agent() {
+    fn proxy_is_opt_in_and_uses_the_local_agent() {
         let spec = Spec { proxy: true, client: vec!["10.0.0.7".parse().unwrap()], ..Spec::default() };
         for manager in [Manager::Systemd, Manager::Fleet] {
             let unit = text(&spec, manager, super::proxy::PROXY);
             let line = "/corediscover proxy --http-addr 10.0.0.7:8500 --run-dir /run/corediscover-proxy\n";
             assert!(unit.contains(line), "{unit}");
-            // Where calls are on a list, HAProxy would have to stay root without this line.
+            // With a system call allow-list, HAProxy could not drop root without this line.
             assert_eq!(unit.contains("\nSystemCallFilter=@setuid\n"), manager == Manager::Systemd, "{unit}");
         }
         let usual = unit_files(&Spec::default(), Manager::Systemd).unwrap();
@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn the_readme_of_the_units_describes_all_of_them() {
+    fn units_readme_describes_every_unit() {
         let readme = include_str!("../../../../units/README.md");
         let files = unit_files(&Spec::default(), Manager::Systemd).unwrap();
         let words: Vec<&str> = files.iter().map(|file| file.name.trim_end_matches(".service")).collect();
@@ -501,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn the_agent_gets_a_copy_of_the_cluster_key_that_it_may_read() {
+    fn agent_gets_a_readable_copy_of_the_cluster_key() {
         let encrypt_file = Some("/etc/corediscover/cluster-key".parse().unwrap());
         let join = Etcd::new(vec![], None, vec!["10.0.0.1".parse().unwrap()], TlsFiles::default()).unwrap();
         for etcd in [Etcd::Local { discovery: None }, join] {

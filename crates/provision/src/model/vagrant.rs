@@ -1,4 +1,4 @@
-//! Writes a Vagrantfile for trying out a cluster in virtual machines, and the units for them.
+//! Generates a Vagrantfile and units for trying out a cluster in virtual machines.
 //!
 //! The units are copied over SSH after the first boot. So they work the same way on all boxes, and Ignition's limit of 1024 bytes
 //! under `VirtualBox` does not matter.
@@ -21,7 +21,7 @@ const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 28, 128, 3);
 /// The network of all machines. `VirtualBox` must be configured to allow it.
 const NETWORK: Ipv4Addr = Ipv4Addr::new(172, 28, 128, 0);
 const NETWORK_PREFIX: u32 = 24;
-/// Most machines that one computer can run.
+/// Maximum number of virtual machines, so that they fit on one host.
 pub const MACHINES_MAX: u8 = 9;
 
 /// Number of machines.
@@ -29,10 +29,11 @@ pub const MACHINES_MAX: u8 = 9;
 pub struct Machines(u8);
 
 impl Machines {
-    /// Refuses fewer machines than servers, because they would wait for each other for ever.
+    /// Checks that there are at least as many machines as servers. Otherwise they would wait for each other
+    /// forever.
     ///
     /// # Errors
-    /// With both numbers.
+    /// If there are too few machines.
     pub fn check(self, spec: &Spec) -> Result<(), SpecError> {
         let servers = spec.servers.count();
         if servers > self.0 { Err(SpecError::FewMachines { machines: self.0, servers }) } else { Ok(()) }
@@ -75,12 +76,11 @@ impl FromStr for BoxName {
     }
 }
 
-/// A box that the user chose instead of the usual ones.
+/// A custom box that replaces the default ones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct OwnBox {
-    /// Its name.
     pub name: BoxName,
-    /// Where it is, if Vagrant does not know it by its name.
+    /// The download URL, if Vagrant cannot find the box by name.
     pub url: Option<String>,
 }
 
@@ -89,7 +89,7 @@ struct Values<'a> {
     machines: Vec<Machine>,
     /// Path for the binary, if Vagrant has to copy it.
     brought: Option<Brought>,
-    /// A command that puts the program on the `PATH`.
+    /// A command that puts the binary on the `PATH`.
     link: Option<String>,
     /// Whether the machines need HAProxy.
     proxy: bool,
@@ -113,18 +113,19 @@ struct Brought {
     file: String,
 }
 
-/// Makes the `Vagrantfile` and the files in `units/`. Without an external etcd, the machines find each other by gossip.
+/// Generates the `Vagrantfile` and the files in `units/`. Without an external etcd, the machines find each
+/// other by gossip.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn vagrant(spec: &Spec, machines: Machines) -> Result<Vec<OutputFile>, RenderError> {
     vagrant_with(spec, machines, None)
 }
 
-/// Like [`vagrant`], with another box.
+/// Like [`vagrant`], but with a custom box.
 ///
 /// # Errors
-/// Only if one of this program's templates is broken.
+/// Only if a built-in template is broken.
 pub fn vagrant_with(
     spec: &Spec,
     machines: Machines,
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn haproxy_is_installed_where_there_are_packages() {
+    fn installs_haproxy_if_apt_is_available() {
         let script = |proxy: bool| {
             vagrant(&Spec { proxy, ..Spec::default() }, Machines::default()).unwrap().remove(0).text
         };
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn another_box_replaces_the_usual_one() {
+    fn custom_box_replaces_the_default() {
         let text = |own_box: Option<&OwnBox>| {
             vagrant_with(&Spec::default(), Machines::default(), own_box).unwrap().remove(0).text
         };
@@ -256,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn fewer_machines_than_servers_are_refused() {
+    fn rejects_fewer_machines_than_servers() {
         let spec = Spec { servers: "5".parse().unwrap(), ..Spec::default() };
         assert!(Machines::default().check(&spec).unwrap_err().to_string().contains("5 servers"));
         for wrong in ["0", "10", "x"] {

@@ -1,11 +1,11 @@
-//! Parses YAML, and JSON as a part of it, into a tree whose nodes have their position and quoting style.
+//! Parses YAML (and hence JSON) into a tree whose nodes record their position and quoting style.
 //!
 //! Types are resolved as in YAML 1.1, because coreos-cloudinit and cloud-init use that. serde-saphyr, which is used in tests,
 //! keeps positions but not the quoting style.
 
 use granit_parser::{Event, Parser, ScalarStyle, StructureStyle};
 
-/// Deepest nesting. User-data has fewer than ten levels, and each level uses stack.
+/// Maximum nesting depth, which bounds stack usage. Real user-data has fewer than ten levels.
 const DEPTH_MAX: usize = 64;
 /// Words that are booleans in YAML 1.1 and strings in YAML 1.2.
 const OLD_BOOLEANS: [&str; 6] = ["y", "n", "yes", "no", "on", "off"];
@@ -13,9 +13,9 @@ const OLD_BOOLEANS: [&str; 6] = ["y", "n", "yes", "no", "on", "off"];
 /// A key or value of a file.
 #[derive(Debug)]
 pub(super) struct Node {
-    /// Line, from 1.
+    /// The line number, starting at 1.
     pub(super) line: usize,
-    /// Column, from 1.
+    /// The column number, starting at 1.
     pub(super) column: usize,
     pub(super) kind: Kind,
 }
@@ -90,8 +90,8 @@ impl Node {
         }
     }
 
-    /// The value of a key, which may be written with `-` or `_`. Of duplicate keys, the last one is used. Null is no value: the
-    /// programs that read these files take it as if the key was not there.
+    /// Looks up a key, which may be spelled with `-` or `_`. If the key is duplicated, the last value is
+    /// used. A null value returns `None`, because the programs that read these files treat it as absent.
     pub(super) fn get(&self, key: &str) -> Option<&Node> {
         let is_key = |node: &Node| node.text().is_some_and(|text| text.replace('-', "_") == key);
         let value = self.entries().iter().rfind(|(name, _)| is_key(name)).map(|(_, value)| value);
@@ -186,7 +186,8 @@ pub(super) fn parse(text: &str) -> Result<Option<Node>, Fault> {
                     }
                     ScalarStyle::Literal | ScalarStyle::Folded => Style::Block,
                 };
-                // The parser gives the first line of a block's text. We need the line with its `|` or `>`.
+                // The parser reports the first content line of a block, but we need the line with the `|` or
+                // `>`.
                 let key = open.last().and_then(|outer| outer.key.as_ref());
                 let line = match style {
                     Style::Block => key.map_or(line.saturating_sub(1).max(1), |key| key.line),
@@ -254,7 +255,7 @@ pub(super) fn second_document(text: &str) -> Option<usize> {
     starts.nth(1).map(|(_, span)| span.start.line().max(1))
 }
 
-/// Puts a text into double quotes for YAML. It must not contain control characters.
+/// Double-quotes a string for YAML. `text` must not contain control characters.
 pub(super) fn quoted(text: &str) -> String {
     let mut result = String::from("\"");
     for character in text.chars() {
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_document_is_found() {
+    fn detects_a_second_document() {
         for (text, line) in [
             ("a: 1\n", None),
             ("---\na: 1\n...\n", None),

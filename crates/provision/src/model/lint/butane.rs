@@ -1,4 +1,4 @@
-//! The rules for Butane configs, which are translated to Ignition configs.
+//! Lint rules for Butane configs, which are translated to Ignition configs.
 
 use super::ignition::{check, judge_version};
 use super::yaml::{Node, parse};
@@ -18,10 +18,10 @@ const VARIANTS: [(&str, &[&str]); 5] = [
         ],
     ),
 ];
-/// Keys at the top by which a config is recognised.
+/// Top-level keys that identify a Butane config.
 const KEYS: [&str; 7] =
     ["variant", "ignition", "storage", "systemd", "passwd", "boot_device", "kernel_arguments"];
-/// Keys at the top that only a Container Linux Config has.
+/// Top-level keys that only a Container Linux Config has.
 const CONTAINER_LINUX_KEYS: [&str; 6] = ["etcd", "flannel", "docker", "locksmith", "update", "networkd"];
 
 /// Checks a Butane config for problems that its Ignition config would have.
@@ -48,12 +48,12 @@ pub fn butane(text: &str) -> Vec<Finding> {
     findings
 }
 
-/// Whether this is one of the keys by which a Butane config is recognised.
+/// Whether `key` is a top-level key that identifies a Butane config.
 pub(super) fn is_top(key: &str) -> bool {
     KEYS.contains(&key)
 }
 
-/// Whether this is a config in the format before Butane's. It has no variant.
+/// Whether `root` is a Container Linux Config, the predecessor of Butane. That format has no variant.
 fn is_for_container_linux(root: &Node) -> bool {
     let files = root.get("storage").and_then(|storage| storage.get("files")).map(Node::items);
     let names_filesystem = files.unwrap_or_default().iter().any(|file| file.get("filesystem").is_some());
@@ -87,8 +87,8 @@ fn check_variant(root: &Node, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Whether somebody copied the version from another variant: `1.5.0` exists for `fcos`, but not for `flatcar`. The next version
-/// of a variant may have been released since.
+/// Whether `version` was probably copied from another variant: `1.5.0` exists for `fcos`, but not for
+/// `flatcar`. The variant's next version is exempt, because it may have been released in the meantime.
 fn is_of_another(version: &str, known: &[&str]) -> bool {
     let next = |last: &str| {
         let (major, minor) = last.strip_suffix(".0")?.split_once('.')?;
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_variant_and_the_content_are_checked() {
+    fn checks_variant_and_content() {
         assert_eq!(butane("variant: flatcar\nversion: 1.1.0\n"), []);
         one(butane("version: 1.5.0\nstorage:\n"), Rule::Version, (1, 1));
         one(butane("variant: coreos\nversion: 1.5.0\n"), Rule::Version, (1, 10));
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_is_refused_only_if_no_release_reads_it() {
+    fn version_is_an_error_only_if_no_release_supports_it() {
         for (variant, version, severity) in [
             ("openshift", "4.17.0", None),
             ("openshift", "4.22.0", None),

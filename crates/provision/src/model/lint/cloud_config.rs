@@ -1,6 +1,8 @@
-//! The rules for cloud-config files of coreos-cloudinit. Like that, they check the text first (for variables), and then the YAML.
+//! Lint rules for coreos-cloudinit's cloud-config files. Like coreos-cloudinit, they check the raw text (for
+//! variables) and then the YAML.
 //!
-//! Findings that coreos-cloudinit reports too have its texts and its order. Our own follow them.
+//! Findings that coreos-cloudinit also reports use its messages and its order. Our own findings come after
+//! them.
 
 use base64::Engine as _;
 
@@ -9,12 +11,12 @@ use super::schema::{self, Reading};
 use super::yaml::{Kind, Node, Style, parse};
 use super::{Finding, Rule, Severity, is_temporary, substitution, unit_name, units_in};
 
-/// Whether this is one of the keys at the top of a file, which may have `-` instead of `_`.
+/// Whether `key` is a known top-level key. `-` is accepted in place of `_`.
 pub(super) fn is_top(key: &str) -> bool {
     TOP.below(&key.replace('-', "_")).is_some()
 }
 
-/// Checks a cloud-config and the units in it. Returns an empty list if nothing has to change.
+/// Checks a cloud-config and the units in it.
 pub fn cloud_config(text: &str) -> Vec<Finding> {
     let mut findings = in_original_order(text);
     findings.sort_by_key(|finding| (finding.line, finding.column));
@@ -69,7 +71,7 @@ fn check(root: &Node, text: &str, findings: &mut Vec<Finding>) {
             findings.push(Finding::at(
                 unit,
                 Rule::UnitName,
-                "a unit without a name",
+                "the unit has no name",
                 "begin it with `- name: \"….service\"`",
             ));
         }
@@ -136,7 +138,7 @@ fn check_deprecated(root: &Node, findings: &mut Vec<Finding>) {
 fn check_read_only(root: &Node, findings: &mut Vec<Finding>) {
     for path in files(root).filter_map(|file| file.get("path")) {
         let text = path.text().unwrap_or_default();
-        // The only writable folder under /usr.
+        // `/usr/share/oem` is the only writable directory under `/usr`.
         if text.starts_with("/usr/") && !text.starts_with("/usr/share/oem/") {
             findings.push(Finding::at(
                 path,
@@ -156,7 +158,7 @@ fn check_misplaced(root: &Node, findings: &mut Vec<Finding>) {
             key,
             Rule::Misplaced,
             "write_files doesn't belong under coreos",
-            "move it to the left margin, beside coreos",
+            "move it to the top level, next to coreos",
         ));
     }
 }
@@ -178,7 +180,7 @@ fn check_temporary(root: &Node, findings: &mut Vec<Finding>) {
             let finding = Finding::at(
                 path,
                 Rule::TemporaryScript,
-                "folders for temporary files are emptied at boot, and may not allow programs to run",
+                "temporary directories are emptied at boot and may be mounted noexec",
                 "use /opt/bin, /etc or /var/lib",
             );
             findings.push(finding.into_note());
@@ -195,8 +197,8 @@ fn check_spelling(node: &Node, findings: &mut Vec<Finding>) {
         findings.push(Finding::at(
             node,
             Rule::FlowList,
-            "coreos-cloudinit's YAML cannot read URLs without quotes in a flow list",
-            "write one line for each, `- \"URL\"`",
+            "coreos-cloudinit's YAML parser cannot read unquoted URLs in a flow list",
+            "put each URL on its own line: `- \"URL\"`",
         ));
     }
     super::check_ambiguous(node, findings);
@@ -223,7 +225,7 @@ fn check_quotes(value: &Node, findings: &mut Vec<Finding>) {
         findings.push(Finding::at(
             value,
             Rule::Unquoted,
-            "a string without quotes, or a list in one line",
+            "unquoted string or single-line list",
             "put it in quotes, or put each entry on its own line",
         ));
     }
@@ -238,7 +240,7 @@ fn check_indentation(text: &str, findings: &mut Vec<Finding>) {
                 number,
                 at + 1,
                 Rule::Tab,
-                "YAML allows no tab in the indentation",
+                "YAML does not allow tabs in indentation",
                 "use spaces",
             ));
         }
@@ -270,14 +272,14 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_header_is_found() {
+    fn reports_missing_header() {
         let found = cloud_config("# cloud-config\nhostname: \"a\"\n");
         assert_eq!(found.len(), 1, "{found:?}");
         assert_eq!((found[0].rule, found[0].severity), (Rule::Header, Severity::Error));
     }
 
     #[test]
-    fn values_that_yaml_parsers_read_differently_are_found() {
+    fn reports_values_that_yaml_parsers_read_differently() {
         check(Rule::Ambiguous, 3, "write_files:\n  - path: \"/etc/a\"\n    permissions: 0744\n");
         check(Rule::Ambiguous, 3, "coreos:\n  update:\n    reboot_strategy: off\n");
         check(Rule::Unquoted, 2, "ssh_authorized_keys:\n  - ssh-rsa AAAA\n");
@@ -287,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn yaml_that_coreos_cloudinit_cannot_read_is_found() {
+    fn reports_yaml_that_coreos_cloudinit_cannot_parse() {
         let found = cloud_config("#cloud-config\nssh_authorized_keys: [http://a, http://b]\n");
         assert!(found.iter().any(|finding| finding.rule == Rule::FlowList), "{found:?}");
         check(Rule::Unquoted, 1, "ssh_authorized_keys: [\"http://a\", \"http://b\"]\n");
@@ -299,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_that_are_not_replaced_are_found() {
+    fn reports_variables_that_are_not_substituted() {
         check(Rule::BracedVariable, 1, "hostname: \"${private_ipv4}\"\n");
         check(Rule::AdjacentVariables, 1, "hostname: \"$private_ipv4$public_ipv4\"\n");
         check(Rule::VariableRunsOn, 1, "hostname: \"$private_ipv4x\"\n");
@@ -315,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_keys_and_values_are_found_with_coreos_cloudinits_texts() {
+    fn reports_invalid_keys_and_values_with_coreos_cloudinit_messages() {
         check(Rule::UnknownKey, 1, "runcmd: \"a\"\n");
         check(Rule::UnknownKey, 2, "coreos:\n  etcd3:\n    name: \"a\"\n");
         check(
@@ -339,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn deprecated_keys_and_wrong_encodings_are_found() {
+    fn reports_deprecated_keys_and_wrong_encodings() {
         let found = cloud_config("#cloud-config\ncoreos:\n  fleet:\n    verbosity: 1\n");
         assert_eq!(
             found[0].original(),
@@ -354,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn files_in_temporary_or_read_only_folders_are_found() {
+    fn reports_files_in_temporary_or_read_only_directories() {
         check(
             Rule::TemporaryScript,
             2,
@@ -365,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn units_and_scripts_within_the_file_are_checked_too() {
+    fn checks_embedded_units_and_scripts() {
         let units = "coreos:\n  units:\n    - name: \"a.service\"\n      content: |\n";
         check(Rule::TemporaryScript, 6, &format!("{units}        [Service]\n        ExecStart=/tmp/a\n"));
         check(

@@ -1,4 +1,5 @@
-//! The rules for cloud-init's cloud-config: unknown keys, wrong types, and values that cloud-init does not read as intended.
+//! Lint rules for cloud-init's cloud-config: unknown keys, wrong types, and values that cloud-init does not
+//! read as intended.
 
 use std::path::Path;
 
@@ -15,19 +16,20 @@ const TEMPLATE: &str = "## template: jinja";
 /// Variables that coreos-cloudinit replaces, but cloud-init does not.
 const FOREIGN: [&str; 4] = ["$private_ipv4", "$public_ipv4", "$private_ipv6", "$public_ipv6"];
 
-/// Starts of other kinds of user-data, and their names.
+/// Prefixes that identify other kinds of user-data, each with a description.
 const FORMS: &[(&str, &str)] = &[
-    ("#include", "a list of places to read from"),
-    ("#cloud-boothook", "a program for every boot"),
+    ("#include", "a list of URLs to include"),
+    ("#cloud-boothook", "a script that runs on every boot"),
     ("#cloud-config-archive", "an archive"),
     ("#cloud-config-jsonp", "a patch for another cloud-config"),
-    ("#part-handler", "a program that reads other parts"),
-    ("content-type: multipart/", "a message of several parts (MIME)"),
-    ("mime-version:", "a message of several parts (MIME)"),
-    ("from nobody ", "a message of several parts (MIME)"),
+    ("#part-handler", "a part handler"),
+    ("content-type: multipart/", "a MIME multipart message"),
+    ("mime-version:", "a MIME multipart message"),
+    ("from nobody ", "a MIME multipart message"),
 ];
 
-/// The kind of user-data, if it is not a cloud-config or a script. A template without variables is read as its content.
+/// Describes the kind of user-data, unless it is a cloud-config or a script. A template without variables is
+/// treated as plain content.
 pub(super) fn form_of(text: &str) -> Option<&'static str> {
     let first = text.trim_start().lines().next().unwrap_or_default().to_ascii_lowercase();
     if first.starts_with(TEMPLATE) && ["{{", "{%"].iter().any(|mark| text.contains(mark)) {
@@ -36,7 +38,7 @@ pub(super) fn form_of(text: &str) -> Option<&'static str> {
     FORMS.iter().find(|(start, _)| first.starts_with(start)).map(|(_, form)| *form)
 }
 
-/// Whether cloud-init recognises a cloud-config: after blanks, in any case.
+/// Whether cloud-init recognises the header. It ignores leading whitespace and case.
 pub(super) fn has_header(text: &str) -> bool {
     let starts = |text: &str, start: &str| {
         text.get(..start.len()).is_some_and(|found| found.eq_ignore_ascii_case(start))
@@ -46,12 +48,12 @@ pub(super) fn has_header(text: &str) -> bool {
     starts(rest.trim_start(), HEADER)
 }
 
-/// Whether this is one of the keys at the top of a cloud-config.
+/// Whether `key` is a known top-level key of a cloud-config.
 pub(super) fn is_top(key: &str) -> bool {
     TOP.below(key).is_some()
 }
 
-/// Checks a file for cloud-init and the units in it. Returns an empty list if nothing has to change.
+/// Checks a cloud-init file and the units in it.
 pub fn cloud_init(text: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some(form) = form_of(text) {
@@ -69,7 +71,7 @@ pub fn cloud_init(text: &str) -> Vec<Finding> {
         let fix = if is_known {
             "write exactly `#cloud-config` in the first line"
         } else {
-            "it has no key of a cloud-config either: if it is another kind of file, name it with `--as`"
+            "it has no cloud-config keys either; if it is another kind of file, specify the kind with `--as`"
         };
         findings.push(Finding::new(1, 1, Rule::Header, reason, fix));
         if !is_known {
@@ -77,7 +79,7 @@ pub fn cloud_init(text: &str) -> Vec<Finding> {
         }
     } else if ![HEADER, TEMPLATE].iter().any(|start| text.starts_with(start)) {
         let reason =
-            "machines take this file, but `cloud-init schema` only with `#cloud-config` at its start";
+            "cloud-init accepts this file, but `cloud-init schema` requires it to start with `#cloud-config`";
         let fix = "write exactly `#cloud-config` in the first line";
         findings.push(Finding::new(1, 1, Rule::Header, reason, fix).into_note());
     }
@@ -121,15 +123,16 @@ fn check(root: &Node, text: &str, findings: &mut Vec<Finding>) {
     });
 }
 
-/// cloud-init's own modules ignore an unknown key at the top, but other modules may read it.
+/// Adjusts the finding for an unknown top-level key. Built-in modules ignore such a key, but custom modules
+/// may read it.
 fn judge_unknown(key: &str, finding: &mut Finding) {
     if key == "coreos" {
         "cloud-init ignores `coreos`: only coreos-cloudinit reads it".clone_into(&mut finding.reason);
         "use write_files and runcmd instead".clone_into(&mut finding.fix);
     } else if schema::similar_key(key, TOP).is_none() {
         finding.severity = Severity::Info;
-        finding.reason = format!("no module of cloud-init reads \"{key}\"");
-        "check its spelling, unless a module of your own reads it".clone_into(&mut finding.fix);
+        finding.reason = format!("no cloud-init module reads \"{key}\"");
+        "check its spelling, unless a custom module reads it".clone_into(&mut finding.fix);
     }
 }
 
@@ -145,7 +148,7 @@ fn check_files<'a>(root: &'a Node, text: &str, findings: &mut Vec<Finding>) -> V
                 && !file.entries().iter().any(|(key, _)| key.text() == Some("<<"))
             {
                 let fix = "begin it with `- path: \"/…\"`";
-                findings.push(Finding::at(file, Rule::InvalidValue, "a file without a path", fix));
+                findings.push(Finding::at(file, Rule::InvalidValue, "the file has no path", fix));
             }
             continue;
         };
@@ -154,7 +157,7 @@ fn check_files<'a>(root: &'a Node, text: &str, findings: &mut Vec<Finding>) -> V
             let finding = Finding::at(
                 path,
                 Rule::TemporaryScript,
-                "folders for temporary files may be emptied while the machine boots",
+                "temporary directories may be emptied while the machine boots",
                 "use /run, /usr/local/bin, /opt/bin, /etc or /var/lib",
             );
             findings.push(finding.into_note());
@@ -174,7 +177,7 @@ fn check_files<'a>(root: &'a Node, text: &str, findings: &mut Vec<Finding>) -> V
     units
 }
 
-/// Judges the permissions of a file. cloud-init takes a number as it is, and reads a string as octal digits.
+/// Checks a file's `permissions`. cloud-init uses a number as is, and parses a string as octal.
 fn judge_permissions(value: &Node) -> Option<Finding> {
     let text = value.text().unwrap_or_default();
     let error = |rule, reason: String| {
@@ -195,11 +198,11 @@ fn judge_permissions(value: &Node) -> Option<Finding> {
             }
         }
         Some(Type::Int) if looks_octal(text) => {
-            error(Rule::DecimalMode, format!("without a 0 before it, {text} is read as a decimal number"))
+            error(Rule::DecimalMode, format!("without a leading 0, {text} is read as a decimal number"))
         }
         Some(Type::Int) => {
             let fix = format!("write \"{:04o}\"", python::number(value).unwrap_or_default());
-            let reason = "cloud-init takes this number, but its schema wants a string";
+            let reason = "cloud-init accepts this number, but its schema requires a string";
             Some(Finding::at(value, Rule::WrongType, reason, fix).into_note())
         }
         None | Some(Type::Bool | Type::Float) => {
@@ -215,7 +218,7 @@ fn unit_of(path: &str) -> &str {
     unit.unwrap_or(file)
 }
 
-/// Finds values that become another number than they look like.
+/// Finds values that YAML parses as a different number than they appear to be.
 fn check_numbers(node: &Node, findings: &mut Vec<Finding>) {
     node.items().iter().for_each(|item| check_numbers(item, findings));
     for (_, value) in node.entries().iter().filter(|(key, _)| key.text() != Some("permissions")) {
@@ -226,7 +229,7 @@ fn check_numbers(node: &Node, findings: &mut Vec<Finding>) {
         let reason = format!("cloud-init reads `{text}` as the number {number}");
         let finding =
             Finding::at(node, Rule::Ambiguous, reason, "put it in quotes, unless you mean the number");
-        // Octal and hexadecimal numbers are often meant, a time never is.
+        // Octal and hexadecimal numbers are often intentional, but a time parsed as base 60 never is.
         findings.push(if text.contains(':') {
             Finding { severity: Severity::Warning, ..finding }
         } else {
@@ -272,8 +275,8 @@ fn check_commands(key: &str, commands: &Node, findings: &mut Vec<Finding>) {
             }
         };
         if let Some(argument) = argument {
-            let reason = format!("the program gets this word as {argument}");
-            let finding = Finding::at(word, rule, reason, "put the word in quotes");
+            let reason = format!("the command receives this argument as {argument}");
+            let finding = Finding::at(word, rule, reason, "put the argument in quotes");
             findings.push(Finding { severity: Severity::Error, ..finding });
         }
     }
@@ -290,7 +293,7 @@ fn check_foreign(text: &str, findings: &mut Vec<Finding>) {
                     line[..at].chars().count() + 1,
                     Rule::ForeignVariable,
                     format!("cloud-init does not replace `{variable}`; only coreos-cloudinit does"),
-                    "let the program find its address, as with `--advertise auto`",
+                    "let the program detect its address, as with `--advertise auto`",
                 ));
             }
         }
@@ -339,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn the_header_is_judged_as_cloud_init_reads_it() {
+    fn header_severity_matches_cloud_init_behaviour() {
         for (text, severity) in [
             ("\n#cloud-config\nhostname: a\n", Severity::Info),
             ("#Cloud-Config\nhostname: a\n", Severity::Info),
@@ -354,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_doubt_is_a_note() {
+    fn uncertain_findings_have_info_severity() {
         for (rule, place, body) in [
             (Rule::WrongType, (3, 18), "write_files:\n  - path: /etc/a\n    permissions: 0644\n"),
             (Rule::WrongType, (1, 1), "package_update: \"true\"\n"),
@@ -368,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_values_that_cloud_init_ignores_or_refuses_are_found() {
+    fn reports_keys_and_values_that_cloud_init_ignores_or_rejects() {
         check(Rule::UnknownKey, (1, 1), "hostnme: a\n");
         check(Rule::UnknownKey, (1, 1), "coreos:\n  units: []\n");
         check(Rule::UnknownKey, (3, 5), "write_files:\n  - path: /etc/a\n    mode: \"0644\"\n");
@@ -388,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn findings_in_units_have_the_line_in_the_whole_file() {
+    fn findings_in_units_use_line_numbers_of_the_whole_file() {
         let files = "write_files:\n  - path: \"/etc/systemd/system/a.service\"\n    content: |\n";
         check(Rule::TemporaryScript, (5, 7), &format!("{files}      [Service]\n      ExecStart=/tmp/a\n"));
     }

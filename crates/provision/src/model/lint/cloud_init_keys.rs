@@ -1,4 +1,4 @@
-//! The keys at the top of a cloud-config for cloud-init, from its schema and from older versions.
+//! The top-level keys of cloud-init's cloud-config, taken from its schema and from older versions.
 
 use super::schema::Want;
 
@@ -9,7 +9,7 @@ const FILES: &[(&str, Want)] = &[
     ("path", Want::Text),
     ("content", Want::Text),
     ("owner", Want::Text),
-    // cloud-init reads numbers too; they are checked separately.
+    // cloud-init also accepts numbers, so permissions are checked separately.
     ("permissions", Want::Any),
     ("encoding", Want::Word(ENCODINGS)),
     ("append", Want::Bool),
@@ -30,7 +30,7 @@ pub(super) const CHECKED: &[(&str, Want)] = &[
     ("disable_root", Want::Bool),
     ("ssh_deletekeys", Want::Bool),
 ];
-/// All others.
+/// Known keys whose values are not checked.
 pub(super) const OTHERS: &[&str] = &[
     "add_apt_repo_match",
     "allow_public_ssh_keys",

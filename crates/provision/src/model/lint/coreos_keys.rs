@@ -1,4 +1,4 @@
-//! The keys that coreos-cloudinit knows, and the types of their values.
+//! The keys that coreos-cloudinit accepts, and the types of their values.
 
 use super::schema::{Keys, Want};
 
@@ -199,7 +199,7 @@ const FILES: &[(&str, Want)] = &[
     ("permissions", Want::Mode),
     ("encoding", Want::Word(ENCODINGS)),
 ];
-/// The whole file.
+/// The schema of the whole file.
 pub(super) const TOP: Want = Want::Map(&[
     ("coreos", Want::Map(COREOS)),
     ("hostname", Want::Text),

@@ -1,4 +1,4 @@
-//! The rules for Ignition configs, and what Butane configs have in common with them.
+//! Lint rules for Ignition configs, including those shared with Butane configs.
 
 use super::super::binary::{SHA512_DIGITS, is_digest};
 use super::schema::{self, Reading, Want};
@@ -8,7 +8,7 @@ use super::{Finding, Rule, embedded_unit, ports, unit_name, units_in};
 
 /// Released versions of Ignition's specification.
 const VERSIONS: [&str; 7] = ["3.0.0", "3.1.0", "3.2.0", "3.3.0", "3.4.0", "3.5.0", "3.6.0"];
-/// Versions with another format. Flatcar translates them when it boots.
+/// Versions that use the older format. Flatcar translates them at boot.
 const OLD_VERSIONS: [&str; 5] = ["1", "2.0.0", "2.1.0", "2.2.0", "2.3.0"];
 /// URL schemes that Ignition supports, and `oem`, which Flatcar adds.
 const SCHEMES: [&str; 8] = ["http", "https", "tftp", "s3", "gs", "arn", "data", "oem"];
@@ -16,7 +16,8 @@ const SCHEMES: [&str; 8] = ["http", "https", "tftp", "s3", "gs", "arn", "data", 
 const HASHES: [(&str, usize); 2] = [("sha512", SHA512_DIGITS), ("sha256", 64)];
 /// Largest file mode: setuid, setgid, sticky and nine permission bits.
 const MODE_MAX: u32 = 0o7777;
-/// Modes that are often written in octal although the number is read as decimal. None of them is a usual mode in decimal form.
+/// Common octal modes that are often written where a decimal number is expected. Read as decimal, none of
+/// them is a common mode.
 const OCTAL_LOOKALIKES: [&str; 17] = [
     "400", "440", "444", "500", "555", "600", "640", "644", "664", "700", "744", "750", "755", "775", "777",
     "1777", "4755",
@@ -88,7 +89,7 @@ const TOP: Want = Want::Map(&[
     ("systemd", Want::Map(&[("units", Want::Maps(UNITS))])),
 ]);
 
-/// Checks an Ignition config and the units in it. Returns an empty list if nothing has to change.
+/// Checks an Ignition config and the units in it.
 pub fn ignition(text: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(text) {
@@ -104,8 +105,8 @@ pub fn ignition(text: &str) -> Vec<Finding> {
             let old = old_version(&root);
             if let Some(version) = old {
                 let text = version.text().unwrap_or_default();
-                let reason = format!("of today's systems, only Flatcar reads version {text}");
-                let fix = "for others, use 3.3.0, whose format is different";
+                let reason = format!("version {text} is obsolete, and only Flatcar still reads it");
+                let fix = "for other systems, use 3.3.0, which has a different format";
                 findings.push(Finding::at(version, Rule::Version, reason, fix).into_note());
             } else {
                 check_version(&root, &mut findings);
@@ -122,7 +123,7 @@ pub fn ignition(text: &str) -> Vec<Finding> {
     findings
 }
 
-/// Whether a decimal number is a usual file mode in octal digits.
+/// Whether a decimal number looks like a common octal file mode.
 pub(super) fn looks_octal(text: &str) -> bool {
     OCTAL_LOOKALIKES.contains(&text)
 }
@@ -159,7 +160,8 @@ fn check_version(root: &Node, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Makes a note of an unknown version that some releases may read: an experimental one, or one that is newer than this program.
+/// Downgrades the finding to a note if some releases may support the unknown version, because it is
+/// experimental or newer than `known`.
 pub(super) fn judge_version(finding: Finding, version: &str, known: &[&str]) -> Finding {
     let numbers = |text: &str| -> Option<(u32, u32)> {
         let (major, rest) = text.strip_suffix(".0")?.split_once('.')?;
@@ -172,13 +174,13 @@ pub(super) fn judge_version(finding: Finding, version: &str, known: &[&str]) -> 
         return finding;
     }
     let reason = match stable {
-        Some(_) => format!("only some releases read the experimental version {version}"),
-        None => format!("version {version} is newer than those that this program knows"),
+        Some(_) => format!("only some releases support the experimental version {version}"),
+        None => format!("version {version} is newer than any version known to corediscover"),
     };
     Finding { reason, ..finding }.into_note()
 }
 
-/// Checks files and units. `is_old`: the format is older than version 3.
+/// Checks files and units. `is_old` is set if the format is older than version 3.
 pub(super) fn check(root: &Node, text: &str, is_old: bool, findings: &mut Vec<Finding>) {
     if let Some(storage) = root.get("storage") {
         check_storage(storage, is_old, findings);
@@ -188,7 +190,7 @@ pub(super) fn check(root: &Node, text: &str, is_old: bool, findings: &mut Vec<Fi
         root.get("systemd").and_then(|systemd| systemd.get("units")).map(Node::items).unwrap_or_default();
     for unit in units {
         let Some(name) = unit.get("name") else {
-            findings.push(Finding::at(unit, Rule::UnitName, "a unit without a name", "give it a \"name\""));
+            findings.push(Finding::at(unit, Rule::UnitName, "the unit has no name", "give it a \"name\""));
             continue;
         };
         unit_name::check(name, false, findings);
@@ -204,13 +206,13 @@ pub(super) fn check(root: &Node, text: &str, is_old: bool, findings: &mut Vec<Fi
             }
         }
         let is_enabled = unit.get("enabled").and_then(Node::text) == Some("true");
-        // Without contents, Ignition enables a unit that the system has.
+        // Without contents, Ignition enables an existing unit of the system.
         let contents = unit.get("contents").and_then(Node::text).filter(|contents| !contents.is_empty());
         if contents.is_some_and(|contents| is_enabled && !contents.contains("[Install]")) {
             findings.push(Finding::at(
                 name,
                 Rule::NotInstallable,
-                "it is enabled, but has no [Install] section",
+                "the unit is enabled but has no [Install] section",
                 "end the unit with `[Install]` and `WantedBy=multi-user.target`",
             ));
         }
@@ -228,7 +230,7 @@ fn check_twice<'a>(node: &'a Node, seen: &mut Vec<(&'a str, usize)>, findings: &
         findings.push(Finding::at(
             node,
             Rule::Twice,
-            format!("`{name}` is already in line {line}"),
+            format!("`{name}` is already defined on line {line}"),
             "keep one of the two",
         ));
     }
@@ -240,7 +242,7 @@ fn check_storage(storage: &Node, is_old: bool, findings: &mut Vec<Finding>) {
     for kind in ["files", "directories", "links"] {
         for entry in storage.get(kind).map(Node::items).unwrap_or_default() {
             if let Some(path) = entry.get("path") {
-                // Version 2 has a path for each filesystem, and several entries for a file with `append`.
+                // In version 2, paths are per filesystem, and a file with `append` may have several entries.
                 if !is_old {
                     check_twice(path, &mut paths, findings);
                 }
@@ -343,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_that_ignition_refuses_are_found_with_line_and_column() {
+    fn reports_ignition_errors_with_line_and_column() {
         one(ignition("{\"ignition\": {}}"), Rule::Version, (1, 1));
         one(ignition("{\"ignition\": {\"version\": \"4.0.0\"}}"), Rule::Version, (1, 26));
         one(ignition("{\"ignition\":\n {\"version\" \"3.3.0\"}}"), Rule::NotYaml, (2, 13));
@@ -359,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_ignition_reads_in_an_unexpected_way_are_found() {
+    fn reports_values_that_ignition_interprets_unexpectedly() {
         check(Rule::DecimalMode, 46, "\"storage\": {\"files\": [{\"path\": \"/a\", \"mode\": 644}]}");
         check(
             Rule::Unverified,
@@ -379,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_is_refused_only_if_no_release_reads_it() {
+    fn version_is_an_error_only_if_no_release_supports_it() {
         let config = |version: &str| format!("{{\"ignition\": {{\"version\": \"{version}\"}}}}");
         let severities = |found: Vec<Finding>| found.iter().map(|found| found.severity).collect::<Vec<_>>();
         for (found, wanted) in [
@@ -397,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn null_is_no_value_and_a_unit_without_contents_is_one_of_the_system() {
+    fn accepts_null_values_and_units_without_contents() {
         for body in [
             r#""storage": {"files": [{"path": "/a", "contents": {"source": null, "compression": null}}], "links": null}"#,
             r#""storage": {"files": [{"path": "/a", "contents": {"source": "data:,", "verification": {"hash": null}}}]}"#,
@@ -410,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn ignitions_parser_refuses_units_that_systemd_reads() {
+    fn reports_unit_syntax_that_systemd_accepts_but_ignition_rejects() {
         let unit = "[Service]\\nExecStart=/a \\\\\\n# why\\n  b\\n";
         let body =
             format!("\"systemd\": {{\"units\": [{{\"name\": \"a.service\", \"contents\": \"{unit}\"}}]}}");

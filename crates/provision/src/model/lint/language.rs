@@ -1,4 +1,4 @@
-//! The kinds of files, and how to recognise them.
+//! Detects the kind of a file to lint.
 
 use super::super::spec_file;
 use super::{butane, cloud_config, cloud_init, unit_name_fault};
@@ -18,15 +18,15 @@ pub enum Language {
     Unit,
     /// A drop-in, which extends a unit. It needs no [Install] section.
     DropIn,
-    /// A script. Both versions of cloud-init run it unchanged.
+    /// A script. coreos-cloudinit and cloud-init both run it unchanged.
     Script,
-    /// Containers for Docker Compose.
+    /// A Docker Compose file.
     Compose,
-    /// Settings from which this program makes user-data.
+    /// A corediscover spec file, from which user-data is generated.
     SpecFile,
 }
 
-/// Sections by which a unit, or a file for networkd, is recognised wherever they stand.
+/// Sections that identify a unit or networkd file, wherever they appear in it.
 const SECTIONS: [&str; 17] = [
     "Unit",
     "Service",
@@ -46,7 +46,7 @@ const SECTIONS: [&str; 17] = [
     "Link",
     "Container",
 ];
-/// Texts that only files for coreos-cloudinit have: its variables, and keys of its users.
+/// Strings that only occur in files for coreos-cloudinit: its variables, and keys in its `users` entries.
 const COREOS_SIGNS: [&str; 6] = [
     "$private_ipv4",
     "$public_ipv4",
@@ -57,7 +57,6 @@ const COREOS_SIGNS: [&str; 6] = [
 ];
 
 impl Language {
-    /// All kinds.
     pub const ALL: [Self; 9] = [
         Self::CloudConfig,
         Self::CloudInit,
@@ -151,7 +150,7 @@ fn section(line: &str) -> Option<&str> {
     name.chars().all(|character| character.is_ascii_alphanumeric() || character == '-').then_some(name)
 }
 
-/// The keys at the top of a YAML text, also of one that is not valid.
+/// Extracts the top-level keys of a YAML document, even if it is invalid.
 fn keys(text: &str) -> Vec<&str> {
     text.lines().filter_map(key).collect()
 }
@@ -169,7 +168,7 @@ mod tests {
     use super::Language;
 
     #[test]
-    fn the_kind_of_a_file_is_guessed_from_its_name_and_text() {
+    fn guesses_file_kind_from_name_and_content() {
         for (name, text, language) in [
             ("a.ign", "{\"ignition\": {}}", Language::Ignition),
             ("a.bu", "variant: fcos\nversion: 1.5.0\n", Language::Butane),
@@ -193,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cloud_config_is_for_the_program_that_knows_its_keys() {
+    fn keys_distinguish_coreos_cloudinit_from_cloud_init() {
         for (body, language) in [
             ("coreos:\n  units: []\n", Language::CloudConfig),
             ("coreos:\nruncmd:\n", Language::CloudConfig),

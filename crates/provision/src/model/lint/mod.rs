@@ -1,6 +1,7 @@
 //! Checks unit files and user-data for mistakes that machines would ignore or read in an unexpected way.
 //!
-//! It is meant for the users' files, and tests run it on our generated output. It does not replace systemd's own checks.
+//! The linter is meant for users' files, and tests also run it on our generated output. It does not replace
+//! systemd's own checks.
 
 mod butane;
 mod cloud_config;
@@ -40,22 +41,21 @@ use self::unit_parser::Reader;
 use super::spec_file;
 use super::yaml::{self, Fault, Kind, Node, Style};
 
-/// The problem with an unencrypted port for Docker's API, and its fix.
+/// The message and the fix for a Docker API port without TLS.
 const OPEN_DOCKER: &str = "anyone who can reach port 2375 has root access to this machine";
 const OPEN_DOCKER_FIX: &str = "use Docker's socket, or TLS on 2376";
 
 /// A problem in the text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// Line of the text, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// Column, from 1.
+    /// The column number, starting at 1.
     pub column: usize,
-    /// The rule that it breaks.
+    /// The violated rule.
     pub rule: Rule,
-    /// Its severity.
     pub severity: Severity,
-    /// The problem.
+    /// A description of the problem.
     pub reason: String,
     /// How to fix it.
     pub fix: String,
@@ -77,7 +77,7 @@ impl Finding {
     }
 
     fn not_yaml(text: &str, fault: &Fault) -> Self {
-        // The parser reports an error at the end of the text one line too low.
+        // The parser reports an error at the end of the input as being past the last line.
         let line = fault.line.clamp(1, text.lines().count().max(1));
         let reason = fault.reason.lines().next().unwrap_or_default();
         Self::new(
@@ -89,7 +89,7 @@ impl Finding {
         )
     }
 
-    /// The same finding as a note, for a doubt.
+    /// Downgrades the finding to a note, for cases that may be intentional.
     fn into_note(self) -> Self {
         Self { severity: Severity::Info, ..self }
     }
@@ -106,7 +106,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Checks a text. Returns an empty list if nothing has to change.
+/// Checks `text` with the rules for `language`.
 pub fn lint(language: Language, text: &str) -> Vec<Finding> {
     let mut findings = match language {
         Language::CloudConfig => cloud_config(text),
@@ -127,16 +127,17 @@ pub fn lint(language: Language, text: &str) -> Vec<Finding> {
     findings
 }
 
-/// Checks the first line of a script. The rest is for its interpreter.
+/// Checks only the shebang line of a script.
 fn script(text: &str) -> Vec<Finding> {
     let first = text.split('\n').next().unwrap_or_default();
-    let reason = "the machine does not find this interpreter, because the line ends as in Windows (CR LF)";
-    let fix = "save the file with the line ends of Unix (LF), or convert it: `sed -i 's/\\r$//' FILE`";
+    let reason = "the interpreter will not be found, because the line has a Windows line ending (CRLF)";
+    let fix = "save the file with Unix line endings (LF), or convert it: `sed -i 's/\\r$//' FILE`";
     let finding = Finding::new(1, 1, Rule::LineEnds, reason, fix);
     if first.ends_with('\r') { vec![finding] } else { Vec::new() }
 }
 
-/// Checks whether a file for Docker Compose is readable, and what its containers open. The rest is for `docker compose config`.
+/// Checks a Docker Compose file for YAML errors and an exposed Docker API. Other checks are left to
+/// `docker compose config`.
 fn compose(text: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     match yaml::parse(text) {
@@ -147,7 +148,7 @@ fn compose(text: &str) -> Vec<Finding> {
     findings
 }
 
-/// Checks a spec file of this program.
+/// Checks a corediscover spec file.
 fn settings(text: &str) -> Vec<Finding> {
     let Err(error) = spec_file::read(text) else { return Vec::new() };
     let fix = "`corediscover cloud-init --print-spec` prints all settings with comments";
@@ -160,12 +161,12 @@ fn opens_docker(text: &str) -> bool {
     is_open && !text.contains("--tls")
 }
 
-/// Whether `path` is in a folder for temporary files.
+/// Whether `path` is in a temporary directory.
 fn is_temporary(path: &str) -> bool {
     ["/tmp/", "/var/tmp/"].iter().any(|folder| path.starts_with(folder))
 }
 
-/// The texts of the units and drop-ins under `path`, each with the unit's name.
+/// Returns the contents of the units and drop-ins under `path`, each with the unit's name.
 fn units_in<'a>(root: &'a Node, path: &[&str], content: &str) -> Vec<(&'a Node, &'a str)> {
     let mut node = root;
     for key in path {
@@ -184,8 +185,9 @@ fn units_in<'a>(root: &'a Node, path: &[&str], content: &str) -> Vec<(&'a Node, 
     found
 }
 
-/// Checks a unit within another file. In a text block, the findings have their line in the file. Otherwise, all have the line
-/// where the unit starts. Without `reader`, it is the one that the unit is written for.
+/// Checks a unit that is embedded in another file. For a block scalar, findings get their own line in the
+/// file; otherwise they all get the line where the unit starts. If `reader` is `None`, it is detected from
+/// the unit.
 fn embedded_unit(file: &str, node: &Node, reader: Option<Reader>) -> Vec<Finding> {
     let Kind::Scalar { text, .. } = &node.kind else { return Vec::new() };
     let reader = reader.unwrap_or_else(|| Reader::of(text));
@@ -205,12 +207,12 @@ fn placed(file: &str, node: &Node, mut finding: Finding) -> Finding {
     finding
 }
 
-/// Number of spaces at the start of a line. The first line is 1.
+/// Returns the number of leading spaces on a line. Lines are numbered from 1.
 fn indentation(file: &str, line: usize) -> usize {
     file.lines().nth(line - 1).map_or(0, |line| line.len() - line.trim_start().len())
 }
 
-/// Finds an open Docker port in any string, and its line if the string is a block.
+/// Reports an exposed Docker port in any string. In a block scalar, the finding points to the exact line.
 fn check_docker(file: &str, node: &Node, findings: &mut Vec<Finding>) {
     let Kind::Scalar { text, style } = &node.kind else { return };
     for (number, _) in text.lines().enumerate().filter(|(_, line)| opens_docker(line)) {
@@ -241,7 +243,7 @@ fn check_ambiguous(node: &Node, findings: &mut Vec<Finding>) {
 /// Finds a second document in a file, which the machine's parser does not read.
 fn check_documents(text: &str, reason: &str, severity: Severity, findings: &mut Vec<Finding>) {
     if let Some(line) = yaml::second_document(text) {
-        let fix = "remove this `---`, or put the documents into files of their own";
+        let fix = "remove this `---`, or put the documents into separate files";
         findings.push(Finding { severity, ..Finding::new(line, 1, Rule::SecondDocument, reason, fix) });
     }
 }
@@ -258,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn files_for_compose_and_spec_files_are_read() {
+    fn checks_compose_and_spec_files() {
         for (text, places) in [
             ("services:\n  a:\n    image: a\n    command: [a, \"b\"]\n", &[][..]),
             ("services:\n  a:\n    command: dockerd -H tcp://0.0.0.0:2375\n", &[(3, 14)]),

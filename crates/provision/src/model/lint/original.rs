@@ -1,13 +1,14 @@
-//! Prints exactly what `coreos-cloudinit -validate` would, with its texts and in its order.
+//! Reproduces the output of `coreos-cloudinit -validate`, with the same messages in the same order.
 
 use super::{Finding, Rule, in_original_order};
 
-/// Error of its YAML parser for a URL without quotes in a flow list.
+/// The error from coreos-cloudinit's YAML parser for an unquoted URL in a flow list.
 const UNEXPECTED_COLON: &str = "found unexpected ':'";
-/// Error of its YAML scanner for a tab.
+/// The error from coreos-cloudinit's YAML scanner for a tab.
 const NO_TOKEN: &str = "found character that cannot start any token";
 
-/// Its findings. If the YAML cannot be parsed, line and severity are the same as with coreos-cloudinit, but the text may differ.
+/// Returns the findings that coreos-cloudinit would report. For invalid YAML, the line and severity match,
+/// but the message may differ.
 pub fn original(text: &str) -> Vec<Finding> {
     if is_script(text) || is_ignition(text) {
         return Vec::new();
@@ -34,7 +35,7 @@ pub fn original(text: &str) -> Vec<Finding> {
             1,
             Rule::WrongType,
             "incorrect type for \"\" (want struct)",
-            "make the file readable as YAML",
+            "fix the YAML syntax",
         );
         return vec![fault, nothing];
     }
@@ -63,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_yaml_gives_one_error_and_one_for_the_empty_document() {
+    fn invalid_yaml_yields_an_error_and_an_empty_document_warning() {
         let nothing = "line 0: warning: incorrect type for \"\" (want struct)";
         for (body, start) in [
             ("hostname: [a\n", "line "),
@@ -80,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn other_formats_have_no_findings_and_a_missing_header_is_the_only_one() {
+    fn skips_other_formats_and_stops_at_a_missing_header() {
         for fine in [
             "#!/bin/sh\nhostname: [a\n",
             "{\"ignition\": {\"version\": \"2.0.0\"}}\n",

@@ -6,7 +6,7 @@ use super::{Finding, Rule, placed, unit, unit_options};
 /// A host port that `docker run --publish` opens.
 #[derive(Debug, PartialEq, Eq)]
 struct Published<'a> {
-    /// Its address; `None` for all addresses.
+    /// The host address; `None` for all addresses.
     address: Option<&'a str>,
     /// First and last port.
     ports: (u16, u16),
@@ -15,7 +15,8 @@ struct Published<'a> {
 }
 
 impl<'a> Published<'a> {
-    /// Parses `[ADDRESS:]PORT[-PORT]:PORT[-PORT][/PROTOCOL]`. Returns `None` for other texts, and if Docker chooses the port.
+    /// Parses `[ADDRESS:]PORT[-PORT]:PORT[-PORT][/PROTOCOL]`. Returns `None` for other input, or if Docker
+    /// chooses the host port.
     fn read(text: &'a str) -> Option<Self> {
         let (text, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
         let (host, _inside) = text.rsplit_once(':')?;
@@ -29,7 +30,7 @@ impl<'a> Published<'a> {
 
     fn clashes(&self, other: &Self) -> bool {
         let meets = self.ports.0 <= other.ports.1 && other.ports.0 <= self.ports.1;
-        // Variables are compared by name, so two of them count as different addresses.
+        // Variables are compared by name, so two different variables are treated as different addresses.
         let everywhere = self.address.is_none() || other.address.is_none() || self.address == other.address;
         meets && everywhere && self.protocol == other.protocol
     }
@@ -42,7 +43,7 @@ fn published(command: &str) -> Vec<Published<'_>> {
     pairs.filter_map(|pair| Published::read(pair[1])).collect()
 }
 
-/// Compares all units of a file. `units` has their texts and names; a unit and its drop-ins have the same name.
+/// Compares all units in a file. `units` holds their contents and names; a unit and its drop-ins share a name.
 pub(super) fn check(file: &str, units: &[(&Node, &str)]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let text = |node: &Node| match &node.kind {
@@ -65,7 +66,7 @@ pub(super) fn check(file: &str, units: &[(&Node, &str)]) -> Vec<Finding> {
                 earlier.find(of).map(|earlier| (mine.ports.0, mine.protocol, read[earlier].1))
             });
             if let Some((port, protocol, other)) = clash {
-                let reason = format!("{other} also publishes port {port}/{protocol} of the machine");
+                let reason = format!("{other} also publishes host port {port}/{protocol}");
                 let fix = "publish it on another port or address, or add `Conflicts=` if only one of the units should run";
                 findings.push(placed(file, node, command.finding(Rule::PortClash, reason, fix)));
             }
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn two_units_that_publish_the_same_port_are_found() {
+    fn reports_two_units_that_publish_the_same_port() {
         for (one, other) in [
             ("-p 8500:8500", "-p 8500:80"),
             ("--publish=8500:8500", "-p 127.0.0.1:8500:80"),
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn units_in_write_files_of_cloud_init_are_compared() {
+    fn compares_units_in_cloud_init_write_files() {
         let file = |path: &str| {
             format!(
                 "  - path: \"/etc/systemd/system/{path}\"\n    content: |\n      [Service]\n      ExecStart=/usr/bin/docker run -p 80:80 a\n"

@@ -1,4 +1,4 @@
-//! How cloud-init reads a value without quotes: by the rules of YAML 1.1, as its parser (`PyYAML`) has them.
+//! Resolves unquoted YAML values as cloud-init does, by the YAML 1.1 rules that `PyYAML` implements.
 
 use super::yaml::{Kind, Node, Style, Type};
 
@@ -11,18 +11,19 @@ pub(super) fn type_of(node: &Node) -> Option<Type> {
     }
 }
 
-/// The value of a whole number.
+/// The value of an integer scalar.
 pub(super) fn number(node: &Node) -> Option<i64> {
     node.text().filter(|_| type_of(node) == Some(Type::Int)).and_then(integer)
 }
 
-/// The whole number that a value becomes although it does not look like that number: `0744` is 484, and `12:30` is 750.
+/// Returns the integer value of a scalar if it differs from the spelling: `0744` is 484, and `12:30` is 750.
 pub(super) fn disguised_number(node: &Node) -> Option<i64> {
     number(node)
         .filter(|number| node.text().is_some_and(|text| text.trim_start_matches('+') != number.to_string()))
 }
 
-/// The text that a program gets if this value is one of its arguments; `None` if it is what the file says.
+/// Returns the string that a command receives for this value as an argument, or `None` if it is passed
+/// unchanged.
 pub(super) fn changed_argument(node: &Node) -> Option<String> {
     let text = node.text()?;
     let argument = match type_of(node)? {
@@ -125,7 +126,7 @@ mod tests {
     use crate::model::yaml::{Type, parse};
 
     #[test]
-    fn values_have_the_types_and_numbers_of_pyyaml() {
+    fn resolves_types_and_numbers_like_pyyaml() {
         for (text, kind, number) in [
             ("yes", Type::Bool, None),
             ("No", Type::Bool, None),

@@ -1,18 +1,19 @@
 //! Lint rules and severities.
 
-/// Severity of a finding. Only errors make the command fail. A rule's severity is the usual one; a single finding can be milder.
+/// Severity of a finding. Only errors make the command fail. Each rule has a default severity, which an
+/// individual finding can override.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Severity {
-    /// The machine refuses or ignores it, or reads something else than it says.
+    /// The machine rejects, ignores or misinterprets the input.
     Error,
-    /// It may fail on some machines, or later.
+    /// The input may fail on some machines, or later.
     Warning,
-    /// It works, or whether it does depends on what the file does not show.
+    /// The input works, or the outcome depends on something outside the file.
     Info,
 }
 
 impl Severity {
-    /// The word in the output.
+    /// The label used in the output.
     pub fn word(self) -> &'static str {
         match self {
             Self::Error => "error",
@@ -31,19 +32,19 @@ pub enum Rule {
     CommentInContinuation,
     /// An option before the first section, which systemd ignores without a message.
     OptionBeforeSection,
-    /// A line that is not an option, or a damaged section header.
+    /// A line that is not an option, or a malformed section header.
     NotAnOption,
-    /// A key in `[X-Fleet]` that fleet does not know.
+    /// A key in `[X-Fleet]` that fleet does not recognise.
     FleetKey,
     /// Keys in `[X-Fleet]` that some versions of fleet do not accept together.
     FleetCombination,
     /// `[Install]` in a unit for fleet.
     FleetInstall,
-    /// A unit name that fleet refuses.
+    /// A unit name that fleet rejects.
     UnitName,
     /// Nothing starts the unit: it is enabled or has its own file, but no `[Install]` section.
     NotInstallable,
-    /// A script or program in a folder for temporary files.
+    /// A script or binary in a temporary directory.
     TemporaryScript,
     /// Docker's API, open to everyone who can reach the machine.
     DockerOnTcp,
@@ -55,7 +56,7 @@ pub enum Rule {
     AddressUnchecked,
     /// A download that may take longer than systemd's start timeout.
     DownloadTimeout,
-    /// DNS is published for UDP only, so clients cannot repeat a truncated query over TCP.
+    /// DNS is published for UDP only, so clients cannot retry over TCP after a truncated answer.
     DnsOnlyUdp,
     /// A host port that two units publish.
     PortClash,
@@ -85,9 +86,9 @@ pub enum Rule {
     UnknownKey,
     /// A value of the wrong type.
     WrongType,
-    /// A value that is refused.
+    /// A value that is rejected.
     InvalidValue,
-    /// A key for a program that is no longer shipped.
+    /// A key for a program that Container Linux has dropped.
     Deprecated,
     /// An invalid discovery URL.
     DiscoveryUrl,
@@ -101,7 +102,7 @@ pub enum Rule {
     FilePath,
     /// A YAML document after the first one.
     SecondDocument,
-    /// A script with the line ends of Windows.
+    /// A script with Windows line endings.
     LineEnds,
     /// Syntax or names that only old versions use.
     OldSyntax,
@@ -118,7 +119,7 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// The severity of a finding for this rule.
+    /// The default severity of findings for this rule.
     pub fn severity(self) -> Severity {
         match self {
             Self::LineTooLong

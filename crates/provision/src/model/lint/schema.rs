@@ -1,4 +1,4 @@
-//! Checks the keys of a file and the types of their values. The texts are those of coreos-cloudinit, for all formats.
+//! Checks the keys of a file and the types of their values. All formats use coreos-cloudinit's messages.
 
 use super::yaml::{Kind, Node, Type};
 use super::{Finding, Rule, Severity, python};
@@ -12,7 +12,7 @@ pub(super) enum Want {
     Float,
     /// Anything; the value is not checked.
     Any,
-    /// A string out of this list.
+    /// One of the listed strings.
     Word(&'static [&'static str]),
     /// A string of three or four octal digits.
     Mode,
@@ -37,7 +37,7 @@ pub(super) struct Keys {
 }
 
 impl Want {
-    /// The name of the type in coreos-cloudinit's texts.
+    /// The name of the type in coreos-cloudinit's messages.
     fn name(self) -> &'static str {
         match self {
             Self::Text | Self::Word(_) | Self::Mode | Self::Any => "string",
@@ -94,14 +94,15 @@ impl Want {
     }
 }
 
-/// How a program reads its files.
+/// How strictly the consuming program parses a file.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Reading {
-    /// As Ignition: a value of the wrong type is refused.
+    /// Like Ignition: a value of the wrong type is rejected.
     Exact,
-    /// As coreos-cloudinit: a key may have `-` instead of `_`, and a value of the wrong type is ignored.
+    /// Like coreos-cloudinit: a key may have `-` instead of `_`, and a value of the wrong type is ignored.
     Lenient,
-    /// As cloud-init: a value of the wrong type makes the part that needs it fail, except for a boolean in quotes.
+    /// Like cloud-init: a value of the wrong type makes the module that uses it fail, except for a quoted
+    /// boolean.
     Python,
 }
 
@@ -110,7 +111,7 @@ impl Reading {
         if self == Self::Python { python::type_of(value) } else { value.scalar_type() }
     }
 
-    /// A value of the wrong type: `reason` and `fix` say which type is right.
+    /// Builds the finding for a value of the wrong type. Its `reason` and `fix` name the expected type.
     fn wrong_type(self, place: &Node, value: &Node, name: &str, want: Want) -> Finding {
         let finding = wrong_type(place, name, want);
         let words = ["true", "false", "yes", "no", "on", "off", "1", "0"];
@@ -118,8 +119,9 @@ impl Reading {
         match self {
             Self::Lenient => finding,
             Self::Python if matches!(want, Want::Bool) && value.text().is_some_and(is_boolean) => {
-                let reason =
-                    format!("cloud-init reads \"{name}\" as a boolean, but its schema wants true or false");
+                let reason = format!(
+                    "cloud-init reads \"{name}\" as a boolean, but its schema requires true or false"
+                );
                 Finding { reason, ..finding }.into_note()
             }
             Self::Exact | Self::Python => Finding { severity: Severity::Error, ..finding },
@@ -127,8 +129,8 @@ impl Reading {
     }
 }
 
-/// Checks `root` against `want`. Like coreos-cloudinit, returns problems with keys and types first, and those with values
-/// separately.
+/// Checks `root` against `want`. Returns the findings about keys and types, and separately those about
+/// values, as coreos-cloudinit orders them.
 pub(super) fn check(root: &Node, want: Want, reading: Reading) -> (Vec<Finding>, Vec<Finding>) {
     let mut walk = Walk { reading, types: Vec::new(), values: Vec::new() };
     if want.takes(root, reading) {
@@ -162,8 +164,8 @@ impl Walk {
                 self.types.push(Finding::at(
                     key,
                     Rule::DuplicateKey,
-                    format!("\"{name}\" is already in line {line}; only this second value is used"),
-                    format!("remove the one in line {line}, or move its content here"),
+                    format!("\"{name}\" is already set on line {line}; only this second value is used"),
+                    format!("remove the entry on line {line}, or move its content here"),
                 ));
             }
             seen.push((name.clone(), key.line));
@@ -184,7 +186,7 @@ impl Walk {
             self.types.push(self.reading.wrong_type(key, value, name, want));
             return;
         }
-        // Null is as good as no value.
+        // Null is treated as not set.
         if self.reading.type_of(value) == Some(Type::Null) {
             return;
         }
@@ -290,7 +292,7 @@ mod tests {
     use super::is_near;
 
     #[test]
-    fn a_typing_mistake_of_one_letter_is_recognised() {
+    fn recognises_single_letter_typos() {
         assert!(
             is_near("hostnme", "hostname")
                 && is_near("wirte_files", "write_files")

@@ -1,4 +1,4 @@
-//! A file as a user gives it: what it says, its kind, and whether the machine can read the way it was saved.
+//! Decodes a file to lint, detects its kind, and checks that the machine can read its encoding.
 
 use std::borrow::Cow;
 
@@ -12,14 +12,13 @@ const MARK: &[u8] = b"\xef\xbb\xbf";
 /// A file to check.
 #[derive(Debug)]
 pub struct Source<'a> {
-    /// Its text, without a byte-order mark.
+    /// The content, without a byte-order mark.
     pub text: Cow<'a, str>,
-    /// Its kind.
     pub language: Language,
     saved: Saved,
 }
 
-/// How the file was saved.
+/// The file's encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Saved {
     Utf8,
@@ -34,7 +33,7 @@ impl<'a> Source<'a> {
     /// Decodes a file. Without `language`, its kind is guessed from its name and text.
     ///
     /// # Errors
-    /// If it is not text, with the line.
+    /// If the file is not text. The error includes the line number.
     pub fn read(name: &str, bytes: &'a [u8], language: Option<Language>) -> Result<Self, NotText> {
         let kind = |text: &str| language.unwrap_or_else(|| Language::guess(name, text));
         let (text, saved) = match decode(bytes) {
@@ -55,14 +54,14 @@ impl<'a> Source<'a> {
         Ok(Self { language: kind(&text), text, saved })
     }
 
-    /// Checks the file. Returns an empty list if nothing has to change.
+    /// Checks the file's encoding and content.
     pub fn lint(&self) -> Vec<Finding> {
         let mut findings = self.check_encoding();
         findings.extend(lint(self.language, &self.text));
         findings
     }
 
-    /// The text as a program sees it that does not know byte-order marks.
+    /// Returns the content including any byte-order mark, as seen by a program that does not strip it.
     pub fn with_mark(&self) -> Cow<'_, str> {
         if matches!(self.saved, Saved::Marked | Saved::Utf16) {
             Cow::Owned(format!("\u{feff}{}", self.text))
@@ -129,13 +128,13 @@ mod tests {
         [b"\xef\xbb\xbf", text.as_bytes()].concat()
     }
 
-    /// As Windows saves it in Western Europe.
+    /// Encodes `text` as Latin-1, as Windows does in Western Europe.
     fn latin(text: &str) -> Vec<u8> {
         text.chars().map(|character| u8::try_from(u32::from(character)).unwrap()).collect()
     }
 
     #[test]
-    fn an_encoding_is_an_error_only_where_the_machine_does_not_read_it() {
+    fn encoding_is_an_error_only_if_the_consumer_cannot_read_it() {
         let (init, coreos) = ("#cloud-config\nruncmd:\n  - ls\n", "#cloud-config\ncoreos:\n  units: []\n");
         let (config, butane) =
             ("{\"ignition\": {\"version\": \"3.3.0\"}}", "variant: fcos\nversion: 1.5.0\n");
@@ -164,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_needs_the_line_ends_of_unix_and_no_mark() {
+    fn script_needs_unix_line_endings_and_no_bom() {
         for (bytes, wanted) in [
             (b"#!/bin/sh\necho a\r\n".to_vec(), None),
             (b"#!/bin/sh\r\necho a\r\n".to_vec(), Some(Rule::LineEnds)),
@@ -177,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_unit_in_a_legacy_code_page_systemd_ignores_single_lines() {
+    fn latin1_unit_is_reported_per_line() {
         let bytes = latin(UNIT);
         let found = Source::read("a.service", &bytes, None).unwrap().lint();
         assert_eq!(

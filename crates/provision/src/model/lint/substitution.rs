@@ -1,8 +1,9 @@
-//! coreos-cloudinit replaces address variables before it parses the YAML, so also in comments and scripts.
+//! Lint rules for address variables. coreos-cloudinit substitutes them before it parses the YAML, so even in
+//! comments and scripts.
 
 use super::{Finding, Rule};
 
-/// The variables that it replaces.
+/// The variables that coreos-cloudinit substitutes.
 const VARIABLES: [&str; 4] = ["private_ipv4", "public_ipv4", "private_ipv6", "public_ipv6"];
 
 /// Finds variables that are not replaced, or replaced by mistake.

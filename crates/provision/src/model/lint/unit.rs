@@ -1,9 +1,9 @@
-//! The rules for unit files, for systemd, fleet and Ignition.
+//! Lint rules for unit files, as read by systemd, fleet and Ignition.
 
 use super::unit_parser::{Entry, Reader, entries, parse};
 use super::{Finding, OPEN_DOCKER, OPEN_DOCKER_FIX, Rule, is_temporary, opens_docker};
 
-/// The keys in `[X-Fleet]` that fleet knows.
+/// The keys that fleet accepts in `[X-Fleet]`.
 const FLEET_KEYS: [&str; 6] =
     ["MachineID", "MachineOf", "MachineMetadata", "Conflicts", "Global", "Replaces"];
 /// Names that these keys had in early versions. fleet still reads them.
@@ -13,7 +13,7 @@ const OLD_FLEET_KEYS: [(&str, &str); 4] = [
     ("X-ConditionMachineMetadata", "MachineMetadata"),
     ("X-Conflicts", "Conflicts"),
 ];
-/// Keys that fleet refuses in the same unit.
+/// Pairs of keys that fleet rejects in the same unit.
 const FLEET_PAIRS: [(&str, &str); 7] = [
     ("Global", "MachineOf"),
     ("Global", "MachineID"),
@@ -28,7 +28,7 @@ const ADDRESS_VARIABLES: [&str; 4] =
     ["COREOS_PRIVATE_IPV4", "COREOS_PUBLIC_IPV4", "COREOS_PRIVATE_IPV6", "COREOS_PUBLIC_IPV6"];
 /// Programs that run the script in their arguments.
 const SHELLS: [&str; 6] = ["sh", "bash", "dash", "env", "python", "python3"];
-/// Types of service whose main command has to report, or end, before the start timeout.
+/// Service types whose main command must signal readiness or exit within the start timeout.
 const TIMED_TYPES: [&str; 4] = ["forking", "notify", "notify-reload", "dbus"];
 
 /// systemd's default start timeout in seconds (`DefaultTimeoutStartSec=`).
@@ -43,12 +43,12 @@ fn is_command(entry: &Entry) -> bool {
     entry.section == "Service" && entry.key == "ExecStart"
 }
 
-/// Checks a unit file or a drop-in. Returns an empty list if nothing has to change.
+/// Checks a unit file or a drop-in.
 pub fn unit(text: &str) -> Vec<Finding> {
     unit_for(Reader::of(text), text)
 }
 
-/// Checks a unit that this parser reads.
+/// Checks a unit as `reader` would parse it.
 pub(super) fn unit_for(reader: Reader, text: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     let entries = parse(text, reader, &mut findings);
@@ -62,8 +62,8 @@ pub(super) fn unit_for(reader: Reader, text: &str) -> Vec<Finding> {
     findings
 }
 
-/// Checks a unit in its own file, where something must start it. A text that clears `ExecStart=` before setting it is a drop-in,
-/// whatever its name, and needs no `[Install]` section.
+/// Checks a standalone unit file, which also needs something that starts it. A file that clears `ExecStart=`
+/// before setting it is treated as a drop-in regardless of its name, and needs no `[Install]` section.
 pub fn unit_file(text: &str) -> Vec<Finding> {
     let mut findings = unit(text);
     let entries = entries(text);
@@ -74,8 +74,8 @@ pub fn unit_file(text: &str) -> Vec<Finding> {
     if let Some(start) = start.filter(|_| has("Unit") && !is_wanted && !is_drop_in) {
         let finding = start.finding(
             Rule::NotInstallable,
-            "it does not start at boot by itself: it has neither an [Install] nor an [X-Fleet] section",
-            "if it should, add `[Install]` and `WantedBy=multi-user.target` at its end",
+            "the unit does not start at boot: it has neither an [Install] nor an [X-Fleet] section",
+            "if it should, add `[Install]` and `WantedBy=multi-user.target` at the end",
         );
         findings.push(finding.into_note());
         findings.sort_by_key(|finding| finding.line);
@@ -83,8 +83,8 @@ pub fn unit_file(text: &str) -> Vec<Finding> {
     findings
 }
 
-/// Whether an option shows that something else starts the unit: D-Bus, a socket, an early target or, for a template, whoever
-/// gives it a name.
+/// Whether an option indicates that something else starts the unit: D-Bus, a socket, an early-boot target or,
+/// for a template unit, whatever instantiates it.
 fn is_started_by_others(entry: &Entry) -> bool {
     match entry.key.as_str() {
         "BusName" | "Sockets" | "RefuseManualStart" => true,
@@ -107,7 +107,7 @@ fn check_fleet(entries: &[Entry], findings: &mut Vec<Finding>) {
             findings.push(entry.finding(
                 Rule::FleetKey,
                 format!("unrecognized requirement in [X-Fleet] section: \"{key}\""),
-                format!("fleet knows {}", FLEET_KEYS.join(", ")),
+                format!("fleet accepts {}", FLEET_KEYS.join(", ")),
             ));
         }
     }
@@ -116,12 +116,12 @@ fn check_fleet(entries: &[Entry], findings: &mut Vec<Finding>) {
     };
     for (one, other) in FLEET_PAIRS {
         if let (Some(_), Some(entry)) = (find(one), find(other)) {
-            let reason = format!("fleet refuses `{one}` together with `{other}`");
+            let reason = format!("fleet rejects `{one}` together with `{other}`");
             findings.push(entry.finding(Rule::FleetCombination, reason, "keep one of the two"));
         }
     }
     if let (Some(_), Some(entry)) = (find("Global"), find("Conflicts")) {
-        let reason = "fleet before version 1.0 refuses `Global` together with `Conflicts`";
+        let reason = "fleet before version 1.0 rejects `Global` together with `Conflicts`";
         let fix = "for those versions, keep one of the two";
         findings.push(entry.finding(Rule::FleetCombination, reason, fix).into_note());
     }
@@ -149,13 +149,13 @@ fn check_value(entry: &Entry, findings: &mut Vec<Finding>) {
     if program(value).is_some_and(is_temporary) {
         find(
             Rule::TemporaryScript,
-            "folders for temporary files are emptied at boot, and may not allow programs to run",
+            "temporary directories are emptied at boot and may be mounted noexec",
             "use /opt/bin or /var/lib",
         );
     }
     let all: Vec<&str> = words(value).collect();
     let sleeps = |pair: &[&str]| pair[0].rsplit('/').next() == Some("sleep") && pair[1] != "infinity";
-    // Every loop of a shell has a `do`.
+    // Every shell loop contains `do`.
     if !all.contains(&"do") && all.windows(2).any(sleeps) {
         find(
             Rule::Sleep,
@@ -191,8 +191,9 @@ fn program(value: &str) -> Option<&str> {
     words.find(|word| !["c", "e", "x", "l", "ec", "ex", "lc", "exec"].contains(word))
 }
 
-/// Whether the command removes a container, and fails if there is none. What follows in a shell decides about the result, so
-/// such commands are not judged; nor is a forced removal, which succeeds with newer versions of Docker.
+/// Whether the command stops or removes a container and fails if there is none. Compound shell commands are
+/// skipped, because a later command determines the exit status. So is a forced removal, which succeeds with
+/// newer versions of Docker.
 fn cleans(value: &str) -> bool {
     let all: Vec<&str> = words(value).collect();
     let removes = |pair: &[&str]| pair[0].ends_with("docker") && ["kill", "rm", "stop"].contains(&pair[1]);
@@ -200,7 +201,7 @@ fn cleans(value: &str) -> bool {
     all.windows(2).any(removes) && !goes_on && !all.iter().any(|word| ["f", "force"].contains(word))
 }
 
-/// Splits a command at spaces, quotes and the separators of a shell.
+/// Splits a command at whitespace, quotes and shell separators.
 pub(super) fn words(value: &str) -> impl Iterator<Item = &str> {
     value
         .split(|character: char| character.is_whitespace() || "'\";|&()<>=".contains(character))
@@ -228,7 +229,7 @@ fn check_addresses(entries: &[Entry], findings: &mut Vec<Finding>) {
             findings.push(user.finding(
                 Rule::AddressUnchecked,
                 format!("{variable} may be empty"),
-                "load EnvironmentFile=/etc/environment, and add an ExecStartPre that ends with exit 1 if it is empty",
+                "load EnvironmentFile=/etc/environment, and add an ExecStartPre that exits with status 1 if it is empty",
             ));
         }
     }
@@ -253,7 +254,7 @@ fn check_downloads(entries: &[Entry], findings: &mut Vec<Finding>) {
     if let Some(entry) = entries.iter().find(|entry| is_timed(entry) && downloads(&entry.value)) {
         findings.push(entry.finding(
             Rule::DownloadTimeout,
-            "a download may take longer than systemd waits",
+            "a download may take longer than systemd's start timeout",
             "set TimeoutStartSec=0",
         ));
     }
@@ -268,8 +269,8 @@ fn downloads(command: &str) -> bool {
         || (!is_near && words.iter().any(is_tool))
 }
 
-/// Parses a time span of systemd (systemd.time(7)) into seconds: `30min`, `1h 30s`, `2.5min`, `90`. `infinity` is 0, which also
-/// means no timeout. Returns `None` if it is invalid.
+/// Parses a systemd time span (systemd.time(7)) such as `30min`, `1h 30s`, `2.5min` or `90` into seconds.
+/// `infinity` becomes 0, which also means no timeout. Returns `None` if `text` is invalid.
 fn seconds(text: &str) -> Option<f64> {
     if text == "infinity" {
         return Some(0.0);
@@ -317,13 +318,13 @@ mod tests {
     }
 
     #[test]
-    fn unknown_fleet_keys_and_invalid_combinations_are_found() {
+    fn reports_unknown_fleet_keys_and_invalid_combinations() {
         check(Rule::FleetKey, 2, "[X-Fleet]\nMachineMetdata=a=b\n");
         check(Rule::OldSyntax, 2, "[X-Fleet]\nX-Conflicts=a\n");
         for key in ["Conflicts", "MachineOf", "MachineID", "Replaces"] {
             let text = format!("[X-Fleet]\nGlobal=true\n{key}=a\n");
             check(Rule::FleetCombination, 3, &text);
-            // fleet 1.0 takes it.
+            // fleet 1.0 accepts `Global` together with `Conflicts`.
             assert_eq!(unit(&text)[0].severity == Severity::Info, key == "Conflicts", "{key}");
             clean(&format!("[X-Fleet]\nGlobal=false\n{key}=a\n"));
         }
@@ -333,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn unreliable_commands_are_found() {
+    fn reports_unreliable_commands() {
         for (rule, line) in [
             (Rule::TemporaryScript, "ExecStart=/tmp/start_consul.sh %i"),
             (Rule::TemporaryScript, "ExecStart=/bin/sh '/var/tmp/a'"),
@@ -411,14 +412,14 @@ mod tests {
     }
 
     #[test]
-    fn dns_for_udp_only_is_found() {
+    fn reports_dns_published_for_udp_only() {
         check(Rule::DnsOnlyUdp, 2, "[Service]\nExecStart=/a -p 172.17.0.1:53:53/udp\n");
         check(Rule::DnsOnlyUdp, 2, "[Service]\nExecStart=/a -p 53:53/udp -p 53:8600/udp -p 53:53\n");
         clean("[Service]\nExecStart=/a -p 172.17.0.1:53:53 -p 172.17.0.1:53:53/udp\n");
     }
 
     #[test]
-    fn addresses_that_may_be_empty_are_found() {
+    fn reports_address_variables_that_may_be_empty() {
         let uses = "[Service]\nExecStart=/a ${COREOS_PRIVATE_IPV4}\n";
         check(Rule::AddressUnchecked, 2, uses);
         check(Rule::AddressUnchecked, 2, &format!("{uses}EnvironmentFile=/etc/environment\n"));

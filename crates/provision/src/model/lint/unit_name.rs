@@ -1,11 +1,10 @@
-//! Checks unit names by the rules of fleet and systemd. The texts are fleet's.
+//! Validates unit names by the rules of fleet and systemd, using fleet's error messages.
 
 use super::yaml::Node;
 use super::{Finding, Rule};
 
-/// Longest name in bytes.
+/// Maximum length of a unit name in bytes.
 const BYTES_MAX: usize = 256;
-/// Types of unit.
 const TYPES: [&str; 12] = [
     "automount",
     "busname",
@@ -27,7 +26,7 @@ const TEMPLATE_TYPES: [&str; 5] = ["path", "service", "socket", "target", TIMER]
 /// Files for systemd-networkd. They are not units, but coreos-cloudinit accepts them in the same list.
 const NETWORK_TYPES: [&str; 3] = ["network", "netdev", "link"];
 
-/// Why `name` is not a valid unit name, in fleet's words; `None` if it is valid.
+/// Returns fleet's error message if `name` is not a valid unit name.
 pub fn fault(name: &str) -> Option<String> {
     if name.is_empty() {
         return Some("unit name cannot be empty".to_owned());
@@ -54,7 +53,7 @@ pub fn fault(name: &str) -> Option<String> {
     name.starts_with('@').then(|| "unit name cannot start in \"@\"".to_owned())
 }
 
-/// Checks the name of a unit within another file. `takes_network`: whether files for systemd-networkd may be among them.
+/// Checks the name of an embedded unit. `takes_network` also allows names of systemd-networkd files.
 pub(super) fn check(name: &Node, takes_network: bool, findings: &mut Vec<Finding>) {
     let text = name.text().unwrap_or_default();
     let is_network =
@@ -74,7 +73,7 @@ mod tests {
     use super::fault;
 
     #[test]
-    fn invalid_names_are_refused_with_fleets_texts() {
+    fn rejects_invalid_names_with_fleet_messages() {
         for (name, text) in [
             ("", "unit name cannot be empty"),
             ("a", "unit name must contain \".\""),

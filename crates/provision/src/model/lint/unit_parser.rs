@@ -1,4 +1,4 @@
-//! Finds the lines of a unit file that the machine's parser does not read.
+//! Parses unit files and reports lines that systemd, fleet or Ignition cannot parse.
 
 use corediscover_model::unit_file::{self, Position, Remark, UnitOption, lines};
 
@@ -9,22 +9,23 @@ use super::{Finding, LINE_BYTES_LIMIT, Rule};
 pub(super) enum Reader {
     /// systemd, which ignores a line that it cannot read.
     Systemd,
-    /// fleet or Ignition. They share a parser, which refuses the whole unit for such a line.
+    /// fleet or Ignition. They share a parser, which rejects the whole unit if it cannot read a line.
     Strict(&'static str),
 }
 
 impl Reader {
-    /// fleet for a unit with its section, otherwise systemd.
+    /// Returns fleet if the unit has an `[X-Fleet]` section, otherwise systemd.
     pub(super) fn of(text: &str) -> Self {
         let is_for_fleet = lines(text).any(|line| line.trim() == "[X-Fleet]");
         if is_for_fleet { Self::Strict("fleet") } else { Self::Systemd }
     }
 
-    /// An error if this parser refuses the unit. Otherwise, a note about versions of systemd that misread it.
+    /// Words the finding for this parser: an error if it rejects the unit, otherwise a note about systemd
+    /// versions that misread it.
     fn judge(self, finding: Finding, old_systemd: &str) -> Finding {
         match self {
             Self::Strict(name) => {
-                let reason = format!("{name} refuses a unit with {}", finding.reason);
+                let reason = format!("{name} rejects a unit with {}", finding.reason);
                 Finding { reason, ..finding }
             }
             Self::Systemd => Finding { reason: old_systemd.to_owned(), ..finding }.into_note(),
@@ -51,7 +52,7 @@ pub(super) fn entries(text: &str) -> Vec<Entry> {
     parse(text, Reader::Systemd, &mut Vec::new())
 }
 
-/// Parses a unit. Returns its options, and adds the lines that `reader` does not read as written to `findings`.
+/// Parses a unit and returns its options. Lines that `reader` rejects or misreads are added to `findings`.
 pub(super) fn parse(text: &str, reader: Reader, findings: &mut Vec<Finding>) -> Vec<Entry> {
     let options = unit_file::parse(text, |position, remark| findings.extend(judge(reader, position, remark)));
     let entry = |(Position { line, column }, UnitOption { section, key, value })| Entry {
@@ -64,7 +65,7 @@ pub(super) fn parse(text: &str, reader: Reader, findings: &mut Vec<Finding>) -> 
     options.into_iter().map(entry).collect()
 }
 
-/// The finding for a line, if `reader` has trouble with it.
+/// Returns a finding if `reader` rejects or misreads the line.
 fn judge(reader: Reader, position: Position, remark: Remark<'_>) -> Option<Finding> {
     let found =
         |rule, reason: String, fix: &str| Finding::new(position.line, position.column, rule, reason, fix);
@@ -91,7 +92,7 @@ fn judge(reader: Reader, position: Position, remark: Remark<'_>) -> Option<Findi
         }
         Remark::NotAnOption { text, after_backslash, .. } => {
             let fix = if after_backslash {
-                "remove the blanks after the `\\` of the line above"
+                "remove the whitespace after the `\\` on the previous line"
             } else {
                 "write `Key=value`, or `#` before a comment"
             };
@@ -104,12 +105,12 @@ fn judge(reader: Reader, position: Position, remark: Remark<'_>) -> Option<Findi
     })
 }
 
-/// What is wrong with a section's header, and the fix. `rest` is the line after its `[`.
+/// Returns the problem with a section header, and its fix. `rest` is the part of the line after `[`.
 fn fault_of_header(rest: &str) -> Option<(&'static str, &'static str)> {
     match rest.split_once(']') {
-        None => Some(("the section's name has no `]`", "write it like `[Service]`")),
+        None => Some(("the section header has no closing `]`", "write it like `[Service]`")),
         Some((_, "")) => None,
-        Some(_) => Some(("there is text after the section's name", "end the line with `]`")),
+        Some(_) => Some(("there is text after the section header", "end the line with `]`")),
     }
 }
 
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_strict_parser_refuses_what_systemd_reads() {
+    fn strict_parser_rejects_syntax_that_systemd_accepts() {
         let long = format!("[Service]\nExecStart=/a {}\n", "b".repeat(2048 - 13));
         let fits = format!("[Service]\nExecStart=/a {}\n", "b".repeat(2047 - 13));
         let (error, note) = (Severity::Error, Severity::Info);
