@@ -1,4 +1,4 @@
-//! Commands that people give, with a limit to their time and the environment that is meant for them.
+//! Runs user-configured commands with a timeout and a filtered environment.
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
@@ -12,38 +12,38 @@ use corediscover_model::shell::quote;
 use rustix::process::Signal;
 use tokio::time::timeout;
 
-/// What stands for a file's path in the command that checks it.
+/// The placeholder for the file's path in a check command.
 pub const PATH_PLACE: &str = "%s";
 
-/// The secrets among the variables that all commands get. Only to these do `pristine` and the patterns of an environment apply.
+/// The secrets among the variables that are passed to every command. Of those variables, only the secrets are
+/// subject to `pristine` and the allow and deny patterns.
 const SECRETS: [&str; 3] = ["CONSUL_HTTP_AUTH", "CONSUL_HTTP_TOKEN", "CONSUL_HTTP_TOKEN_FILE"];
 
-/// A command.
+/// A user-configured command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Command {
-    /// What runs.
+    /// The command line.
     pub line: Line,
-    /// What it sees.
     pub environment: Environment,
-    /// How long it may take; zero if nobody waits for its end.
+    /// The timeout. If zero, the command is started without waiting for it to exit.
     pub time_max: Duration,
 }
 
-/// The variables that a command gets.
+/// Settings that determine a command's environment variables.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Environment {
-    /// Whether it gets none of this process's.
+    /// Whether to start from an empty environment instead of inheriting that of this process.
     pub pristine: bool,
-    /// Patterns of those that it gets, for [`glob()`]; all, if there are none.
+    /// [`glob()`] patterns of the variables to inherit. If empty, all variables are inherited.
     pub allowed: Vec<String>,
-    /// Patterns of those that it does not get.
+    /// Patterns of the variables not to inherit.
     pub denied: Vec<String>,
-    /// Others, as `NAME=VALUE`.
+    /// Additional variables, as `NAME=VALUE`.
     pub custom: Vec<String>,
 }
 
 impl Command {
-    /// The same command with a path in place of each `%s`.
+    /// Returns a copy of the command with each `%s` replaced by `path`.
     pub(super) fn about(&self, path: &Path) -> Self {
         let path = path.display().to_string();
         let line = match &self.line {
@@ -57,24 +57,24 @@ impl Command {
         Self { line, ..self.clone() }
     }
 
-    /// Runs it to its end. What it prints is passed through.
+    /// Runs the command and waits for it to exit. Its output is passed through.
     ///
     /// # Errors
-    /// How it failed.
+    /// If the command cannot be started, times out or fails.
     pub(super) async fn run(&self, variables: &[(String, String)]) -> anyhow::Result<()> {
         let mut command = self.line.command_with(self.environment.path().as_deref(), Signals::default());
         command.stdin(Stdio::null());
         self.environment.give(&mut command, variables);
         if self.time_max.is_zero() {
-            return handler::leave_running(command).context("it cannot be started");
+            return handler::leave_running(command).context("cannot start the process");
         }
-        let mut running = Handler::start(command).context("it cannot be started")?;
+        let mut running = Handler::start(command).context("cannot start the process")?;
         let ended = timeout(self.time_max, running.wait()).await;
         let Ok(ended) = ended else {
             running.end(Signal::TERM, GRACE).await;
-            bail!("it took longer than {:?} and was ended", self.time_max);
+            bail!("the process ran longer than {:?} and was terminated", self.time_max);
         };
-        // If a signal has killed the shell, its programs may still be running.
+        // If a signal killed the shell, its child processes may still be running.
         running.end(Signal::TERM, GRACE).await;
         match handler::failure(ended?) {
             Some(failure) => bail!(failure),
@@ -84,7 +84,7 @@ impl Command {
 }
 
 impl Environment {
-    /// Gives a command its variables; `variables` are those that all commands get.
+    /// Sets the environment of `command`. `variables` are the ones passed to every command.
     pub fn give(&self, command: &mut std::process::Command, variables: &[(String, String)]) {
         command.env_clear();
         if !self.pristine {
@@ -123,13 +123,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn failures_are_told_and_a_slow_command_is_ended() {
+    async fn reports_failures_and_terminates_slow_commands() {
         let own = [("OWN".to_owned(), "x".to_owned())];
         command(Line::script("test \"$OWN\" = x")).run(&own).await.unwrap();
         let failed = command(Line::script("exit 3")).run(&own).await.unwrap_err();
         assert_eq!(failed.to_string(), "exit status 3");
         let missing = Line::Program(vec!["/no/such/program".to_owned()]);
-        assert_eq!(command(missing).run(&own).await.unwrap_err().to_string(), "it cannot be started");
+        assert_eq!(command(missing).run(&own).await.unwrap_err().to_string(), "cannot start the process");
         let slow = Command { time_max: Duration::from_millis(50), ..command(Line::script("sleep 600")) };
         let result = tokio::time::timeout(Duration::from_mins(1), slow.run(&own)).await;
         let told = result.expect("the command is killed").unwrap_err().to_string();
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_environment_is_what_is_wanted() {
+    async fn environment_honours_pristine_custom_and_patterns() {
         let pristine = Environment {
             pristine: true,
             custom: vec!["A=1=2".to_owned(), "B=".to_owned()],
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_token_is_kept_from_commands_that_may_not_see_it() {
+    async fn pristine_and_deny_patterns_hide_the_token() {
         let token = [("CONSUL_HTTP_TOKEN".to_owned(), "x".to_owned())];
         let nothing = || Environment { pristine: true, ..Environment::default() };
         let denied = || Environment { denied: vec!["*_TOKEN".to_owned()], ..Environment::default() };
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_gets_the_path_of_the_file() {
+    fn substitutes_the_path_into_a_check_command() {
         let path = Path::new("/tmp/a b");
         assert_eq!(
             command(Line::script("check -f %s")).about(path).line,

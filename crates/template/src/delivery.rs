@@ -1,4 +1,4 @@
-//! Brings the text of a template to its place: into its file, or onto the screen.
+//! Writes a rendered template to its destination file, or formats it as a preview.
 
 use std::path::Path;
 
@@ -10,12 +10,12 @@ use super::file::{Draft, FileSettings, Present, write_to_stream};
 use super::settings::{Preview, TemplateSettings};
 use crate::model::{FileToWrite, Rendered};
 
-/// Why a file has not changed.
+/// Why a file was not updated.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// Its check refuses the new version.
+    /// The check command rejected the new version.
     Refused(anyhow::Error),
-    /// It cannot be written.
+    /// The file could not be written.
     NotWritten(anyhow::Error),
 }
 
@@ -25,7 +25,7 @@ impl From<anyhow::Error> for Failure {
     }
 }
 
-/// Writes the file of a template, and those that the template names itself; whether its own one has changed.
+/// Writes a template's destination file and any `writeToFile` outputs. Returns whether the destination changed.
 pub(super) async fn write(
     settings: &TemplateSettings,
     rendered: &Rendered,
@@ -47,7 +47,7 @@ pub(super) async fn write(
     let draft = Draft::write(destination, &present, &rendered.text, &settings.file)?;
     if let Some(check) = &settings.check {
         let checked = check.about(draft.path()).run(variables).await;
-        let refuses = || format!("{settings}: the check `{}` refuses the new version", check.line);
+        let refuses = || format!("{settings}: the check `{}` rejected the new version", check.line);
         checked.with_context(refuses).map_err(Failure::Refused)?;
     }
     if settings.file.backup {
@@ -58,16 +58,16 @@ pub(super) async fn write(
     Ok(true)
 }
 
-/// Whether a file has its text already. Then only its owner and its permissions are changed.
+/// Whether the file already has this content. If so, only its owner and permissions are updated.
 fn is_there(present: &Present, path: &Path, text: &[u8], settings: &FileSettings) -> bool {
     let is_there = present.is(text);
     if is_there && let Err(error) = present.adjust(path, settings) {
-        tracing::warn!("{} keeps its owner or permissions: {}", path.display(), causes(&error));
+        tracing::warn!("cannot change the owner or permissions of {}: {}", path.display(), causes(&error));
     }
     is_there
 }
 
-/// Writes a file of `writeToFile`.
+/// Writes a file requested by `writeToFile`.
 fn write_beside(file: &FileToWrite) -> anyhow::Result<()> {
     let path = Path::new(&file.path);
     let present = Present::at(path)?;
@@ -86,13 +86,13 @@ fn write_beside(file: &FileToWrite) -> anyhow::Result<()> {
     if is_there(&present, path, &text, &settings) {
         return Ok(());
     }
-    // A user or a group alone goes with that of this process, not with that of the old file.
+    // If only a user or only a group is given, the other comes from this process, not from the old file.
     let has_owner = settings.user.is_some() || settings.group.is_some();
     let present = if has_owner { Present::Nothing } else { present };
     Draft::write(path, &present, &text, &settings)?.publish()
 }
 
-/// What is shown in place of a written file; nothing if the file has this text already.
+/// Formats the preview shown instead of writing the file. Returns `None` if the file already has this content.
 pub(super) fn preview(
     destination: Option<&Path>,
     text: &[u8],

@@ -1,4 +1,4 @@
-//! Puts a new version in the place of a file, as a whole, with the owner and the permissions that are wanted.
+//! Atomically replaces destination files, applying the configured owner and permissions.
 
 use std::fs::{DirBuilder, Metadata, OpenOptions, Permissions};
 use std::io::{ErrorKind, Write as _};
@@ -11,25 +11,25 @@ use corediscover_host::disk::{Disk as _, HostDisk};
 use corediscover_host::files::{MODE_PRIVATE, MODE_PUBLIC, remove_if_there, sync_folder};
 use corediscover_host::hint::{advise, fault};
 
-/// Permissions of folders that are created for a file.
+/// Permissions of parent directories created for a file.
 const FOLDER_MODE: u32 = 0o755;
-/// The bits of a file's mode that are permissions.
+/// Mask for the permission bits of a file mode.
 const PERMISSIONS: u32 = 0o7777;
-/// What is added to the name of a file for its earlier version.
+/// The suffix appended to a file's name for its backup.
 const BACKUP_ENDING: &str = ".bak";
 
-/// How a file is written.
+/// Options for writing a destination file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileSettings {
-    /// Its permissions; without them, those of the file that is there.
+    /// The permissions. If `None`, those of the existing file are kept.
     pub mode: Option<u32>,
-    /// Name or number of its owner; without one, that of the file that is there.
+    /// The owner's name or UID. If `None`, the owner of the existing file is kept.
     pub user: Option<String>,
-    /// Name or number of its group; as with the owner.
+    /// The group's name or GID. If `None`, the group of the existing file is kept.
     pub group: Option<String>,
-    /// Keep the version before as `NAME.bak`.
+    /// Whether to keep the previous version as `NAME.bak`.
     pub backup: bool,
-    /// Create missing folders.
+    /// Whether to create missing parent directories.
     pub create_folders: bool,
 }
 
@@ -40,14 +40,14 @@ impl Default for FileSettings {
 }
 
 impl FileSettings {
-    /// The numbers of user and group, as far as they are given.
+    /// Resolves the configured user and group, if any, to a UID and a GID.
     fn owner(&self) -> anyhow::Result<(Option<u32>, Option<u32>)> {
         let user = self.user.as_deref().map(accounts::user).transpose()?;
         Ok((user, self.group.as_deref().map(accounts::group).transpose()?))
     }
 }
 
-/// What is in the place of a file.
+/// The current state of a destination path.
 #[derive(Debug)]
 pub(super) enum Present {
     Nothing,
@@ -61,7 +61,7 @@ pub(super) enum Present {
 }
 
 impl Present {
-    /// Looks at a path; links are followed.
+    /// Inspects `path`, following symlinks.
     pub(super) fn at(path: &Path) -> anyhow::Result<Self> {
         let cannot_read = || format!("cannot read {}", path.display());
         let found: Metadata = match std::fs::metadata(path) {
@@ -71,8 +71,8 @@ impl Present {
         };
         if found.is_dir() {
             return Err(fault(
-                format!("{} is a folder", path.display()),
-                "the destination is the path of a file",
+                format!("{} is a directory", path.display()),
+                "set the destination to the path of a file",
             ));
         }
         if !found.is_file() {
@@ -82,7 +82,7 @@ impl Present {
         Ok(Self::File { text, mode: found.mode() & PERMISSIONS, owner: (found.uid(), found.gid()) })
     }
 
-    /// Its text; empty if there is none.
+    /// The file's content; empty if there is no regular file.
     pub(super) fn text(&self) -> &[u8] {
         match self {
             Self::File { text, .. } => text,
@@ -90,12 +90,12 @@ impl Present {
         }
     }
 
-    /// Whether it is a file with this text.
+    /// Whether this is a regular file with the content `wanted`.
     pub(super) fn is(&self, wanted: &[u8]) -> bool {
         matches!(self, Self::File { text, .. } if text == wanted)
     }
 
-    /// Gives a file whose text stays the owner and the permissions that are wanted.
+    /// Applies the configured owner and permissions to a file whose content is unchanged.
     pub(super) fn adjust(&self, path: &Path, settings: &FileSettings) -> anyhow::Result<()> {
         let Self::File { mode, owner, .. } = self else { return Ok(()) };
         let (user, group) = settings.owner()?;
@@ -105,16 +105,16 @@ impl Present {
         }
         let wanted = settings.mode.unwrap_or(*mode);
         if has_new_owner || wanted != *mode {
-            // After the owner: a change of that removes some permissions.
+            // Set the mode after chown, which clears the setuid and setgid bits.
             std::fs::set_permissions(path, Permissions::from_mode(wanted))?;
         }
         Ok(())
     }
 
-    /// Keeps it beside the path, in place of an earlier backup.
+    /// Saves the current content as a backup next to `path`, replacing any earlier backup.
     pub(super) fn keep(&self, path: &Path) -> anyhow::Result<()> {
         let Self::File { text, mode, .. } = self else {
-            tracing::warn!("{} is new, so there is nothing to keep as a backup", path.display());
+            tracing::warn!("{} does not exist yet, so there is nothing to back up", path.display());
             return Ok(());
         };
         let mut name = path.as_os_str().to_owned();
@@ -131,7 +131,8 @@ pub(super) fn write_to_stream(path: &Path, text: &[u8]) -> anyhow::Result<()> {
     written.with_context(|| format!("cannot write to {}", path.display()))
 }
 
-/// A new version of a file that stands beside it. It is removed unless it is published.
+/// A new version of a file, written to a temporary file in the same directory. It is removed on drop unless
+/// it was published.
 #[derive(Debug)]
 pub(super) struct Draft<'a> {
     destination: &'a Path,
@@ -139,7 +140,7 @@ pub(super) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// Writes a new version of the file that is `present`.
+    /// Writes the temporary file. `present` is the current state of `destination`.
     pub(super) fn write(
         destination: &'a Path,
         present: &Present,
@@ -152,19 +153,20 @@ impl<'a> Draft<'a> {
         }
         let name = destination.file_name();
         let name = name.with_context(|| format!("{} is not a file name", destination.display()))?;
-        // The ending stays for programs that go by it, and the dot keeps it from others that read the whole folder.
+        // Keep the extension for programs that depend on it. The leading dot hides the file from programs
+        // that read the whole directory.
         let temporary = folder.join(format!(".{}.{}", std::process::id(), name.to_string_lossy()));
         let draft = Self { destination, temporary };
         draft.fill(present, text, settings).map_err(|error| draft.failed(error))?;
         Ok(draft)
     }
 
-    /// Where it stands now.
+    /// The path of the temporary file.
     pub(super) fn path(&self) -> &Path {
         &self.temporary
     }
 
-    /// Puts it in the place of the file.
+    /// Renames the temporary file to the destination.
     pub(super) fn publish(self) -> anyhow::Result<()> {
         let renamed = std::fs::rename(&self.temporary, self.destination);
         renamed
@@ -181,16 +183,16 @@ impl<'a> Draft<'a> {
             Present::Nothing | Present::Stream => None,
         };
         if user.is_some() || group.is_some() {
-            chown(&self.temporary, user, group).context("cannot give it to another user")?;
+            chown(&self.temporary, user, group).context("cannot change the file's owner")?;
         }
         if let Some((_, (old_user, old_group))) = before {
-            // A user alone leaves the group as it is, and the other way round.
+            // If only the user is configured, keep the old group, and vice versa.
             let kept = (user.is_none().then_some(old_user), group.is_none().then_some(old_group));
             if let Err(error) = chown(&self.temporary, kept.0, kept.1) {
-                tracing::debug!("{} gets another owner: {error}", self.destination.display());
+                tracing::debug!("cannot preserve the owner of {}: {error}", self.destination.display());
             }
         }
-        // After the owner: a change of that removes some permissions.
+        // Set the mode after chown, which clears the setuid and setgid bits.
         let mode = settings.mode.or(before.map(|(mode, _)| mode)).unwrap_or(MODE_PUBLIC);
         std::fs::set_permissions(&self.temporary, Permissions::from_mode(mode))?;
         Ok(file.sync_all()?)
@@ -202,10 +204,10 @@ impl<'a> Draft<'a> {
         match kind {
             Some(ErrorKind::PermissionDenied) => {
                 let folder = folder_of(self.destination).display();
-                advise(error, format!("this user has to be allowed to write in {folder}"))
+                advise(error, format!("give this user write access to {folder}"))
             }
             Some(ErrorKind::ResourceBusy) => {
-                advise(error, "a file that is mounted by itself cannot be replaced: mount its folder")
+                advise(error, "a bind-mounted file cannot be replaced: mount its directory instead")
             }
             _ => error,
         }
@@ -214,7 +216,7 @@ impl<'a> Draft<'a> {
 
 impl Drop for Draft<'_> {
     fn drop(&mut self) {
-        // Once it is published there is nothing left of that name.
+        // After `publish`, the temporary file is already gone.
         if let Err(error) = remove_if_there(&self.temporary) {
             tracing::warn!("cannot remove {}: {error}", self.temporary.display());
         }
@@ -230,7 +232,7 @@ fn create_folder(folder: &Path, settings: &FileSettings) -> anyhow::Result<()> {
         bail!("parent directory is missing: {}", folder.display());
     }
     let created = DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(folder);
-    created.with_context(|| format!("cannot create the folder {}", folder.display()))
+    created.with_context(|| format!("cannot create the directory {}", folder.display()))
 }
 
 #[cfg(test)]
@@ -253,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_keeps_its_permissions_and_gets_those_that_are_wanted() {
+    fn keeps_existing_permissions_unless_a_mode_is_configured() {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("new/folder/a.conf");
         replace(&path, b"one", &FileSettings::default()).unwrap();
@@ -264,11 +266,15 @@ mod tests {
         assert_eq!((std::fs::read(&path).unwrap(), mode(&path)), (b"three".to_vec(), 0o600));
         let backup = path.with_extension("conf.bak");
         assert_eq!((std::fs::read(&backup).unwrap(), mode(&backup)), (b"one".to_vec(), 0o644));
-        assert_eq!(std::fs::read_dir(path.parent().unwrap()).unwrap().count(), 2, "nothing else is left");
+        assert_eq!(
+            std::fs::read_dir(path.parent().unwrap()).unwrap().count(),
+            2,
+            "no temporary file remains"
+        );
     }
 
     #[test]
-    fn a_link_becomes_a_file_and_a_draft_that_is_not_published_disappears() {
+    fn replaces_a_symlink_and_removes_unpublished_drafts() {
         let root = tempfile::tempdir().unwrap();
         let (real, link) = (root.path().join("real"), root.path().join("link"));
         replace(&real, b"old", &FileSettings::default()).unwrap();
@@ -280,12 +286,12 @@ mod tests {
         replace(&link, b"new", &FileSettings::default()).unwrap();
         assert!(std::fs::symlink_metadata(&link).unwrap().is_file());
         assert_eq!(std::fs::read(&real).unwrap(), b"old");
-        assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 2, "nothing else is left");
+        assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 2, "no temporary file remains");
     }
 
     #[test]
-    fn a_group_alone_leaves_the_file_to_its_owner() {
-        // Only root may give files away. Others have files of their own.
+    fn setting_only_the_group_keeps_the_owner() {
+        // Only root can change a file's owner, so other users test with their own ids.
         let (me, mine) = (rustix::process::geteuid(), rustix::process::getegid().as_raw());
         let (user, [old, new, last]) =
             if me.is_root() { (1234, [1234, 5678, 4321]) } else { (me.as_raw(), [mine; 3]) };
@@ -302,13 +308,13 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_written_is_named() {
+    fn errors_explain_why_a_file_cannot_be_written() {
         let root = tempfile::tempdir().unwrap();
         let settings = FileSettings { create_folders: false, ..FileSettings::default() };
         let error = replace(&root.path().join("none/file"), b"", &settings).unwrap_err();
         assert!(error.to_string().starts_with("parent directory is missing: "), "{error}");
         let error = replace(root.path(), b"", &settings).unwrap_err();
-        assert!(format!("{error:#}").contains("is a folder"), "{error:#}");
+        assert!(format!("{error:#}").contains("is a directory"), "{error:#}");
         assert!(matches!(Present::at(Path::new("/dev/null")).unwrap(), Present::Stream));
         let settings = FileSettings { user: Some("nobody-here".to_owned()), ..FileSettings::default() };
         let error = format!("{:#}", replace(&root.path().join("file"), b"", &settings).unwrap_err());

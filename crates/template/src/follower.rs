@@ -1,4 +1,5 @@
-//! Follows the answer to one question of a template, through blocking queries of the agent or by looking at a file.
+//! Watches a single template dependency (a [`Question`]), using blocking queries to the agent or by polling a
+//! file.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -13,45 +14,45 @@ use tokio::sync::mpsc;
 use super::settings::Asking;
 use crate::model::{Answer, Question};
 
-/// How often a file is looked at.
+/// Polling interval for files.
 const FILE_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the agent is asked what it cannot wait for, such as the list of datacenters.
+/// Polling interval for endpoints that do not support blocking queries, such as the list of datacenters.
 const POLL_INTERVAL: Duration = Duration::from_secs(15);
-/// What agents say without a leader.
+/// The error that agents return when there is no leader.
 const NO_LEADER: &str = "No cluster leader";
 
-/// Something new about a question.
+/// An update to the result of a query.
 #[derive(Debug)]
-pub(super) struct News {
+pub(super) struct Update {
     pub(super) question: Question,
-    /// The answer; an error if there will never be one.
+    /// The new result, or an error if the query has failed permanently.
     pub(super) answer: anyhow::Result<Arc<Answer>>,
 }
 
-/// An answer as it came.
+/// A parsed response and its index.
 #[derive(Debug)]
-struct Heard {
+struct Response {
     answer: Answer,
-    /// For the next blocking query.
+    /// The index for the next blocking query.
     index: Option<u64>,
 }
 
-/// What a file looked like when it was read.
+/// Inode, size and modification time of a file when it was last read.
 type Stamp = (u64, u64, i64, i64);
 
-/// One question that is asked again and again.
+/// Repeats one query and reports changes to its result.
 pub(super) struct Follower {
     client: Client,
     asking: Arc<Asking>,
     question: Question,
-    /// Whether it may give up before it has an answer.
+    /// Whether the follower may give up before it has received a first result.
     gives_up: bool,
-    /// The next request waits until the index differs; 0 does not wait.
+    /// The next request blocks until the index differs from this one. 0 does not block.
     index: u64,
     stamp: Option<Stamp>,
     answer: Option<Arc<Answer>>,
     failures: u32,
-    /// What the log says about an answer that ACLs may have shortened.
+    /// The warning last logged about a response that ACLs may have filtered.
     lack: Option<&'static str>,
 }
 
@@ -70,8 +71,8 @@ impl Follower {
         }
     }
 
-    /// Tells every change, until nobody listens any more or there is no hope for an answer.
-    pub(super) async fn run(mut self, listener: mpsc::Sender<News>) {
+    /// Sends every change to `listener`, until the receiver is dropped or the query fails permanently.
+    pub(super) async fn run(mut self, listener: mpsc::Sender<Update>) {
         loop {
             let (answer, pause) = match self.ask().await {
                 Ok(Some(heard)) => self.heard(heard),
@@ -79,15 +80,15 @@ impl Follower {
                 Err(error) => match self.failed(error) {
                     Ok(pause) => (None, pause),
                     Err(error) => {
-                        let news = News { question: self.question, answer: Err(error) };
-                        // Nobody listens when the program ends.
+                        let news = Update { question: self.question, answer: Err(error) };
+                        // The receiver is gone if the process is shutting down.
                         drop(listener.send(news).await);
                         return;
                     }
                 },
             };
             if let Some(answer) = answer {
-                let news = News { question: self.question.clone(), answer: Ok(answer) };
+                let news = Update { question: self.question.clone(), answer: Ok(answer) };
                 if listener.send(news).await.is_err() {
                     return;
                 }
@@ -96,8 +97,8 @@ impl Follower {
         }
     }
 
-    /// Asks once; `None` if a file is the same as before.
-    async fn ask(&mut self) -> anyhow::Result<Option<Heard>> {
+    /// Runs the query once. Returns `None` for a file that has not changed.
+    async fn ask(&mut self) -> anyhow::Result<Option<Response>> {
         if let Question::File { path, sandbox } = &self.question {
             let stamp = stamp(Path::new(path), sandbox)?;
             if self.stamp == Some(stamp) {
@@ -105,9 +106,9 @@ impl Follower {
             }
             let text = std::fs::read(path)?;
             self.stamp = Some(stamp);
-            return Ok(Some(Heard { answer: self.question.read(200, &text)?, index: None }));
+            return Ok(Some(Response { answer: self.question.read(200, &text)?, index: None }));
         }
-        let request = self.question.request().context("this question has no request")?;
+        let request = self.question.request().context("this query has no HTTP request")?;
         let text = |time: Duration| format!("{}ms", time.as_millis());
         let (index, wait, stale) =
             (self.index.to_string(), text(self.asking.wait), text(self.asking.max_stale));
@@ -125,25 +126,25 @@ impl Follower {
         let reply = self.client.watch(&request, &options).await?;
         let answer = self.question.read(reply.status, &reply.body)?;
         let has_leader = reply.headers.get("x-consul-knownleader").is_none_or(|known| known != "false");
-        // While the leader changes, an agent may know less than before. What was there stays.
+        // During a leader change, an agent may return incomplete data. Keep the previous result.
         if !has_leader && (self.answer.is_some() || answer.is_empty()) {
             bail!(NO_LEADER);
         }
         let lack = self.client.lack(&reply, answer.is_empty());
         if let Some(why) = lack.filter(|_| lack != self.lack) {
-            tracing::warn!("{}: something may be missing: {why}", self.question);
+            tracing::warn!("{}: the result may be incomplete: {why}", self.question);
         }
         self.lack = lack;
-        Ok(Some(Heard { answer, index: reply.index() }))
+        Ok(Some(Response { answer, index: reply.index() }))
     }
 
-    /// Takes an answer: gives it if it is new, and the pause before the next request.
-    fn heard(&mut self, heard: Heard) -> (Option<Arc<Answer>>, Duration) {
+    /// Records a response. Returns the result if it changed, and the delay before the next request.
+    fn heard(&mut self, heard: Response) -> (Option<Arc<Answer>>, Duration) {
         self.failures = 0;
         let pause = match (&self.question, heard.index) {
             (Question::File { .. }, _) => FILE_INTERVAL,
             (question, Some(index)) if question.can_block() && index > 0 => {
-                // After a snapshot was restored, the index is smaller.
+                // The index goes backwards after a snapshot restore.
                 self.index = if index < self.index { 0 } else { index };
                 Duration::ZERO
             }
@@ -157,7 +158,7 @@ impl Follower {
         (Some(answer), pause)
     }
 
-    /// Takes a failure: gives the pause before the next request, or the error if there will be none.
+    /// Records a failure. Returns the delay before the next attempt, or the error if the follower gives up.
     fn failed(&mut self, error: anyhow::Error) -> anyhow::Result<Duration> {
         self.failures = self.failures.saturating_add(1);
         self.index = 0;
@@ -168,7 +169,7 @@ impl Follower {
         let is_hopeless = attempts.is_some_and(|attempts| self.failures > attempts);
         if self.answer.is_none() && self.gives_up && is_hopeless {
             return Err(if is_unreachable {
-                let advice = "start an agent (`corediscover agent -dev`), or name it with -consul-addr or \
+                let advice = "start an agent (`corediscover agent -dev`), or set its address with -consul-addr or \
                               CONSUL_HTTP_ADDR";
                 advise(error, advice)
             } else {
@@ -176,18 +177,18 @@ impl Follower {
             });
         }
         let pause = self.asking.retry.pause_after(self.failures);
-        tracing::warn!("{}; the next attempt is in {pause:?}", causes(&error));
+        tracing::warn!("{}; retrying in {pause:?}", causes(&error));
         Ok(pause)
     }
 }
 
-/// What a file looks like, if it may be read.
+/// Returns the file's [`Stamp`], after checking that the file is inside the sandbox.
 fn stamp(path: &Path, sandbox: &str) -> anyhow::Result<Stamp> {
     let found = std::fs::metadata(path)?;
     if !sandbox.is_empty() && !path.canonicalize()?.starts_with(Path::new(sandbox).canonicalize()?) {
         return Err(fault(
             format!("'{}' is outside of sandbox", path.display()),
-            "`sandbox_path` of the template says where files may be read",
+            "the template may only read files under its `sandbox_path`",
         ));
     }
     Ok((found.ino(), found.len(), found.mtime(), found.mtime_nsec()))
@@ -205,7 +206,7 @@ mod tests {
     use corediscover_model::acl::Secret;
     use tokio::sync::mpsc;
 
-    use super::{Follower, Heard, NO_LEADER, POLL_INTERVAL};
+    use super::{Follower, NO_LEADER, POLL_INTERVAL, Response};
     use crate::model::{Question, Scope};
     use crate::settings::{Asking, Retry};
 
@@ -219,27 +220,27 @@ mod tests {
         Question::Key { path: "a".to_owned(), scope: Scope::default() }
     }
 
-    fn heard(value: &str, index: u64) -> Heard {
+    fn heard(value: &str, index: u64) -> Response {
         let body = format!(
             r#"[{{"LockIndex":0,"Key":"a","Flags":0,"Value":"{value}","CreateIndex":5,"ModifyIndex":5}}]"#
         );
-        Heard { answer: key().read(200, body.as_bytes()).unwrap(), index: Some(index) }
+        Response { answer: key().read(200, body.as_bytes()).unwrap(), index: Some(index) }
     }
 
     #[test]
-    fn only_new_answers_are_told_and_a_smaller_index_begins_anew() {
+    fn reports_only_changes_and_resets_when_the_index_goes_backwards() {
         let mut follower = follower(key(), Retry::default());
         assert!(follower.heard(heard("MQ==", 7)).0.is_some());
         assert_eq!(follower.heard(heard("MQ==", 8)), (None, Duration::ZERO));
         assert_eq!(follower.index, 8);
         assert!(follower.heard(heard("Mg==", 3)).0.is_some());
         assert_eq!(follower.index, 0);
-        let without_index = Heard { index: None, ..heard("Mg==", 0) };
+        let without_index = Response { index: None, ..heard("Mg==", 0) };
         assert_eq!(follower.heard(without_index), (None, POLL_INTERVAL));
     }
 
     #[test]
-    fn it_gives_up_only_before_the_first_answer() {
+    fn gives_up_only_before_the_first_result() {
         let retry = Retry { attempts: Some(1), ..Retry::default() };
         let failure = || anyhow::anyhow!("refused");
         let mut first = follower(key(), retry);
@@ -252,7 +253,8 @@ mod tests {
         }
     }
 
-    /// An agent that gives these answers, one after the other: whether it knows a leader, and the body.
+    /// Starts a mock agent that sends these responses in order. Each entry is whether it has a leader, and
+    /// the body.
     fn agent(answers: &'static [(bool, &str)]) -> Address {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -278,21 +280,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_agent_without_a_leader_takes_nothing_away() {
+    async fn keeps_the_previous_result_while_the_agent_has_no_leader() {
         let services = Question::Services { scope: Scope::default() };
         let mut follower = follower(services, Retry::default());
         let address = agent(&[(false, "{}"), (true, r#"{"web":[]}"#), (false, "{}"), (true, "{}")]);
         follower.client = Client::new(address, Secret::default()).unwrap();
-        assert!(follower.ask().await.is_err(), "it may not know them yet");
-        let heard = follower.ask().await.unwrap().expect("it is new");
+        assert!(follower.ask().await.is_err(), "an empty result needs a leader");
+        let heard = follower.ask().await.unwrap().expect("a response");
         assert!(follower.heard(heard).0.is_some());
         assert_eq!(follower.ask().await.err().unwrap().to_string(), NO_LEADER);
-        let heard = follower.ask().await.unwrap().expect("it is new");
+        let heard = follower.ask().await.unwrap().expect("a response");
         assert!(follower.heard(heard).0.unwrap().is_empty());
     }
 
     #[tokio::test]
-    async fn a_file_is_followed_and_stays_when_it_disappears() {
+    async fn watches_a_file_and_keeps_its_content_after_deletion() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("data");
         write_atomic(&path, b"one", MODE_PUBLIC).unwrap();
@@ -301,12 +303,12 @@ mod tests {
             follower(Question::File { path, sandbox: sandbox.display().to_string() }, Retry::default())
         };
         let mut file = inside(folder.path());
-        let first = file.ask().await.unwrap().expect("it is new");
+        let first = file.ask().await.unwrap().expect("the first read returns the content");
         assert!(file.heard(first).0.is_some());
         assert!(file.ask().await.unwrap().is_none());
         std::fs::remove_file(&path).unwrap();
         let gone = file.ask().await.unwrap_err();
-        assert!(file.failed(gone).is_ok(), "the last contents count");
+        assert!(file.failed(gone).is_ok(), "the last content is kept");
 
         let other = tempfile::tempdir().unwrap();
         let (sender, mut listener) = mpsc::channel(1);

@@ -1,4 +1,5 @@
-//! One template at work: what it has asked, what it waits for, and when it runs next.
+//! The runtime state of one template: its queries, the results that it is waiting for, and when it renders
+//! next.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -12,7 +13,7 @@ use super::settings::{Retry, Source, TemplateSettings};
 use super::world::World;
 use crate::model::{Facts as _, Language, Phase, Question, Rendered, Template, TemplateError};
 
-/// How long a template waits before the log says for what.
+/// How long a template waits before its missing dependencies are logged.
 const REMINDER: Duration = Duration::from_secs(5);
 
 pub(super) struct Job {
@@ -21,26 +22,26 @@ pub(super) struct Job {
     asked: BTreeSet<Question>,
     missing: BTreeSet<Question>,
     quiet: Quiet,
-    /// Whether its file was there once, with all answers.
+    /// Whether the file has been rendered at least once with all query results.
     pub(super) is_complete: bool,
-    /// When the log says what it waits for.
+    /// When to log the missing dependencies.
     pub(super) reminder: Option<Instant>,
-    /// What was shown last in place of a file.
+    /// The last preview shown instead of writing the file.
     pub(super) shown: Option<Vec<u8>>,
-    /// How often its last text could not be put into its file.
+    /// Number of consecutive failures to write the rendered output.
     failures: u32,
 }
 
-/// What a run gave.
+/// The outcome of rendering a template.
 pub(super) enum Run {
-    /// The whole text.
+    /// The complete output.
     Complete(Rendered),
-    /// Some answers are not there yet.
+    /// Some query results are still missing.
     Waiting,
 }
 
 impl Job {
-    /// Reads the template. It runs at once.
+    /// Reads and parses the template, and schedules it to render immediately.
     pub(super) fn new(settings: TemplateSettings, now: Instant) -> anyhow::Result<Self> {
         let (name, text) = match &settings.source {
             Source::File(path) => {
@@ -48,7 +49,7 @@ impl Job {
                     .with_context(|| format!("cannot read the template {}", path.display()));
                 (path.display().to_string(), text.hint("`-template` takes TEMPLATE:FILE:COMMAND")?)
             }
-            // A configuration may have many of them, so errors name the file that this one makes.
+            // A configuration may have many inline templates, so errors identify each by its destination.
             Source::Text(text) => {
                 let of_file = |path: &PathBuf| format!("contents of {}", path.display());
                 let name = settings.destination.as_ref().map_or_else(|| settings.source.to_string(), of_file);
@@ -71,31 +72,32 @@ impl Job {
         })
     }
 
-    /// Takes note of a new answer. The first file does not wait for changes to come to rest.
+    /// Schedules a render after a query result changed. The quiescence timer does not apply to the first
+    /// render.
     pub(super) fn answered(&mut self, question: &Question, now: Instant) {
         if self.asked.contains(question) {
             self.quiet.changed(now, self.settings.wait.filter(|_| self.is_complete));
         }
     }
 
-    /// Takes note that its file has the new text.
+    /// Records that the destination is up to date.
     pub(super) fn delivered(&mut self) {
         (self.is_complete, self.failures) = (true, 0);
     }
 
-    /// Lets it run again although nothing has changed: its file lacks the new text. The pause grows up to a minute.
+    /// Schedules another render after the output could not be written. The backoff grows to at most a minute.
     pub(super) fn retry(&mut self, now: Instant) {
         self.failures = self.failures.saturating_add(1);
         let pause = Retry::default().pause_after(self.failures);
         self.quiet.changed(now, Some(Wait { min: pause, max: pause }));
     }
 
-    /// When it runs next; `None` while an answer is missing, or when nothing has changed.
+    /// When the template renders next; `None` while a query result is missing or if nothing has changed.
     pub(super) fn due(&self, world: &World) -> Option<Instant> {
         self.quiet.due().filter(|_| self.missing.iter().all(|question| world.get(question).is_some()))
     }
 
-    /// Runs the template with what is known. `gone` gets the questions that it has asked before and does not ask any more.
+    /// Renders the template with the available results. Queries that it has stopped using are added to `gone`.
     pub(super) fn run(
         &mut self,
         world: &World,
@@ -105,11 +107,11 @@ impl Job {
         self.quiet.begin();
         let mut rendered = match self.template.render(world) {
             Ok(rendered) => rendered,
-            Err(error) if self.has_chance(&error) => {
+            Err(error) if self.may_succeed_later(&error) => {
                 Rendered { asked: error.missing.clone(), missing: error.missing, ..Rendered::default() }
             }
             Err(error) => {
-                // The error does not say what was asked, so any new answer is a reason to try again.
+                // The error does not list the queries that were used, so retry on any new result.
                 self.asked.extend(world.answers.keys().cloned());
                 return Err(error);
             }
@@ -129,27 +131,27 @@ impl Job {
         Ok(Run::Waiting)
     }
 
-    /// Whether a run may succeed when the answers are there. As in consul-template, a field of what is not known yet is a
-    /// mistake that ends the program; a function gets another chance.
-    fn has_chance(&self, error: &TemplateError) -> bool {
+    /// Whether a failed render may succeed once the missing results arrive. As in consul-template, accessing
+    /// a field of a result that has not arrived is a fatal error, whereas a failed function call is retried.
+    fn may_succeed_later(&self, error: &TemplateError) -> bool {
         let is_mistake = self.settings.error_is_fatal
             && self.settings.options.language == Language::Go
             && !error.message.starts_with("error calling ");
         !is_mistake && !error.missing.is_empty()
     }
 
-    /// What it waits for.
+    /// The queries that the template is waiting for.
     pub(super) fn missing(&self) -> &BTreeSet<Question> {
         &self.missing
     }
 
-    /// Whether it asks this.
+    /// Whether the template depends on `question`.
     pub(super) fn asks(&self, question: &Question) -> bool {
         self.asked.contains(question)
     }
 }
 
-/// The error for users: what can be done about it, too.
+/// Converts a template error for display, adding a hint if a query result was still missing.
 pub(super) fn explained(error: TemplateError) -> anyhow::Error {
     let missing: Vec<String> = error.missing.iter().map(ToString::to_string).collect();
     let is_early = error.phase == Phase::Execute && !missing.is_empty();
@@ -158,7 +160,7 @@ pub(super) fn explained(error: TemplateError) -> anyhow::Error {
         return error;
     }
     let missing = missing.join(", ");
-    advise(error, format!("{missing} had no answer yet: put this part into `{{{{ with … }}}}`"))
+    advise(error, format!("{missing} had no result yet: wrap this part in `{{{{ with … }}}}`"))
 }
 
 #[cfg(test)]
@@ -172,7 +174,7 @@ mod tests {
     use crate::settings::{Source, TemplateSettings};
 
     #[test]
-    fn a_template_that_fails_runs_again_when_the_value_is_corrected() {
+    fn failed_template_renders_again_when_the_value_is_corrected() {
         let settings = TemplateSettings {
             source: Source::Text("{{ key \"port\" | parseInt }}".to_owned()),
             destination: None,
@@ -190,14 +192,16 @@ mod tests {
         };
         let now = Instant::now();
         let mut job = Job::new(settings, now).unwrap();
-        // Another template has asked for the value before.
+        // Another template has already fetched the value.
         let mut world = World::default();
         world.answers.insert(question.clone(), answer("eA=="));
         assert!(job.run(&world, now, &mut Vec::new()).is_err());
         world.answers.insert(question.clone(), answer("ODA="));
         job.answered(&question, now);
         assert!(job.due(&world).is_some());
-        let Ok(Run::Complete(rendered)) = job.run(&world, now, &mut Vec::new()) else { panic!("it fails") };
+        let Ok(Run::Complete(rendered)) = job.run(&world, now, &mut Vec::new()) else {
+            panic!("render failed")
+        };
         assert_eq!(rendered.text, b"80");
     }
 }

@@ -1,7 +1,8 @@
 //! Renders templates into files and keeps them up to date, as consul-template does.
 //!
-//! A run of a template tells which questions have no answer yet; they are asked, and it runs again when all answers are there.
-//! A file is replaced as a whole, after its check has passed: what goes wrong leaves the last good one in place.
+//! Rendering a template reveals which of its queries have no result yet. Those queries are sent, and the
+//! template is rendered again once all results have arrived. A file is replaced atomically after its check
+//! command passes, so any failure leaves the last good version in place.
 
 mod command;
 mod delivery;

@@ -1,4 +1,5 @@
-//! The questions of all templates: each is followed once, whoever asks it.
+//! Manages the watchers for the queries of all templates. Each query is watched once, however many templates
+//! use it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,32 +10,33 @@ use corediscover_host::tasks::Spawner;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::follower::{Follower, News};
+use super::follower::{Follower, Update};
 use super::settings::Asking;
 use crate::model::Question;
 
-/// News that wait for the renderer; beyond this, followers wait.
-const NEWS_WAITING_MAX: usize = 256;
-/// So many questions fit into the usual limit on open files: each has a connection of its own.
+/// Maximum number of updates queued for the renderer. When the queue is full, followers block.
+const QUEUED_UPDATES_MAX: usize = 256;
+/// The number of queries that fits within the default open file limit, given that each has its own connection.
 const USUAL_LIMIT: usize = 500;
 
-/// The questions that are followed.
+/// The set of watched queries.
 pub(super) struct Questions {
     client: Client,
     asking: Arc<Asking>,
     spawner: Spawner,
     followed: HashMap<Question, DropGuard>,
-    listener: mpsc::Sender<News>,
-    news: mpsc::Receiver<News>,
+    listener: mpsc::Sender<Update>,
+    news: mpsc::Receiver<Update>,
 }
 
 impl Questions {
     pub(super) fn new(client: Client, asking: Asking, spawner: Spawner) -> Self {
-        let (listener, news) = mpsc::channel(NEWS_WAITING_MAX);
+        let (listener, news) = mpsc::channel(QUEUED_UPDATES_MAX);
         Self { client, asking: Arc::new(asking), spawner, followed: HashMap::new(), listener, news }
     }
 
-    /// Follows a question if nobody does yet. `gives_up` allows the error that there is no answer.
+    /// Starts watching a query, unless it is already watched. With `gives_up`, the follower may fail
+    /// permanently if it gets no result.
     pub(super) fn follow(&mut self, question: &Question, gives_up: bool) {
         if self.followed.contains_key(question) {
             return;
@@ -54,25 +56,25 @@ impl Questions {
         });
     }
 
-    /// Follows a question no more.
+    /// Stops watching a query.
     pub(super) fn forget(&mut self, question: &Question) {
         self.followed.remove(question);
     }
 
-    /// The next news about a question that is still followed.
-    pub(super) async fn next(&mut self) -> News {
+    /// Waits for the next update to a query that is still watched.
+    pub(super) async fn next(&mut self) -> Update {
         loop {
             match self.news.recv().await {
                 Some(news) if self.followed.contains_key(&news.question) => return news,
                 Some(_) => {}
-                // This value has a sender itself, so the channel stays open.
+                // `self` holds a sender, so the channel never closes.
                 None => std::future::pending().await,
             }
         }
     }
 
-    /// As [`Questions::next`], but only what has already come.
-    pub(super) fn waiting(&mut self) -> Option<News> {
+    /// Like [`Questions::next`], but returns `None` instead of waiting.
+    pub(super) fn waiting(&mut self) -> Option<Update> {
         loop {
             let news = self.news.try_recv().ok()?;
             if self.followed.contains_key(&news.question) {

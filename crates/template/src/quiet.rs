@@ -1,17 +1,17 @@
-//! Waits until changes have come to rest, so that many of them make one new file.
+//! The quiescence timer, which batches a burst of changes into a single render.
 
 use std::time::{Duration, Instant};
 
-/// How long changes are collected.
+/// How long to wait for changes to settle before rendering.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wait {
-    /// From the last change on.
+    /// The delay after the most recent change.
     pub min: Duration,
-    /// From the first change on, however many follow.
+    /// The maximum delay after the first change, however many follow.
     pub max: Duration,
 }
 
-/// When a template runs next.
+/// Tracks when a template is due to render.
 #[derive(Debug, Default)]
 pub(super) struct Quiet {
     first_change: Option<Instant>,
@@ -19,18 +19,18 @@ pub(super) struct Quiet {
 }
 
 impl Quiet {
-    /// Something has changed; the template runs after `wait`, or now.
+    /// Records a change. The template is due after `wait`, or immediately if there is none.
     pub(super) fn changed(&mut self, now: Instant, wait: Option<Wait>) {
         let first = *self.first_change.get_or_insert(now);
         self.due = Some(wait.map_or(now, |wait| (now + wait.min).min(first + wait.max)));
     }
 
-    /// When it runs; `None` if nothing has changed.
+    /// When the template is due; `None` if nothing has changed.
     pub(super) fn due(&self) -> Option<Instant> {
         self.due
     }
 
-    /// It runs.
+    /// Resets the timer when a render starts.
     pub(super) fn begin(&mut self) {
         *self = Self::default();
     }
@@ -43,7 +43,7 @@ mod tests {
     use super::{Quiet, Wait};
 
     #[test]
-    fn steady_changes_are_awaited_up_to_the_limit() {
+    fn continuous_changes_delay_rendering_at_most_until_max() {
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         let wait = Some(Wait { min: Duration::from_millis(500), max: Duration::from_secs(2) });

@@ -1,4 +1,5 @@
-//! Runs all templates, each when its answers are there, and the commands of those whose files have changed.
+//! The main loop: renders each template when its query results are available, then runs the commands of those
+//! whose files changed.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,33 +11,33 @@ use tokio::sync::{Mutex, watch};
 
 use super::command::Command;
 use super::delivery::{Failure, preview, write};
-use super::follower::News;
+use super::follower::Update;
 use super::job::{Job, Run, explained};
 use super::questions::Questions;
 use super::settings::Settings;
 use super::world::World;
 use crate::model::Rendered;
 
-/// Longest sleep when nothing is due.
+/// Maximum sleep time when nothing is due.
 const IDLE: Duration = Duration::from_hours(1);
 
-/// What a renderer has done so far.
+/// The progress of a [`Renderer`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Whether every file was there at least once.
+    /// Whether every file has been rendered at least once.
     pub is_complete: bool,
     /// How many times files have changed.
     pub changes: u64,
 }
 
-/// Takes what is shown on standard output.
+/// A function that writes to standard output.
 pub type Print = fn(&[u8]) -> anyhow::Result<()>;
 
-/// Templates at work.
+/// Renders a set of templates and keeps their files up to date.
 pub struct Renderer {
     settings: Settings,
     jobs: Vec<Job>,
-    /// Whether templates were left out, so that not all files can be there.
+    /// Whether invalid templates were skipped, in which case rendering can never be complete.
     has_gaps: bool,
     world: World,
     questions: Questions,
@@ -45,17 +46,17 @@ pub struct Renderer {
     at_work: Arc<Mutex<()>>,
 }
 
-/// A command that is due, and the template that wants it.
+/// A pending command, and the template that triggered it.
 struct Due {
     command: Command,
     template: String,
 }
 
 impl Renderer {
-    /// Reads the templates, without running one.
+    /// Reads and parses the templates without rendering them.
     ///
     /// # Errors
-    /// Names the template and the place of its mistake.
+    /// If a template cannot be read or parsed. The error names the template and the position.
     pub fn new(
         mut settings: Settings,
         client: Client,
@@ -70,7 +71,7 @@ impl Renderer {
                 Ok(job) => jobs.push(job),
                 Err(error) if is_fatal => return Err(error),
                 Err(error) => {
-                    tracing::error!("{}; the other templates go on without it", causes(&error));
+                    tracing::error!("{}; skipping this template", causes(&error));
                     has_gaps = true;
                 }
             }
@@ -87,21 +88,22 @@ impl Renderer {
         })
     }
 
-    /// Tells what is done.
+    /// Subscribes to progress updates.
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.subscribe()
     }
 
-    /// Is locked while files are written and their commands run. Whoever wants to give up [`Self::run`] should wait for it: no later
-    /// renderer would find these files changed.
+    /// Returns a lock that is held while files are written and their commands run. Acquire it before
+    /// cancelling [`Self::run`]. Otherwise a command may never run, because a later renderer would find its
+    /// file unchanged.
     pub fn at_work(&self) -> Arc<Mutex<()>> {
         Arc::clone(&self.at_work)
     }
 
-    /// Renders all templates again and again, or once if that is wanted.
+    /// Renders the templates whenever their data changes, or just once if `once` is set.
     ///
     /// # Errors
-    /// If something goes wrong that is fatal.
+    /// On a fatal error.
     pub async fn run(&mut self) -> anyhow::Result<()> {
         loop {
             let working = self.at_work().lock_owned().await;
@@ -114,8 +116,8 @@ impl Renderer {
         }
     }
 
-    /// Runs all templates that are due, then the commands of those whose files have changed: also when another template has
-    /// failed, because no later run would find these files changed.
+    /// Renders all templates that are due, then runs the commands of those whose files changed. The commands
+    /// run even if another template failed, because a later pass would find those files unchanged.
     async fn pass(&mut self) -> anyhow::Result<()> {
         let now = Instant::now();
         let mut commands: Vec<Due> = Vec::new();
@@ -130,7 +132,7 @@ impl Renderer {
                 Ok(true) => {
                     changes += 1;
                     let settings = &self.jobs[at].settings;
-                    // One reload is enough for all files of a program.
+                    // Deduplicate commands: one reload covers all files of a service.
                     let command = settings.command.as_ref().filter(|_| self.settings.preview.is_none());
                     if let Some(command) = command
                         && commands.iter().all(|other| other.command != *command)
@@ -152,7 +154,7 @@ impl Renderer {
         Ok(())
     }
 
-    /// Runs a template, and writes its text when it is complete; whether its file has changed.
+    /// Renders a template and writes the output if it is complete. Returns whether the file changed.
     async fn render(&mut self, at: usize, now: Instant) -> anyhow::Result<bool> {
         let mut gone = Vec::new();
         let job = &mut self.jobs[at];
@@ -167,7 +169,7 @@ impl Renderer {
                 self.deliver(at, &rendered).await
             }
             Ok(Run::Waiting) => {
-                // What was complete once is kept, however long an answer takes.
+                // Once a template has rendered completely, its queries are retried indefinitely.
                 let gives_up = self.settings.once || !job.is_complete;
                 for question in job.missing() {
                     self.questions.follow(question, gives_up);
@@ -189,7 +191,8 @@ impl Renderer {
         let job = &mut self.jobs[at];
         if let Some(kind) = self.settings.preview {
             job.is_complete = true;
-            // The file never gets this text, so it would be shown after each run.
+            // A preview never updates the file, so without this check the same output would be shown after
+            // every render.
             if job.shown.as_deref() == Some(&rendered.text[..]) {
                 return Ok(false);
             }
@@ -211,15 +214,16 @@ impl Renderer {
         if is_fatal {
             return Err(error);
         }
-        tracing::error!("{}; the file stays as it is", causes(&error));
-        // Each run would add the same text again to such a file.
+        tracing::error!("{}; the file was not changed", causes(&error));
+        // Do not retry if the template appends to a file, because each attempt would append the same content
+        // again.
         if !rendered.files.iter().any(|file| file.append) {
             job.retry(Instant::now());
         }
         Ok(false)
     }
 
-    /// Runs commands one after the other. One that fails does not keep the others from running.
+    /// Runs the commands sequentially. A failure does not prevent the remaining commands from running.
     async fn run_commands(&self, commands: Vec<Due>) -> anyhow::Result<()> {
         let mut first_failure = Ok(());
         for Due { command, template } in commands {
@@ -253,10 +257,11 @@ impl Renderer {
         Ok(())
     }
 
-    fn take(&mut self, news: News) -> anyhow::Result<()> {
+    fn take(&mut self, news: Update) -> anyhow::Result<()> {
         let now = Instant::now();
         self.world.answers.insert(news.question.clone(), news.answer?);
-        // With `once`, a file that is there is left alone while others wait: its command runs once, too.
+        // With `once`, a completed template is not rendered again while others are waiting, so its command
+        // also runs only once.
         let once = self.settings.once;
         for job in self.jobs.iter_mut().filter(|job| !(once && job.is_complete)) {
             job.answered(&news.question, now);
@@ -264,13 +269,13 @@ impl Renderer {
         Ok(())
     }
 
-    /// Says what templates wait for, if that takes long.
+    /// Logs the missing dependencies of templates that have been waiting for a while.
     fn remind(&mut self) {
         let now = Instant::now();
         for job in self.jobs.iter_mut().filter(|job| job.reminder.is_some_and(|time| time <= now)) {
             job.reminder = None;
             let missing: Vec<String> = job.missing().iter().map(ToString::to_string).collect();
-            tracing::warn!("{} waits for {}", job.settings, missing.join(", "));
+            tracing::warn!("{} is waiting for {}", job.settings, missing.join(", "));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What is rendered, where it goes, and what runs afterwards.
+//! Renderer configuration: the templates, their destinations and commands, and how the agent is queried.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -9,50 +9,49 @@ use super::file::FileSettings;
 use super::quiet::Wait;
 use crate::model::Options;
 
-/// Everything that a renderer does.
+/// The configuration of a renderer.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
-    /// The templates.
     pub templates: Vec<TemplateSettings>,
-    /// End when every file is written, instead of following its answers.
+    /// Exit once every file is written, instead of watching for changes.
     pub once: bool,
-    /// Begin without the templates that cannot be read, if their mistakes are not fatal.
+    /// Skip templates that cannot be read or parsed, unless their errors are fatal.
     pub skips_mistakes: bool,
     /// Show what would be written, and write nothing.
     pub preview: Option<Preview>,
-    /// How the agent is asked.
+    /// Options for queries to the agent.
     pub asking: Asking,
-    /// Variables that all commands get, and templates see: the agent's address and the like.
+    /// Environment variables for all commands and templates, such as the agent's address.
     pub variables: Vec<(String, String)>,
 }
 
-/// What is shown in place of a written file.
+/// The output to show instead of writing a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Preview {
-    /// All of it.
+    /// The full content.
     Text,
-    /// How it differs from the file that is there.
+    /// A diff against the existing file.
     Difference,
 }
 
-/// One template.
+/// The configuration of one template.
 #[derive(Debug, Clone)]
 pub struct TemplateSettings {
-    /// The template.
     pub source: Source,
-    /// The file that it makes; there may be none with a preview.
+    /// The file to write. It is optional for a preview.
     pub destination: Option<PathBuf>,
-    /// How the template is read.
+    /// Options for parsing and rendering the template.
     pub options: Options,
     /// How the file is written.
     pub file: FileSettings,
-    /// Decides whether a new file may take the place of the old one. `%s` stands for its path.
+    /// A command that validates the new file before it replaces the old one. `%s` is replaced by the new
+    /// file's path.
     pub check: Option<Command>,
     /// Runs after the file has changed.
     pub command: Option<Command>,
-    /// How long changes are collected before the next run.
+    /// How long to wait for changes to settle before rendering again.
     pub wait: Option<Wait>,
-    /// Whether a mistake in the template ends the program.
+    /// Whether an error in the template makes the process exit.
     pub error_is_fatal: bool,
 }
 
@@ -61,35 +60,36 @@ pub struct TemplateSettings {
 pub enum Source {
     /// A file.
     File(PathBuf),
-    /// The configuration itself.
+    /// Inline content from the configuration.
     Text(String),
 }
 
-/// How the agent is asked.
+/// Options for queries to the agent.
 #[derive(Debug, Clone)]
 pub struct Asking {
-    /// How old an answer may be that does not come from the leader; zero for the leader's alone.
+    /// Maximum staleness of a response from a non-leader. If zero, all reads go to the leader.
     pub max_stale: Duration,
-    /// How long the agent may wait for a change before it answers.
+    /// The wait time of blocking queries.
     pub wait: Duration,
-    /// The namespace for questions that name none.
+    /// The default namespace for queries.
     pub namespace: String,
-    /// What happens when there is no answer.
+    /// The retry policy for failed queries.
     pub retry: Retry,
 }
 
-/// When a question is asked again.
+/// The retry policy for failed queries.
 #[derive(Debug, Clone, Copy)]
 pub struct Retry {
-    /// How often before the program gives up; `None` for ever. An answer that was there once is awaited for ever.
+    /// Number of retries before giving up; `None` for no limit. A query that has succeeded once is retried
+    /// indefinitely.
     pub attempts: Option<u32>,
-    /// The first pause; each further one is twice as long.
+    /// The initial backoff, which doubles after each failure.
     pub pause: Duration,
-    /// The longest pause; zero for no limit.
+    /// The maximum backoff; zero for no limit.
     pub pause_max: Duration,
 }
 
-/// Consul-template's.
+/// The defaults of consul-template.
 impl Default for Asking {
     fn default() -> Self {
         Self {
@@ -101,7 +101,7 @@ impl Default for Asking {
     }
 }
 
-/// Consul-template's.
+/// The defaults of consul-template.
 impl Default for Retry {
     fn default() -> Self {
         Self { attempts: Some(12), pause: Duration::from_millis(250), pause_max: Duration::from_mins(1) }
@@ -109,7 +109,7 @@ impl Default for Retry {
 }
 
 impl Retry {
-    /// The pause after this many failures, from 1.
+    /// The backoff after `failures` consecutive failures, counted from 1.
     pub(super) fn pause_after(&self, failures: u32) -> Duration {
         let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
         let longest = if self.pause_max.is_zero() { Duration::MAX } else { self.pause_max };
@@ -141,7 +141,7 @@ mod tests {
     use super::Retry;
 
     #[test]
-    fn pauses_double_up_to_the_longest() {
+    fn backoff_doubles_up_to_the_maximum() {
         let pauses = [1, 2, 3, 9, 40].map(|failures| Retry::default().pause_after(failures));
         assert_eq!(pauses.map(|pause| pause.as_millis()), [250, 500, 1000, 60_000, 60_000]);
         let unlimited = Retry { pause_max: Duration::ZERO, ..Retry::default() };

@@ -1,4 +1,4 @@
-//! What templates can see: the answers of the agent, and this machine.
+//! The production implementation of [`Facts`], backed by query results and the local machine.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -15,18 +15,18 @@ use tokio::time::timeout;
 
 use crate::model::{Answer, Facts, Question};
 
-/// Longest time that a program of `plugin` may take (consul-template's).
+/// Timeout for a program run by `plugin`, the same as in consul-template.
 const PLUGIN_TIME_MAX: Duration = Duration::from_secs(30);
 /// Where distributions keep time zones.
 const TIME_ZONES: &str = "/usr/share/zoneinfo";
 /// This machine's time zone.
 const LOCAL_TIME: &str = "/etc/localtime";
 
-/// All that is known.
+/// The data available to templates.
 #[derive(Debug, Default)]
 pub(super) struct World {
     pub(super) answers: HashMap<Question, Arc<Answer>>,
-    /// What `env` gives before it looks into the environment, as in consul-template.
+    /// Variables that take precedence over the process environment in `env`, as in consul-template.
     pub(super) variables: Vec<(String, String)>,
 }
 
@@ -53,7 +53,7 @@ impl Facts for World {
     }
 
     fn plugin(&self, program: &str, arguments: &[String]) -> Result<Vec<u8>, String> {
-        // Other threads of the runtime go on meanwhile.
+        // `block_in_place` lets the runtime's other tasks continue in the meantime.
         block_in_place(|| Handle::current().block_on(run(program, arguments)))
     }
 
@@ -61,7 +61,7 @@ impl Facts for World {
         let given = if name == "Local" { std::env::var("TZ").ok() } else { Some(name.to_owned()) };
         let Some(given) = given else { return std::fs::read(LOCAL_TIME).ok() };
         let name = given.trim_start_matches(':');
-        // A template must not read other files by this.
+        // Prevent a template from reading other files through the zone name.
         let is_name = !name.is_empty() && !name.starts_with('/') && !name.split('/').any(|part| part == "..");
         is_name.then(|| std::fs::read(Path::new(TIME_ZONES).join(name)).ok()).flatten()
     }
@@ -72,8 +72,8 @@ async fn run(program: &str, arguments: &[String]) -> Result<Vec<u8>, String> {
     command.args(arguments);
     let output = timeout(PLUGIN_TIME_MAX, handler::output(command))
         .await
-        .map_err(|_| format!("it took longer than {PLUGIN_TIME_MAX:?}"))?
-        .map_err(|error| format!("it cannot be started: {error}"))?;
+        .map_err(|_| format!("the plugin ran longer than {PLUGIN_TIME_MAX:?}"))?
+        .map_err(|error| format!("cannot start the plugin: {error}"))?;
     match handler::failure(output.status) {
         None => Ok(output.stdout),
         Some(failure) => {
@@ -89,7 +89,7 @@ mod tests {
     use crate::model::Facts as _;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn plugins_run_with_their_arguments_and_tell_how_they_failed() {
+    async fn plugin_passes_arguments_and_reports_failures() {
         let run = |script: &str| {
             let arguments = ["-c", script, "sh", "a b"].map(str::to_owned);
             World::default().plugin("/bin/sh", &arguments)
@@ -97,11 +97,11 @@ mod tests {
         assert_eq!(run("printf '%s' \"$1\"").unwrap(), b"a b");
         assert_eq!(run("echo no >&2; exit 2").unwrap_err(), "exit status 2\nno");
         let missing = World::default().plugin("/no/such/program", &[]).unwrap_err();
-        assert!(missing.starts_with("it cannot be started: "), "{missing}");
+        assert!(missing.starts_with("cannot start the plugin: "), "{missing}");
     }
 
     #[test]
-    fn templates_see_the_address_that_the_configuration_has() {
+    fn env_returns_the_configured_agent_address() {
         let variables = vec![("CONSUL_HTTP_ADDR".to_owned(), "10.0.0.1:80".to_owned())];
         let world = World { variables, ..World::default() };
         assert_eq!(world.env("CONSUL_HTTP_ADDR").as_deref(), Some("10.0.0.1:80"));
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn time_zones_are_found_by_their_names_alone() {
+    fn time_zone_names_cannot_escape_the_zoneinfo_directory() {
         assert_eq!(World::default().time_zone("../../../etc/passwd"), None);
         assert_eq!(World::default().time_zone("/etc/passwd"), None);
         if std::path::Path::new("/usr/share/zoneinfo/Europe/Berlin").exists() {

@@ -1,4 +1,4 @@
-//! Answers to the questions of templates, made of the API's JSON.
+//! Converts the agent's JSON responses into template values.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,34 +15,34 @@ use super::value::records::{
 };
 use super::value::{Key, List, Map, Schema, Text, Type, Value};
 
-/// An answer, ready to be used by functions.
+/// The result of a query, as a value for template functions.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answer {
     value: Value,
 }
 
-/// Why an answer of the agent is none.
+/// Why the agent's response cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AnswerError {
-    /// The agent refuses or cannot answer. The text is that of Consul's Go client.
+    /// The agent returned an error status. The message matches that of Consul's Go client.
     #[error("Unexpected response code: {status} ({body})")]
     Status {
         /// The HTTP status.
         status: u16,
-        /// What it says.
+        /// The response body.
         body: String,
     },
-    /// No JSON, or not what the API specifies.
-    #[error("the agent's answer is not understood: {0}")]
+    /// The body is not JSON, or does not have the structure that the API specifies.
+    #[error("cannot parse the agent's response: {0}")]
     Json(String),
 }
 
 impl Question {
-    /// Makes the answer of the agent's response, whatever its status. For a file, `body` has its contents and the status
-    /// is 200.
+    /// Converts the agent's response, with any status, into an [`Answer`]. For a file, `body` is its content
+    /// and the status is 200.
     ///
     /// # Errors
-    /// If the response is no answer.
+    /// If the status indicates a failure or the body cannot be parsed.
     pub fn read(&self, status: u16, body: &[u8]) -> Result<Answer, AnswerError> {
         let value = match (self, status) {
             (Self::File { .. }, _) => body.into(),
@@ -112,7 +112,8 @@ impl Question {
 }
 
 impl Answer {
-    /// Whether there is nothing in it: no instance, no key, no text. An agent without a leader may answer so.
+    /// Whether the result is empty: no instances, no KV entries or an empty string. An agent without a leader
+    /// may return such a result.
     pub fn is_empty(&self) -> bool {
         !self.value.is_true()
     }
@@ -130,7 +131,7 @@ fn text(json: &Json) -> Text {
     json.as_str().unwrap_or_default().into()
 }
 
-/// Values are in base64.
+/// Decodes a KV value, which the API encodes in base64.
 fn decoded(json: &Json) -> Vec<u8> {
     STANDARD.decode(json.as_str().unwrap_or_default()).unwrap_or_default()
 }
@@ -173,7 +174,7 @@ fn node(json: &Json) -> Value {
     }))
 }
 
-/// An instance of a service with its node and its checks.
+/// Builds a service instance with its node and checks.
 fn instance(entry: &Json) -> Value {
     let (node, service) = (&entry["Node"], &entry["Service"]);
     Value::Pointer(HEALTH_SERVICE.fill(|field| {
@@ -199,7 +200,7 @@ fn instance(entry: &Json) -> Value {
     }))
 }
 
-/// The worst state of some checks.
+/// The worst status among `checks`.
 fn status(checks: &[Json]) -> &'static str {
     if checks.iter().any(|check| is_maintenance(check["CheckID"].as_str().unwrap_or_default())) {
         return "maintenance";
@@ -208,7 +209,7 @@ fn status(checks: &[Json]) -> &'static str {
     ["critical", "warning"].into_iter().find(|state| has(state)).unwrap_or("passing")
 }
 
-/// A key with its place below the prefix that was asked for.
+/// Builds a KV pair whose `Key` is relative to the requested prefix.
 fn key_pair(pair: &Json, prefix: &str) -> Value {
     let path = pair["Key"].as_str().unwrap_or_default();
     Value::Pointer(KEY_PAIR.fill(|field| match field {
@@ -224,7 +225,7 @@ fn field_of(json: &Json, schema: &'static Schema, name: &str) -> Value {
     field.map(|field| of(&json[field.json], field.of)).unwrap_or_default()
 }
 
-/// A value of this type; the zero of the type for what is missing.
+/// Converts `json` to the type `wanted`. Missing data becomes the type's zero value.
 fn of(json: &Json, wanted: Type) -> Value {
     match (wanted, json) {
         (_, Json::Null) => Value::zero(wanted),

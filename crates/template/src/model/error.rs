@@ -1,35 +1,34 @@
-//! Where a template is wrong, and why.
+//! Template errors and their source positions.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use super::Question;
 
-/// When the mistake was found.
+/// The phase in which an error occurred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// While the template was read: it can never work.
+    /// While parsing. The template can never work.
     Parse,
-    /// While it was filled.
+    /// While rendering.
     Execute,
 }
 
-/// A mistake in a template, or a function that failed.
+/// An error in a template, or a failed function call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TemplateError {
-    /// When it was found.
     pub phase: Phase,
     /// The name that the template was given.
     pub file: String,
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// The column in characters, from 1.
+    /// The column in characters, starting at 1.
     pub column: usize,
-    /// The part of the template that was at work, as Go writes it; empty while it is read.
+    /// The template node being evaluated, formatted as Go does. Empty for parse errors.
     pub context: String,
     /// The cause, with the function's name.
     pub message: String,
-    /// What was asked and not known yet: the failure may be over when it is.
+    /// Queries that had no result yet. The error may disappear once their results arrive.
     pub missing: BTreeSet<Question>,
 }
 
@@ -46,7 +45,7 @@ impl fmt::Display for TemplateError {
     }
 }
 
-/// The line and the column, from 1, of the byte `at`.
+/// Returns the 1-based line and column of the byte offset `at`.
 pub(super) fn position(text: &[u8], at: usize) -> (usize, usize) {
     let before = &text[..at.min(text.len())];
     let start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);

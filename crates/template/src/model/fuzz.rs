@@ -1,4 +1,4 @@
-//! For `corediscover::fuzz`: damaged templates, filled with damaged answers.
+//! Fuzz target for `corediscover::fuzz`: renders malformed templates with malformed responses.
 
 use std::sync::Arc;
 
@@ -8,15 +8,15 @@ use jiff::Timestamp;
 use super::run::{self, Session};
 use super::{Answer, Body, Facts, Options, Question, Template};
 
-/// How many actions a random template may run.
+/// Maximum number of actions that a fuzzed template may run.
 const ACTIONS: u64 = 500;
-/// How many bytes its text may have.
+/// Maximum size of its output in bytes.
 const SIZE: usize = 1 << 16;
 
-/// Everything that is asked has the same answer.
-struct Same<'a>(&'a [u8]);
+/// [`Facts`] that return the same response for every query.
+struct FixedResponse<'a>(&'a [u8]);
 
-impl Facts for Same<'_> {
+impl Facts for FixedResponse<'_> {
     fn get(&self, question: &Question) -> Option<Arc<Answer>> {
         question.read(200, self.0).ok().map(Arc::new)
     }
@@ -42,7 +42,8 @@ impl Facts for Same<'_> {
     }
 }
 
-/// The first line is the answer to all questions, the rest the template. Errors have a place in it.
+/// Uses the first line as the response to every query and the rest as the template. Checks that every error
+/// points to a line within the template.
 pub fn fuzz(bytes: &[u8]) {
     let end = bytes.iter().position(|byte| *byte == b'\n').unwrap_or(bytes.len());
     let (answer, text) = (&bytes[..end], bytes.get(end + 1..).unwrap_or_default());
@@ -53,7 +54,7 @@ pub fn fuzz(bytes: &[u8]) {
         Ok(Template(Body::Tera(_))) => return,
         Err(error) => return assert!((1..=lines).contains(&error.line), "{error}"),
     };
-    let facts = Same(answer);
+    let facts = FixedResponse(answer);
     let mut session = Session::new(Some(&template), &options, &facts);
     session.actions_left = ACTIONS;
     session.size_max = SIZE;

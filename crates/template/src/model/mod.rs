@@ -1,7 +1,8 @@
-//! Templates that are filled from the catalog: consul-template's language, and tera's with the same functions.
+//! The template engines: consul-template's Go template language, and Tera with the same functions.
 //!
-//! Rendering is pure. A template asks [`Facts`] about the world, and what is not known yet comes back with the text as
-//! missing; the caller finds it out and renders again, until nothing is missing. Only then is the text good.
+//! Rendering is pure. A template gets all external data from [`Facts`], and queries that have no result yet
+//! are returned as missing along with the output. The caller fetches them and renders again. The output is
+//! only valid once nothing is missing.
 
 mod answer;
 mod error;
@@ -29,34 +30,34 @@ pub use self::error::{Phase, TemplateError};
 pub use self::question::{Question, Scope};
 use self::run::{Session, Source};
 
-/// What is known of the world.
+/// The source of all external data for a template.
 pub trait Facts {
-    /// The answer to a question, if there is one already.
+    /// Returns the result of a query, if it is already available.
     fn get(&self, question: &Question) -> Option<Arc<Answer>>;
 
-    /// A variable of the environment.
+    /// Returns the value of an environment variable.
     fn env(&self, name: &str) -> Option<String>;
 
-    /// The time.
+    /// Returns the current time.
     fn now(&self) -> Timestamp;
 
-    /// Fills `bytes` with unpredictable ones.
+    /// Fills `bytes` with random data.
     fn random(&self, bytes: &mut [u8]);
 
     /// The addresses of this machine, for `sockaddr`.
     ///
     /// # Errors
-    /// Why they cannot be read.
+    /// If the addresses cannot be read.
     fn addresses(&self) -> Result<address::Facts, String>;
 
-    /// Runs a program for `plugin` and gives its standard output.
+    /// Runs a program for `plugin` and returns its standard output.
     ///
     /// # Errors
-    /// Why it did not run, or how it failed.
+    /// If the program cannot be started or fails.
     fn plugin(&self, program: &str, arguments: &[String]) -> Result<Vec<u8>, String>;
 
-    /// The file of a time zone (RFC 9636), such as `Europe/Berlin`; `Local` is that of this machine. Without one, times
-    /// are in UTC.
+    /// Returns the `TZif` data (RFC 9636) of a time zone such as `Europe/Berlin`. `Local` is this machine's
+    /// zone. If `None` is returned, times are in UTC.
     fn time_zone(&self, _name: &str) -> Option<Vec<u8>> {
         None
     }
@@ -72,24 +73,23 @@ pub enum Language {
     Tera,
 }
 
-/// How a template is read.
+/// Options for parsing and rendering a template.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Options {
-    /// The language.
     pub language: Language,
-    /// What begins an action; empty for `{{`.
+    /// The opening delimiter of an action; empty for `{{`.
     pub left_delimiter: String,
-    /// What ends it; empty for `}}`.
+    /// The closing delimiter of an action; empty for `}}`.
     pub right_delimiter: String,
-    /// Whether a missing key of a map is an error.
+    /// Whether accessing a missing map key is an error.
     pub error_on_missing_key: bool,
-    /// Functions that may not be called. `*` at the end of a name stands for anything.
+    /// Functions that must not be called. A trailing `*` matches any suffix.
     pub function_denylist: Vec<String>,
-    /// The folder that files of `file` must be in; empty for any.
+    /// The directory that the `file` function is restricted to; empty for no restriction.
     pub sandbox_path: String,
 }
 
-/// A template that was read without a mistake.
+/// A parsed template.
 #[derive(Debug)]
 pub struct Template(Body);
 
@@ -99,45 +99,44 @@ enum Body {
     Tera(Box<native::Engine>),
 }
 
-/// What a template gave.
+/// The result of rendering a template.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rendered {
-    /// The text. Keys can hold any bytes, so it may be no UTF-8.
+    /// The output. It may not be valid UTF-8, because KV values can hold any bytes.
     pub text: Vec<u8>,
-    /// All questions that were asked.
+    /// All queries that the template used.
     pub asked: BTreeSet<Question>,
-    /// Those for which the text is not complete: there is no answer yet, or there is one that `key`, `safeLs` or
-    /// `safeTree` does not accept.
+    /// The queries that keep the output incomplete: they have no result yet, or a result that `key`, `safeLs`
+    /// or `safeTree` does not accept.
     pub missing: BTreeSet<Question>,
-    /// What `writeToFile` wants written, in order, once nothing is missing.
+    /// The files requested by `writeToFile`, to be written in order once nothing is missing.
     pub files: Vec<FileToWrite>,
-    /// What `spew_dump` and `spew_printf` print on standard output.
+    /// The output of `spew_dump` and `spew_printf`, for standard output.
     pub printed: Vec<u8>,
 }
 
-/// A file that a template writes beside its own text.
+/// An additional file that a template writes with `writeToFile`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileToWrite {
-    /// Where.
     pub path: String,
-    /// Name or number of its owner; empty for the one of this process.
+    /// The owner's name or UID; empty for the user of this process.
     pub user: String,
-    /// Name or number of its group; empty for the one of this process.
+    /// The group's name or GID; empty for the group of this process.
     pub group: String,
-    /// Its permissions.
+    /// The permissions.
     pub mode: u32,
-    /// Whether the text is added to what is there.
+    /// Whether to append to the existing content.
     pub append: bool,
-    /// The text.
+    /// The content.
     pub text: Vec<u8>,
 }
 
 impl Template {
-    /// Reads a template. `name` is for errors: the path of its file. The text is mostly UTF-8, but other bytes stay as they
-    /// are.
+    /// Parses a template. `name` identifies it in errors, and is usually the path of its file. Bytes that are
+    /// not valid UTF-8 are preserved.
     ///
     /// # Errors
-    /// Names the place of the first mistake.
+    /// If the template is invalid. The error has the position of the first problem.
     pub fn parse(name: &str, text: impl AsRef<[u8]>, options: &Options) -> Result<Self, TemplateError> {
         let text = text.as_ref();
         if options.language == Language::Tera {
@@ -165,11 +164,12 @@ impl Template {
         })))
     }
 
-    /// Fills the template with what is known.
+    /// Renders the template with the data that is currently available.
     ///
     /// # Errors
-    /// Names the place and the function that failed. Like consul-template, a template can fail because an answer is not
-    /// there yet: [`TemplateError::missing`] has the questions.
+    /// If rendering fails. The error has the position and the function that failed. As in consul-template, a
+    /// template can fail because a result has not arrived yet; [`TemplateError::missing`] lists those
+    /// queries.
     pub fn render(&self, facts: &dyn Facts) -> Result<Rendered, TemplateError> {
         let source = match &self.0 {
             Body::Go(source) => source,

@@ -1,11 +1,12 @@
-//! The texts with which templates ask: `v1.web?ns=a@dc2~_agent|passing,warning`.
+//! Parses the query strings that templates pass to catalog and KV functions, such as
+//! `v1.web?ns=a@dc2~_agent|passing,warning`.
 
 use super::Scope;
 
-/// The parts of such a text. Each has its sign, so their order is fixed.
+/// A parsed query string. Each part has its own delimiter, and their order is fixed.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Query {
-    /// `tag.`, in front of the name of a service.
+    /// `tag.`, before the service name.
     pub(super) tag: String,
     pub(super) name: String,
     pub(super) scope: Scope,
@@ -26,7 +27,7 @@ pub(super) enum Form {
     Nodes,
     /// `services`: scope.
     Services,
-    /// `key`, `ls`, `tree`: a path, which may have any sign but `@` and `?`.
+    /// `key`, `ls`, `tree`: a path, which may contain any character except `@` and `?`.
     Path,
 }
 
@@ -34,7 +35,8 @@ fn is_word(character: char, more: &str) -> bool {
     character.is_ascii_alphanumeric() || character == '_' || more.contains(character)
 }
 
-/// Cuts the part behind `sign` off the end of `rest`; its characters are words and `more`.
+/// Removes and returns the suffix of `rest` after the delimiter `sign`, if it consists only of word
+/// characters and those in `more`.
 fn cut<'a>(rest: &mut &'a str, sign: char, more: &str) -> &'a str {
     match rest.rsplit_once(sign) {
         Some((before, part)) if !part.is_empty() && part.chars().all(|one| is_word(one, more)) => {
@@ -46,7 +48,7 @@ fn cut<'a>(rest: &mut &'a str, sign: char, more: &str) -> &'a str {
 }
 
 impl Query {
-    /// Takes a text apart. `None` if it does not have the form.
+    /// Parses a query string. Returns `None` if it does not match `form`.
     pub(super) fn parse(text: &str, form: Form) -> Option<Self> {
         let mut rest = text;
         let mut query = Self::default();
@@ -65,7 +67,7 @@ impl Query {
             Form::Nodes | Form::Services => {}
             Form::Node => rest.clone_into(&mut query.name),
             Form::Path => {
-                // Only the slash in front is optional, also when there is nothing behind it.
+                // Strip a leading slash, unless it is the whole path.
                 let path = rest.strip_prefix('/').filter(|path| !path.is_empty()).unwrap_or(rest);
                 path.clone_into(&mut query.name);
             }
@@ -92,7 +94,7 @@ impl Query {
 }
 
 impl Scope {
-    /// Reads `ns=a&partition=b`. `None` for a name that does not exist.
+    /// Parses parameters such as `ns=a&partition=b`. Returns `None` for an unknown parameter.
     fn read(&mut self, query: &str) -> Option<()> {
         for part in query.split('&').filter(|part| !part.is_empty()) {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
@@ -120,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_query_has_its_parts_in_a_fixed_order() {
+    fn parses_query_parts_in_a_fixed_order() {
         for (text, form, want) in [
             ("web", Form::Service, " web   "),
             ("v1.web", Form::Service, "v1 web   "),

@@ -1,11 +1,10 @@
-//! What a template can ask about the world: one variant for each read of the API, and files.
+//! The queries that a template can depend on: one variant for each API read, and one for files.
 
 use std::fmt;
 
 use corediscover_model::watch;
 
-/// Where the agent looks for the answer. Empty fields were not given: then the agent's own datacenter, namespace and
-/// partition count.
+/// The scope of a query. Empty fields default to the agent's own datacenter, namespace and partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Scope {
     /// `@dc`.
@@ -20,98 +19,61 @@ pub struct Scope {
     pub sameness_group: String,
 }
 
-/// A question of a template. Equal questions have the same answer, whichever template asks.
+/// A query that a template depends on. Equal queries share one result across all templates.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Question {
     /// The name of the agent's own node, for `node` without a name.
     AgentName,
     /// All datacenters.
     Datacenters,
-    /// Whether a datacenter answers, for `datacenters true`.
-    Reachable {
-        /// The datacenter.
-        datacenter: String,
-    },
+    /// Whether a datacenter is reachable, for `datacenters true`.
+    Reachable { datacenter: String },
     /// All nodes.
     Nodes {
-        /// Where.
         scope: Scope,
-        /// The node from which the nearest come first.
+        /// Sort by distance from this node, nearest first.
         near: String,
     },
     /// A node and its services.
-    Node {
-        /// Its name.
-        name: String,
-        /// Where.
-        scope: Scope,
-    },
+    Node { name: String, scope: Scope },
     /// The names and tags of all services.
-    Services {
-        /// Where.
-        scope: Scope,
-    },
-    /// All instances of a service with their checks, whatever their state: templates with different filters share the
-    /// answer.
+    Services { scope: Scope },
+    /// All instances of a service with their checks, regardless of health, so that templates with different
+    /// filters share the result.
     Service {
-        /// Its name.
         name: String,
-        /// Where.
         scope: Scope,
-        /// The node from which the nearest come first.
+        /// Sort by distance from this node, nearest first.
         near: String,
-        /// Whether those are meant that speak for the service in a mesh.
+        /// Whether to query the service's Connect-capable instances, such as its proxies.
         connect: bool,
     },
-    /// One key.
-    Key {
-        /// Its path.
-        path: String,
-        /// Where.
-        scope: Scope,
-    },
-    /// All keys that begin with a prefix.
-    Keys {
-        /// The prefix.
-        prefix: String,
-        /// Where.
-        scope: Scope,
-    },
+    /// A single KV entry.
+    Key { path: String, scope: Scope },
+    /// All KV entries under a prefix.
+    Keys { prefix: String, scope: Scope },
     /// All partitions.
     Partitions,
-    /// What a partition exports.
-    ExportedServices {
-        /// The partition.
-        partition: String,
-    },
-    /// What a partition imports.
-    ImportedServices {
-        /// The partition.
-        partition: String,
-    },
+    /// The services that a partition exports.
+    ExportedServices { partition: String },
+    /// The services that a partition imports.
+    ImportedServices { partition: String },
     /// Clusters that are peers of this one.
-    Peerings {
-        /// The partition.
-        partition: String,
-    },
+    Peerings { partition: String },
     /// Certificates that the mesh trusts.
     CaRoots,
     /// The certificate of a service in the mesh.
-    CaLeaf {
-        /// The service.
-        service: String,
-    },
+    CaLeaf { service: String },
     /// The contents of a file on this machine.
     File {
-        /// Its path.
         path: String,
-        /// The folder that it must be in, after all links; empty for any.
+        /// The directory that must contain the file after resolving symlinks; empty for no restriction.
         sandbox: String,
     },
 }
 
 impl Question {
-    /// The read of the API that answers it; `None` for a file.
+    /// The API request for this query; `None` for a file.
     pub fn request(&self) -> Option<watch::Question<'_>> {
         let mut query = Vec::new();
         let mut add = |name, value: &str| {
@@ -173,7 +135,7 @@ impl Question {
         Some(watch::Question { route, name, query })
     }
 
-    /// Whether the agent can hold the request until the answer changes. Others are asked again after a while.
+    /// Whether the endpoint supports blocking queries. Other queries are polled.
     pub fn can_block(&self) -> bool {
         !matches!(
             self,
@@ -198,7 +160,7 @@ impl Scope {
     }
 }
 
-/// As the template asks: `service(web@dc2)`.
+/// Formats the query as in a template: `service(web@dc2)`.
 impl fmt::Display for Question {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let near = |near: &str| if near.is_empty() { String::new() } else { format!("~{near}") };
@@ -226,7 +188,7 @@ impl fmt::Display for Question {
     }
 }
 
-/// As in a template: `?ns=a&peer=b@dc2`; nothing when nothing was given.
+/// Formats the scope as in a template: `?ns=a&peer=b@dc2`. Empty fields are omitted.
 impl fmt::Display for Scope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts = [

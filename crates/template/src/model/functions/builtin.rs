@@ -1,4 +1,4 @@
-//! The functions that Go's templates have by themselves, beside comparisons.
+//! The built-in functions of Go templates, except for comparisons.
 
 use super::super::print;
 use super::super::syntax::quote::is_printable;
@@ -35,7 +35,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     open("println", &[], ANY, |_, values| Ok(print::sprintln(values).into())),
 ];
 
-/// The arguments of an escaping function as one text.
+/// Concatenates the arguments of an escaping function into one string.
 fn joined(values: &[Value]) -> Vec<u8> {
     let shown = |value: &Value| match value {
         Value::Nothing | Value::Nil => Value::from("<no value>"),
@@ -79,7 +79,7 @@ fn js(text: &[u8]) -> Vec<u8> {
     escaped
 }
 
-/// A position in something of this length; the length itself is one for `slice` only.
+/// Converts `index` to a position in `0..=last`. A position equal to the length is only valid for `slice`.
 fn position(index: &Value, last: usize) -> Result<usize, String> {
     let number = match (index.as_int(), index.as_uint(), index.of()) {
         (Some(number), ..) => i128::from(number),
@@ -127,7 +127,8 @@ fn index(item: &Value, indexes: &[Value]) -> Outcome {
     Ok(item)
 }
 
-/// Integers of all types fit keys that are integers.
+/// Whether a value of type `of` can be used as a key of type `wanted`. Any integer type can index a map with
+/// `int` keys.
 fn fits_key(of: Type, wanted: Type) -> bool {
     of.fits(wanted) || (of.kind() == wanted.kind() && wanted == Type::Int)
 }

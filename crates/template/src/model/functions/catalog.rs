@@ -1,4 +1,4 @@
-//! What templates read from the catalog and the key-value store.
+//! Template functions that read from the catalog and the KV store.
 
 use super::super::Question;
 use super::super::query::{Form, Query};
@@ -89,7 +89,7 @@ fn parse(asked: &str, form: Form, function: &str) -> Result<Query, String> {
         .ok_or_else(|| format!("{function}: invalid format: {}", quote(asked.as_bytes())))
 }
 
-/// The answer, or an empty list of the same type as long as there is none.
+/// Returns the query's result, or an empty list of type `of` until the result arrives.
 fn list(session: &mut Session<'_>, question: Question, of: Type) -> Value {
     let answer = session.ask(question);
     answer.map_or_else(|| Value::List(List::new(of, [])), |answer| answer.value().clone())
@@ -115,7 +115,7 @@ fn datacenters(session: &mut Session<'_>, values: &[Value]) -> Outcome {
 fn node(session: &mut Session<'_>, values: &[Value]) -> Outcome {
     let mut asked = joined(values, "");
     if asked.is_empty() {
-        // Without a name it is the agent's own node.
+        // Without a name, use the agent's own node.
         let Some(own) = session.ask(Question::AgentName) else { return Ok(Value::Nil) };
         asked = text(own.value());
     }
@@ -161,7 +161,7 @@ fn service(session: &mut Session<'_>, values: &[Value], connect: bool) -> Outcom
     Ok(Value::List(List::new(INSTANCES, instances.items().iter().filter(is_wanted).cloned())))
 }
 
-/// None for an empty text, which is no key.
+/// Builds the query for a KV key. Returns `None` if the argument is empty.
 fn key_question(values: &[Value]) -> Result<Option<Question>, String> {
     let asked = values.first().map(text).unwrap_or_default();
     if asked.is_empty() {
@@ -171,17 +171,17 @@ fn key_question(values: &[Value]) -> Result<Option<Question>, String> {
     Ok(Some(Question::Key { path: query.name, scope: query.scope }))
 }
 
-/// A key of the folder itself.
+/// Whether `key` is a direct child of the prefix.
 fn is_direct(key: &Text) -> bool {
     !key.is_empty() && !key.contains(&b'/')
 }
 
-/// A key at any depth, but no folder.
+/// Whether `key` is an entry at any depth, as opposed to a folder key ending in `/`.
 fn is_key(key: &Text) -> bool {
     !key.is_empty() && !key.ends_with(b"/")
 }
 
-/// The pairs below a prefix that `is_wanted` takes.
+/// Returns the KV pairs under a prefix for which `is_wanted` is true.
 fn keys(
     session: &mut Session<'_>,
     values: &[Value],

@@ -33,14 +33,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
 const NO_OTHER: &str = "missing argument for comparison";
 const BAD_TYPE: &str = "invalid type for comparison";
 
-/// Types that have an order or at least an equality of their own.
+/// Returns the value's kind if it is one of Go's basic, directly comparable kinds.
 fn basic_kind(value: &Value) -> Option<Kind> {
     value
         .kind()
         .filter(|kind| matches!(kind, Kind::Bool | Kind::Int | Kind::Uint | Kind::Float | Kind::String))
 }
 
-/// The order of two integers, whatever their signs and types.
+/// Compares two integers of any signedness and type.
 fn integers(one: &Value, two: &Value) -> Option<Ordering> {
     let wide = |value: &Value| value.as_int().map(i128::from).or_else(|| value.as_uint().map(i128::from));
     Some(wide(one)?.cmp(&wide(two)?))

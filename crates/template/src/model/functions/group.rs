@@ -1,4 +1,4 @@
-//! Functions that sort services and keys into maps, and look into lists.
+//! Template functions that group services and KV pairs into maps, and that search lists.
 
 use super::super::print;
 use super::super::syntax::quote::quote;
@@ -80,7 +80,7 @@ fn wrong_type(function: &str, value: &Value) -> String {
     format!("{function}: wrong argument type {}", value.type_name())
 }
 
-/// The rows under each of their keys.
+/// Groups `rows` by `keys`. A row appears under each of its keys.
 fn by(rows: &Value, function: &str, of: Type, keys: fn(&Value) -> Vec<Key>) -> Outcome {
     let known = [INSTANCES, SNIPPETS];
     match rows.of() {
@@ -99,7 +99,7 @@ fn by(rows: &Value, function: &str, of: Type, keys: fn(&Value) -> Vec<Key>) -> O
     Ok(Value::Map(Map::new(of, groups)))
 }
 
-/// The pairs below each folder, by the rest of their keys.
+/// Groups KV pairs by the first path segment, keyed by the rest of the path.
 fn by_key(pairs: &Value) -> Value {
     const INNER: Type = Type::Map(&Type::String, &Type::Pointer(&KEY_PAIR));
     const OF: Type = Type::Map(&Type::String, &INNER);
@@ -128,7 +128,8 @@ fn split_once(key: &Text) -> Option<(&[u8], &[u8])> {
     Some((&key[..slash], &key[slash + 1..]))
 }
 
-/// `version,slot|int`: the instances by some of their metadata, joined by `_`.
+/// Groups instances by the metadata fields in a list such as `version,slot|int`. The values are joined with
+/// `_`.
 fn by_meta(_: &mut super::Session<'_>, values: &[Value]) -> Outcome {
     const OF: Type = Type::Map(&Type::String, &INSTANCES);
     let Value::Text(asked) = &values[0] else { return Ok(Value::Nothing) };
@@ -163,7 +164,7 @@ fn by_meta(_: &mut super::Session<'_>, values: &[Value]) -> Outcome {
     Ok(Value::Map(Map::new(OF, groups)))
 }
 
-/// Puts a value into the map that its path leads to.
+/// Inserts `value` into nested maps along the `/`-separated `path`.
 fn explode(map: &Map, path: &[u8], value: Value, whole: &[u8]) -> Result<(), String> {
     let mut map = map.clone();
     let (mut rest, mut whole) = (path, whole);
@@ -191,7 +192,7 @@ fn explode(map: &Map, path: &[u8], value: Value, whole: &[u8]) -> Result<(), Str
     Ok(())
 }
 
-/// The first map with what the second one has more. With `replaces`, the second one decides where both have a value.
+/// Merges `from` into `into` and returns `into`. With `replaces`, values in `from` take precedence.
 pub(super) fn merged(into: &Value, from: &Value, replaces: bool) -> Value {
     if let (Value::Map(into), Value::Map(from)) = (into, from) {
         merge(into, from, replaces, 0);
@@ -200,7 +201,7 @@ pub(super) fn merged(into: &Value, from: &Value, replaces: bool) -> Value {
 }
 
 fn merge(into: &Map, from: &Map, replaces: bool, depth: usize) {
-    /// Maps can hold themselves.
+    /// Bounds the recursion, because a map can contain itself.
     const DEPTH_MAX: usize = 100;
     for (key, value) in from.entries().iter() {
         let old = into.get(key).unwrap_or_default();
@@ -215,7 +216,7 @@ fn merge(into: &Map, from: &Map, replaces: bool, depth: usize) {
     }
 }
 
-/// Whether a list has an element, or a text a part.
+/// Whether a list contains an element, or a string contains a substring.
 fn is_in(whole: &Value, part: &Value) -> bool {
     match (whole, part) {
         (Value::Text(whole), Value::Text(part)) => {

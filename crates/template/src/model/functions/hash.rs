@@ -38,7 +38,7 @@ pub(super) fn sha(algorithm: &'static digest::Algorithm, value: &Value) -> Value
     hexadecimal(digest::digest(algorithm, bytes(value)).as_ref()).into()
 }
 
-/// Go ignores line breaks in such texts.
+/// Decodes base64, ignoring line breaks as Go does.
 pub(super) fn decoded(text: &[u8], engine: &impl base64::Engine) -> Result<Vec<u8>, String> {
     let text: Vec<u8> = text.iter().copied().filter(|byte| !matches!(byte, b'\r' | b'\n')).collect();
     engine.decode(&text).map_err(|error| {

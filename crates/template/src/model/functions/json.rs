@@ -24,7 +24,7 @@ fn written(value: &Value, function: &str, style: Style) -> Outcome {
     write(value, style).map(Value::from).map_err(|reason| format!("{function}: {reason}"))
 }
 
-/// Reads a JSON text. All numbers are floats.
+/// Parses JSON. All numbers become floats.
 pub(super) fn parse(text: &Text) -> Outcome {
     syntax::parse_whole(text).map(|json| value(&json)).map_err(|error| error.to_string())
 }
@@ -42,12 +42,12 @@ fn value(json: &Json) -> Value {
     }
 }
 
-/// How JSON is written.
+/// JSON output options.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Style {
-    /// With a line for each element.
+    /// Whether to put each element on its own line.
     pub(super) pretty: bool,
-    /// With escapes for `<`, `>` and `&`.
+    /// Whether to escape `<`, `>` and `&`.
     pub(super) html: bool,
 }
 
@@ -56,7 +56,7 @@ impl Style {
     pub(super) const PLAIN: Self = Self { pretty: false, html: false };
 }
 
-/// Deepest nesting that is written. Maps can hold themselves.
+/// Maximum nesting depth of the output. A map can contain itself.
 const DEPTH_MAX: usize = 100;
 
 struct Writer {
@@ -65,7 +65,7 @@ struct Writer {
     depth: usize,
 }
 
-/// Writes a value.
+/// Serializes a value as JSON.
 pub(super) fn write(value: &Value, style: Style) -> Result<Vec<u8>, String> {
     let mut writer = Writer { out: Vec::new(), escape_html: style.html, depth: 0 };
     writer.value(value)?;
@@ -120,7 +120,7 @@ impl Writer {
         Ok(())
     }
 
-    /// A list or an object; the elements of an object have names.
+    /// Writes an array or an object. Only the elements of an object have names.
     fn nested(&mut self, [open, close]: [u8; 2], items: Vec<(Option<Text>, Value)>) -> Result<(), String> {
         if self.depth == DEPTH_MAX {
             return Err(format!("more than {DEPTH_MAX} levels of nesting"));

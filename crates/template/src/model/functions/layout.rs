@@ -1,4 +1,5 @@
-//! Go's layouts of times: the text of a reference time, `Mon Jan 2 15:04:05 MST 2006`.
+//! Formats and parses times with Go layouts, which are written in terms of the reference time
+//! `Mon Jan 2 15:04:05 MST 2006`.
 
 use std::fmt::Write as _;
 
@@ -22,12 +23,12 @@ const MONTHS: [&str; 12] = [
 ];
 const DAYS: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
 
-/// RFC 3339, which `timestamp` gives by itself.
+/// RFC 3339, the default format of `timestamp`.
 pub(super) const RFC3339: &str = "2006-01-02T15:04:05Z07:00";
-/// The same with what is left of the second.
+/// RFC 3339 with fractional seconds.
 pub(super) const RFC3339_EXACT: &str = "2006-01-02T15:04:05.999999999Z07:00";
 
-/// A part of a layout.
+/// An element of a layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Part {
     MonthName,
@@ -50,7 +51,7 @@ enum Part {
         colons: bool,
         parts: u8,
     },
-    /// Digits behind the second: all of them, or without zeros at the end.
+    /// Fractional seconds, either with a fixed number of digits or with trailing zeros removed.
     Fraction {
         digits: usize,
         fixed: bool,
@@ -65,7 +66,7 @@ enum Pad {
     Blank,
 }
 
-/// Spellings in the order in which they are tried.
+/// Layout tokens, in the order in which they are tried.
 const PARTS: &[(&str, Part)] = &[
     ("January", Part::MonthName),
     ("Jan", Part::MonthShort),
@@ -102,7 +103,7 @@ const PARTS: &[(&str, Part)] = &[
     ("Z07", Part::Offset { z: true, colons: false, parts: 1 }),
 ];
 
-/// The part at the start of a layout and the length of its spelling.
+/// Returns the element at the start of `layout` and the length of its token.
 fn part_at(layout: &str) -> Option<(Part, usize)> {
     if let Some(rest) = layout.strip_prefix(['.', ',']) {
         let digit = rest.chars().next().filter(|digit| matches!(digit, '0' | '9'))?;
@@ -113,7 +114,8 @@ fn part_at(layout: &str) -> Option<(Part, usize)> {
     }
     let (spelling, part) = PARTS.iter().find(|(spelling, _)| {
         let Some(rest) = layout.strip_prefix(spelling) else { return false };
-        // `January` and `Money` do not begin with a short name, `_2006` is a year behind a line.
+        // `Jan` and `Mon` are not tokens inside words such as `Money`, and `_2006` is an underscore followed
+        // by the year.
         let is_word =
             matches!(*spelling, "Jan" | "Mon") && rest.starts_with(|next: char| next.is_ascii_lowercase());
         let is_year = *spelling == "_2" && rest.starts_with("006");
@@ -131,7 +133,7 @@ fn number(out: &mut String, number: i64, width: usize, pad: Pad) {
     };
 }
 
-/// Writes a time in a layout.
+/// Formats `time` according to `layout`.
 pub(super) fn format(time: &Zoned, layout: &str) -> String {
     let mut out = String::new();
     let mut rest = layout;
@@ -180,7 +182,7 @@ fn write_part(out: &mut String, time: &Zoned, part: Part) {
     }
 }
 
-/// Its abbreviation, or its offset if it has none.
+/// The time zone's abbreviation, or its offset if it has none.
 fn zone_name(time: &Zoned) -> String {
     let info = time.time_zone().to_offset_info(time.timestamp());
     let name = info.abbreviation();
@@ -214,7 +216,7 @@ fn offset(out: &mut String, seconds: i32, z: bool, colons: bool, parts: u8) {
     }
 }
 
-/// What has been read of a time.
+/// The fields parsed so far.
 struct Read {
     year: i16,
     month: i8,
@@ -227,7 +229,7 @@ struct Read {
     offset: Option<i32>,
 }
 
-/// Reads a time that is written in a layout. Without an offset it is in `zone`.
+/// Parses `text` according to `layout`. A time without an offset is interpreted in `zone`.
 pub(super) fn parse(layout: &str, text: &str, zone: &TimeZone) -> Option<Zoned> {
     let mut read = Read {
         year: 0,
@@ -245,7 +247,7 @@ pub(super) fn parse(layout: &str, text: &str, zone: &TimeZone) -> Option<Zoned> 
         if let Some((part, length)) = part_at(layout) {
             read.part(part, &mut text)?;
             layout = &layout[length..];
-            // Digits behind the second may be there without a word in the layout.
+            // The input may have fractional seconds even if the layout does not.
             if matches!(part, Part::Second(_)) && !layout.starts_with(['.', ',']) && text.starts_with('.') {
                 read.part(Part::Fraction { digits: 9, fixed: false, sign: '.' }, &mut text)?;
             }
@@ -274,7 +276,7 @@ fn digits<T: std::str::FromStr>(text: &mut &str, least: usize, most: usize) -> O
     (length >= least).then(|| digits.parse().ok()).flatten()
 }
 
-/// The position of the name that a text begins with.
+/// Consumes one of `names` from the start of `text` and returns its index.
 fn name(text: &mut &str, names: &[&str], length: Option<usize>) -> Option<usize> {
     let shown = |name: &str| length.map_or(name.len(), |length| length.min(name.len()));
     let is_here = |name: &&str| {
@@ -356,7 +358,7 @@ mod tests {
     use super::{RFC3339, format, parse};
 
     #[test]
-    fn layouts_are_examples_of_gos_reference_time() {
+    fn formats_and_parses_go_layouts() {
         let zone = TimeZone::fixed(Offset::constant(2));
         let time = date(2024, 3, 5).at(14, 7, 9, 120_000_000).to_zoned(zone).unwrap();
         for (layout, want) in [

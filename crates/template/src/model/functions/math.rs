@@ -8,7 +8,7 @@ use super::{Function, fixed};
 
 const TWO: &[Type] = &[Type::Any, Type::Any];
 
-/// Two numbers of the type in which Go computes with them.
+/// Two operands, converted to the type that Go would compute in.
 enum Pair {
     Ints(i64, i64),
     Uints(u64, u64),
@@ -71,7 +71,7 @@ fn unknown(function: &str, value: &Value) -> String {
     format!("{function}: unknown type for {shown} ({})", value.type_name())
 }
 
-/// The last argument and the first one.
+/// Converts the operands to a common type, in reverse order: the last argument comes first.
 fn pair(function: &str, values: &[Value]) -> Result<Pair, String> {
     let (b, a) = (&values[0], &values[1]);
     let is_number = |value: &Value| {
@@ -93,7 +93,7 @@ fn pair(function: &str, values: &[Value]) -> Result<Pair, String> {
     })
 }
 
-/// One of the arguments, in the widest type of its kind.
+/// Returns one of the two arguments, widened to the largest type of its kind.
 fn chosen(values: &[Value], is_last: bool) -> Value {
     let value = if is_last { &values[1] } else { &values[0] };
     match (value.as_int(), value.as_uint()) {

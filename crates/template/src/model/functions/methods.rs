@@ -1,4 +1,4 @@
-//! Methods: what stands behind a dot and is no field.
+//! Methods that templates can call on values, such as `.Tags.Contains` and `scratch.Set`.
 
 use super::super::run::Session;
 use super::super::syntax::quote::quote;
@@ -12,7 +12,7 @@ const STRING: Type = Type::String;
 pub(super) const FUNCTIONS: &[Function] =
     &[fixed("scratch", &[], |session, _| Ok(Value::Scratch(session.scratch.clone())))];
 
-/// The method of a type.
+/// Looks up the method `name` of the type `of`.
 pub(crate) fn find(of: Type, name: &str) -> Option<&'static Function> {
     let methods = match of {
         Type::Tags => TAGS,
@@ -41,7 +41,7 @@ static CHECKS: &[Function] = &[fixed("AggregatedStatus", &[Type::Checks], |_, va
     Ok(states.into_iter().find(|state| has(state)).unwrap_or("passing").into())
 })];
 
-/// Values that a template keeps while it is filled.
+/// Methods of `scratch`, which stores values for the duration of one render.
 static SCRATCH: &[Function] = &[
     fixed("Key", &[Type::Scratch, STRING], |session, values| {
         Ok(Value::Bool(key(&values[1]).is_some_and(|key| session.scratch.get(&key).is_some())))

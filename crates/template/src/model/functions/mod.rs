@@ -1,4 +1,4 @@
-//! The functions of templates: one file for each family.
+//! The registry of template functions. Each family of functions has its own file.
 
 mod builtin;
 mod catalog;
@@ -32,38 +32,38 @@ pub(crate) use self::pattern::Patterns;
 use super::run::Session;
 use super::value::{Type, Value};
 
-/// A result, or why there is none.
+/// The return value of a function, or an error message.
 pub(crate) type Outcome = Result<Value, String>;
 
-/// A function with its types: a template that passes others is wrong.
+/// A template function and its signature. Passing arguments of other types is an error.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Function {
     pub(crate) name: &'static str,
     pub(crate) takes: &'static [Type],
-    /// The type of any number of further arguments.
+    /// The type of the variadic arguments, if the function takes any.
     pub(crate) rest: Option<Type>,
     pub(crate) run: Run,
 }
 
-/// A function that is known, so that a template which does not reach it works, but that is refused where it is called.
+/// Declares an unsupported function. Templates that mention it still parse, and only fail if they call it.
 pub(crate) const fn refused(name: &'static str, reason: &'static str) -> Function {
     Function { name, takes: &[], rest: Some(Type::Any), run: Run::Refused(reason) }
 }
 
-/// What a function does.
+/// The implementation of a function.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Run {
-    /// Works on arguments that have the right number and types.
+    /// Called with arguments whose number and types have been checked.
     Call(fn(&mut Session<'_>, &[Value]) -> Outcome),
     /// Evaluates its arguments up to the first one that is false.
     And,
-    /// Up to the first one that is true.
+    /// Evaluates its arguments up to the first one that is true.
     Or,
-    /// Never runs, for this reason.
+    /// Unsupported: always fails with this reason.
     Refused(&'static str),
 }
 
-/// A function with a fixed number of arguments.
+/// Declares a function with a fixed number of arguments.
 pub(crate) const fn fixed(
     name: &'static str,
     takes: &'static [Type],
@@ -72,7 +72,7 @@ pub(crate) const fn fixed(
     Function { name, takes, rest: None, run: Run::Call(run) }
 }
 
-/// A function with any number of arguments of the type `rest` at the end.
+/// Declares a variadic function whose trailing arguments have the type `rest`.
 pub(crate) const fn open(
     name: &'static str,
     takes: &'static [Type],
@@ -113,12 +113,11 @@ static BY_NAME: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
     all
 });
 
-/// The function with this name.
+/// Looks up a function by name.
 pub(crate) fn find(name: &str) -> Option<&'static Function> {
     BY_NAME.get(name)
 }
 
-/// All functions.
 pub(crate) fn all() -> impl Iterator<Item = &'static Function> {
     BY_NAME.values()
 }

@@ -1,4 +1,5 @@
-//! Functions that reach beyond the catalog: environment, files, programs, and the template's own parts.
+//! Template functions that access things other than the catalog: the environment, files, plugins and named
+//! templates.
 
 use corediscover_model::address::template;
 
@@ -75,7 +76,7 @@ fn text(value: &Value) -> String {
     }
 }
 
-/// A bound of `loop`.
+/// Converts an argument of `loop` to an integer.
 fn number(value: &Value) -> Result<i64, String> {
     if let Value::Text(text) = value {
         let text = text.lossy();
@@ -92,7 +93,7 @@ fn number(value: &Value) -> Result<i64, String> {
 
 fn write_to_file(session: &mut super::Session<'_>, values: &[Value]) -> Outcome {
     let [path, user, group, mode, options @ .., content] = values else {
-        return Err("writeToFile: the text to write is missing".to_owned());
+        return Err("writeToFile: the content to write is missing".to_owned());
     };
     let options = options.first().map(text).unwrap_or_default();
     let mode = text(mode);

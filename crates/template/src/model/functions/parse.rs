@@ -1,4 +1,4 @@
-//! Functions that read values out of texts.
+//! Template functions that parse strings into values.
 
 use super::super::syntax::quote::quote;
 use super::super::value::{Map, Text, Type, Value};
@@ -33,7 +33,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     fixed("parseYAML", &[STRING], |_, values| structure(values, yaml::parse)),
 ];
 
-/// The value of a text; `empty` when there is none.
+/// Parses the first argument with `read`. An empty string yields `empty`.
 fn parse(
     values: &[Value],
     function: &str,

@@ -24,29 +24,29 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// The expressions of one rendering: loops use the same one again and again.
+/// A cache of compiled regular expressions for one render, because loops reuse the same pattern.
 #[derive(Debug, Default)]
 pub(crate) struct Patterns(HashMap<String, Regex>);
 
 impl Patterns {
-    /// Compiles an expression, or takes the one that is there.
+    /// Compiles `pattern`, or returns it from the cache.
     pub(crate) fn get(&mut self, pattern: &str) -> Result<Regex, String> {
         if let Some(known) = self.0.get(pattern) {
             return Ok(known.clone());
         }
-        // The error is about the expression that the user wrote.
+        // On failure, compile the untranslated pattern so that the error refers to what the user wrote.
         let compiled = regexp::compile(&translated(pattern)).or_else(|_| regexp::compile(pattern))?;
         self.0.insert(pattern.to_owned(), compiled.clone());
         Ok(compiled)
     }
 }
 
-/// The same expression for the crate `regex`. Go's `\d`, `\w`, `\s` and `\b` know only ASCII, `\Q…\E` is literal, and `[`, `&`
-/// and `~` mean nothing inside brackets.
+/// Translates a Go pattern for the `regex` crate. In Go, `\d`, `\w`, `\s` and `\b` match only ASCII, `\Q…\E`
+/// is literal, and `[`, `&` and `~` have no special meaning inside brackets.
 fn translated(pattern: &str) -> String {
     let mut result = String::with_capacity(pattern.len());
     let mut rest = pattern.chars();
-    // Where the current class began: there, a closing bracket is an ordinary character.
+    // The start of the current character class, where `]` is a literal.
     let mut class: Option<usize> = None;
     while let Some(character) = rest.next() {
         match (character, class) {
@@ -107,7 +107,7 @@ mod tests {
     use super::Patterns;
 
     #[test]
-    fn expressions_mean_what_they_mean_in_go() {
+    fn patterns_match_as_in_go() {
         let mut patterns = Patterns::default();
         for (pattern, text, want) in [
             (r"^v\d+$", "v12", true),

@@ -1,10 +1,9 @@
-//! Functions that read from Vault and Nomad.
+//! Stubs for the unsupported Vault and Nomad functions.
 
 use super::{Function, refused};
 
-const VAULT: &str = "templates read nothing from Vault; take the value from a key, a file or the environment";
-const NOMAD: &str =
-    "templates read nothing from Nomad; take the value from the catalog, a key or the environment";
+const VAULT: &str = "Vault is not supported; read the value from a KV entry, a file or the environment";
+const NOMAD: &str = "Nomad is not supported; read the value from the catalog, a KV entry or the environment";
 
 pub(super) const FUNCTIONS: &[Function] = &[
     refused("secret", VAULT),

@@ -1,11 +1,11 @@
-//! Functions that show values with their types, for whoever writes a template: `spew_dump` and its like.
+//! Debugging functions that print values with their types, such as `spew_dump`.
 
 use super::super::print;
 use super::super::syntax::quote::quote;
 use super::super::value::{Record, Type, Value};
 use super::{Function, open};
 
-/// Deepest nesting that is shown. Maps can hold themselves.
+/// Maximum nesting depth that is printed. A map can contain itself.
 const DEPTH_MAX: usize = 100;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -28,7 +28,7 @@ fn formatted(values: &[Value]) -> Vec<u8> {
     }
 }
 
-/// Each value with its type, on lines of its own.
+/// Formats each value with its type, starting on a new line.
 fn dump(values: &[Value]) -> String {
     values.iter().map(|value| shown(value, 0) + "\n").collect()
 }
@@ -61,7 +61,7 @@ fn fields(record: &Record) -> impl Iterator<Item = (String, Value)> {
     fields.map(|(field, value)| (format!("{}: ", field.name), value.clone()))
 }
 
-/// The parts of a value, each with a text before it.
+/// Formats the elements of a value in braces, each preceded by its label.
 fn nested(parts: impl Iterator<Item = (String, Value)>, depth: usize) -> String {
     if depth == DEPTH_MAX {
         return "{…}".to_owned();

@@ -1,4 +1,4 @@
-//! Functions that change texts.
+//! Template functions for string manipulation.
 
 use super::super::run::Session;
 use super::super::value::types::{TEXT_MAP, TEXTS};
@@ -7,7 +7,7 @@ use super::{Function, Outcome, fixed};
 
 const STRING: Type = Type::String;
 
-/// Functions on one text, and on an option and a text.
+/// Declares a function that takes a string, or an option and a string.
 macro_rules! on_text {
     ($name:literal, $run:expr) => {
         fixed($name, &[STRING], |_, values| {
@@ -64,7 +64,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// Maps characters one by one, as Go does: a character that would become several ones stays.
+/// Maps characters one to one, as Go does. A character that would expand to several is left unchanged.
 fn map(text: &[u8], change: impl Fn(char) -> char) -> Vec<u8> {
     let mut mapped = Vec::with_capacity(text.len());
     for (character, _) in characters(text) {
@@ -85,7 +85,7 @@ pub(super) fn upper_of(character: char) -> char {
 }
 
 pub(super) fn lower_of(character: char) -> char {
-    // The only one that becomes two characters.
+    // This is the only character whose lower-case form has two characters.
     if character == 'İ' { 'i' } else { single(character.to_lowercase(), character) }
 }
 
@@ -97,7 +97,8 @@ pub(super) fn upper(text: &[u8]) -> Vec<u8> {
     map(text, upper_of)
 }
 
-/// The first letter of each word in upper case. Words end as in Unicode's rules: `it's` is one, `x-y` are two.
+/// Upper-cases the first letter of each word. Word boundaries follow Unicode's rules: `it's` is one word,
+/// `x-y` is two.
 fn title(text: &[u8]) -> Vec<u8> {
     const INSIDE_WORDS: &str = "'.:·‘’․‧";
     let mut titled = Vec::with_capacity(text.len());
@@ -139,7 +140,7 @@ pub(super) fn find(text: &[u8], part: &[u8]) -> Option<usize> {
     text.windows(part.len()).position(|window| window == part)
 }
 
-/// The parts between a separator, at most `count`. An empty separator cuts between all characters.
+/// Splits `text` at `separator` into at most `count` parts. An empty separator splits between all characters.
 pub(super) fn split<'a>(text: &'a [u8], separator: &[u8], count: Option<usize>) -> Vec<&'a [u8]> {
     let count = count.unwrap_or(usize::MAX);
     let (mut parts, mut rest) = (Vec::new(), text);
@@ -166,7 +167,7 @@ pub(super) fn split<'a>(text: &'a [u8], separator: &[u8], count: Option<usize>) 
     parts
 }
 
-/// An empty old text stands before each character and at the end.
+/// Replaces every occurrence of `old`. An empty `old` matches before each character and at the end.
 pub(super) fn replace(text: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
     if old.is_empty() {
         let mut replaced = new.to_vec();
@@ -184,14 +185,14 @@ pub(super) fn join(items: &[Value], between: &[u8]) -> Vec<u8> {
     texts.collect::<Vec<_>>().join(between)
 }
 
-/// Blanks before a text, if they can be that many.
+/// Returns `count` spaces, after checking that `times` copies of them fit within the size limit.
 pub(super) fn blanks(session: &Session<'_>, count: i64, times: usize) -> Result<String, String> {
     let count = usize::try_from(count).map_err(|_| "indent value must be a positive integer".to_owned())?;
     session.check_size(count.saturating_mul(times))?;
     Ok(" ".repeat(count))
 }
 
-/// Blanks before each line that is not empty.
+/// Indents each non-empty line.
 fn indent(session: &Session<'_>, spaces: i64, text: &[u8]) -> Outcome {
     let lines: Vec<&[u8]> = text.split(|byte| *byte == b'\n').collect();
     let prefix = blanks(session, spaces, lines.len())?;

@@ -1,4 +1,4 @@
-//! Times and durations: how they are written, and their methods.
+//! Formatting and methods for times and durations.
 
 use jiff::Zoned;
 use jiff::tz::TimeZone;
@@ -22,12 +22,12 @@ pub(super) const FUNCTIONS: &[Function] = &[open("timestamp", &[], Type::String,
     }
 })];
 
-/// As Go's `Time.String`.
+/// Formats a time like Go's `Time.String`.
 pub(crate) fn shown(time: &Zoned) -> String {
     layout::format(time, "2006-01-02 15:04:05.999999999 -0700 MST")
 }
 
-/// As Go's `Duration.String`: `1h0m0.5s`.
+/// Formats a duration like Go's `Duration.String`, for example `1h0m0.5s`.
 pub(crate) fn duration(nanoseconds: i64) -> String {
     const SECOND: u64 = 1_000_000_000;
     let size = nanoseconds.unsigned_abs();
@@ -110,7 +110,7 @@ pub(super) static DURATION_METHODS: &[Function] = &[
     }),
 ];
 
-/// The time zone with this name; UTC if it is not known.
+/// Looks up a time zone by name, falling back to UTC.
 pub(super) fn zone(session: &Session<'_>, name: &str) -> TimeZone {
     if matches!(name, "" | "UTC") {
         return TimeZone::UTC;
@@ -124,7 +124,7 @@ mod tests {
     use super::duration;
 
     #[test]
-    fn durations_are_written_as_in_go() {
+    fn formats_durations_like_go() {
         for (nanoseconds, want) in [
             (0, "0s"),
             (1, "1ns"),

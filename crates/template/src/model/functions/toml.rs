@@ -1,11 +1,11 @@
-//! TOML as Go's library `BurntSushi/toml` writes it.
+//! Serializes values as TOML, matching the output of Go's `BurntSushi/toml`.
 
 use super::super::syntax::quote::quote;
 use super::super::value::numbers::format_float;
 use super::super::value::{Kind, Text, Type, Value, characters};
 use super::{Function, fixed};
 
-/// Deepest nesting that is written. Maps can hold themselves.
+/// Maximum nesting depth of the output. A map can contain itself.
 const DEPTH_MAX: usize = 100;
 
 pub(super) const FUNCTIONS: &[Function] = &[fixed("toTOML", &[Type::Any], |_, values| {
@@ -21,7 +21,7 @@ pub(super) const FUNCTIONS: &[Function] = &[fixed("toTOML", &[Type::Any], |_, va
 
 type Entries = Vec<(Text, Value)>;
 
-/// The entries of a map or a struct; none for other values.
+/// Returns the entries of a map or a struct, or `None` for other values.
 fn entries(value: &Value) -> Result<Option<Entries>, String> {
     match value {
         Value::Map(map) if map.key_type() == Type::String => Ok(Some(
@@ -46,7 +46,7 @@ fn is_table(value: &Value) -> bool {
     matches!(value, Value::Map(_) | Value::Struct(_) | Value::Pointer(_))
 }
 
-/// A list that is written as `[[name]]`.
+/// Whether `value` is an array of tables, which is written as `[[name]]`.
 fn is_table_list(value: &Value) -> bool {
     matches!(value, Value::List(list) if !list.items().is_empty() && list.items().iter().all(is_table))
 }
@@ -83,14 +83,14 @@ impl Writer {
         self.0.extend_from_slice(text.as_bytes());
     }
 
-    /// Nothing in front of the first line.
+    /// Writes a newline, except at the start of the output.
     fn new_line(&mut self) {
         if !self.0.is_empty() {
             self.0.push(b'\n');
         }
     }
 
-    /// The entries of a table: values first, then the tables inside it.
+    /// Writes the entries of a table: plain values first, then nested tables.
     fn entries(&mut self, path: &[Text], entries: Entries) -> Result<(), String> {
         if path.len() > DEPTH_MAX {
             return Err(format!("more than {DEPTH_MAX} levels of nesting"));
@@ -134,7 +134,7 @@ impl Writer {
         self.write("\n");
     }
 
-    /// A value inside a line.
+    /// Writes an inline value.
     fn value(&mut self, value: &Value, depth: usize) -> Result<(), String> {
         if depth > DEPTH_MAX {
             return Err(format!("more than {DEPTH_MAX} levels of nesting"));
@@ -178,7 +178,7 @@ impl Writer {
         Ok(())
     }
 
-    /// `{a = 1, b = 2}`
+    /// Writes an inline table such as `{a = 1, b = 2}`.
     fn inline(&mut self, entries: Entries, depth: usize) -> Result<(), String> {
         self.write("{");
         let shown = entries.into_iter().filter(|(_, value)| !value.is_nil());

@@ -1,4 +1,4 @@
-//! Escapes in URLs, as in Go's `net/url`.
+//! URL escaping, matching Go's `net/url`.
 
 pub(super) use corediscover_model::url::escape_query;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};

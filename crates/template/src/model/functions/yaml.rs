@@ -1,4 +1,4 @@
-//! YAML as Go's `yaml.v2` reads it: the types of YAML 1.1, and octal numbers.
+//! Parses YAML like Go's `yaml.v2`, with YAML 1.1 types and octal numbers.
 
 use granit_parser::{Event, Parser, ScalarStyle};
 
@@ -7,21 +7,21 @@ use super::super::value::types::ANY_MAP;
 use super::super::value::{Key, Map, Text, Value};
 use super::Outcome;
 
-/// Deepest nesting. Each level uses stack when the value is dropped.
+/// Maximum nesting depth. Dropping a value uses stack space for each level.
 const DEPTH_MAX: usize = 100;
-/// Most values that aliases may add up to.
+/// Maximum number of values after expanding aliases.
 const VALUES_MAX: usize = 1_000_000;
 
 /// A list or map whose end has not been read yet.
 struct Open {
     anchor: usize,
-    /// How many values were read before.
+    /// The number of values read before this list or map started.
     before: usize,
     items: Vec<Value>,
     is_map: bool,
 }
 
-/// Reads the first document of a text.
+/// Parses the first document in `text`.
 pub(super) fn parse(text: &Text) -> Outcome {
     let text = text.lossy();
     let mut open: Vec<Open> = Vec::new();
@@ -102,7 +102,7 @@ impl Open {
     }
 }
 
-/// `<<`: the entries of another map, where there are none yet.
+/// Implements the merge key `<<`: copies the entries of `more` that `map` does not have yet.
 fn merge(map: &Map, more: &Map) {
     for (key, value) in more.entries().iter() {
         if map.get(key).is_none() {
@@ -111,7 +111,7 @@ fn merge(map: &Map, more: &Map) {
     }
 }
 
-/// The value of a word without quotes.
+/// Resolves an unquoted scalar to a typed value.
 pub(super) fn resolve(text: &str) -> Value {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => return Value::Nil,
@@ -150,7 +150,7 @@ pub(super) fn resolve(text: &str) -> Value {
     }
 }
 
-/// Dates stay texts when they are read, but are quoted when they are written.
+/// Whether `text` is a YAML date. Dates are parsed as strings, but must be quoted on output.
 pub(super) fn is_date(text: &str) -> bool {
     let Some((day, rest)) = text.split_at_checked(text.find(['T', 't', ' ']).unwrap_or(text.len())) else {
         return false;

@@ -1,4 +1,4 @@
-//! Texts in YAML: which quotes they need, and how they are written with them.
+//! Chooses the quoting style of YAML strings and writes them in that style.
 
 use std::fmt::Write as _;
 
@@ -23,7 +23,7 @@ fn is_printable(character: char) -> bool {
     matches!(character, '\n' | ' '..='~' | '\u{a0}'..='\u{fffd}') && character != '\u{feff}'
 }
 
-/// What a text would be without quotes.
+/// Whether `text` would still be parsed as a string without quotes.
 fn is_text(text: &str) -> bool {
     let is_clock = text.starts_with(|first: char| first.is_ascii_digit() || "+-".contains(first))
         && text.contains(':')
@@ -36,7 +36,7 @@ fn is_text(text: &str) -> bool {
     matches!(resolve(text), Value::Text(_)) && !is_date(text) && !is_clock
 }
 
-/// The quotes of a text. Keys have to stay in one line.
+/// Chooses the quoting style for `text`. Keys must stay on one line.
 pub(super) fn style_of(text: &str, is_key: bool) -> Style {
     let characters: Vec<char> = text.chars().collect();
     let is_special = characters.iter().any(|one| !is_printable(*one));
@@ -76,7 +76,7 @@ pub(super) fn style_of(text: &str, is_key: bool) -> Style {
 }
 
 impl Writer {
-    /// Writes a text. Long ones go on in the next line, at this indentation, where `folds` allows it.
+    /// Writes a string. If `folds` is set, long strings continue on the next line at `indent`.
     pub(super) fn styled(&mut self, text: &str, style: Style, indent: usize, folds: bool) {
         if !self.after_blank && !self.out.is_empty() {
             self.write(" ");
@@ -198,7 +198,7 @@ mod tests {
     use super::super::tests::call;
 
     #[test]
-    fn texts_are_quoted_and_broken_as_gos_library_does() {
+    fn quotes_and_folds_strings_like_go_yaml() {
         let _known = find("toYAML").unwrap();
         let long = "word ".repeat(20);
         for (text, want) in [
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_map_is_written_although_the_order_of_its_keys_is_not_transitive() {
+    fn writes_maps_whose_key_order_is_not_transitive() {
         let keys = "10Z 10_ 10a 10b 10c 10d 1a 1b 1c 1d 1e 1f 2a 2b 2c 2d 2e 2f 2g 2h 2i 2j 2k 2l";
         let map = Map::of_any(keys.split(' ').map(|key| (key.into(), Value::Int(1))));
         assert_eq!(call("toYAML", &[Value::Map(map)]).lines().count(), 24);

@@ -1,4 +1,4 @@
-//! YAML as Go's `yaml.v2` writes it, up to where it breaks long lines.
+//! Serializes values as YAML, matching the output of Go's `yaml.v2`, including where it folds long lines.
 
 use std::cmp::Ordering;
 
@@ -7,11 +7,11 @@ use super::super::value::{Key, Type, Value};
 use super::yaml_text::{Style, style_of};
 use super::{Function, fixed, time};
 
-/// Columns after which a text goes on in the next line.
+/// The column after which a string is folded onto the next line.
 pub(super) const WIDTH: usize = 80;
-/// Longest key that stands before its colon in one line.
+/// Maximum length of a simple key, which is written on the same line as its colon.
 const KEY_MAX: usize = 128;
-/// Deepest nesting that is written. Maps can hold themselves.
+/// Maximum nesting depth of the output. A map can contain itself.
 const DEPTH_MAX: usize = 100;
 const INDENT: usize = 2;
 
@@ -21,7 +21,7 @@ pub(super) const FUNCTIONS: &[Function] = &[fixed("toYAML", &[Type::Any], |_, va
     Ok(writer.out.trim().into())
 })];
 
-/// Where a node stands.
+/// The role of a node within its parent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Context {
     Root,
@@ -34,9 +34,9 @@ enum Context {
 pub(super) struct Writer {
     pub(super) out: String,
     pub(super) column: usize,
-    /// Whether the last character was a blank, or as good as one.
+    /// Whether the last character written was a space or counts as one.
     pub(super) after_blank: bool,
-    /// Whether there is nothing but indentation and `-` in the line.
+    /// Whether the current line contains only indentation and `-`.
     at_start: bool,
     depth: usize,
 }
@@ -50,7 +50,7 @@ impl Writer {
         }
     }
 
-    /// `-`, `?` or `:`.
+    /// Writes an indicator such as `-`, `?` or `:`.
     fn sign(&mut self, sign: &str, needs_blank: bool, keeps_start: bool) {
         if needs_blank && !self.after_blank {
             self.write(" ");
@@ -60,7 +60,7 @@ impl Writer {
         self.at_start &= keeps_start;
     }
 
-    /// Goes to a column, in a new line if this one has anything there.
+    /// Advances to the column `indent`, starting a new line if the current one already has content.
     pub(super) fn indent(&mut self, indent: usize) {
         let is_taken = self.column > indent || (self.column == indent && !self.after_blank);
         if (!self.at_start || is_taken) && !self.out.is_empty() {
@@ -71,7 +71,7 @@ impl Writer {
         self.at_start = true;
     }
 
-    /// Writes a node inside one with this indentation.
+    /// Writes a node. `outer` is the indentation of its parent.
     fn node(&mut self, value: &Value, outer: Option<usize>, context: Context) -> Result<(), String> {
         let deeper = outer.map_or(0, |outer| outer + INDENT);
         let entries = match value {
@@ -180,7 +180,7 @@ impl Writer {
 
     fn binary(&mut self, text: &[u8], indent: usize) {
         use base64::Engine as _;
-        /// Characters in a line.
+        /// Line length of the base64 output.
         const LINE: usize = 70;
         let encoded = base64::engine::general_purpose::STANDARD.encode(text);
         self.sign("!!binary", true, false);
@@ -193,7 +193,7 @@ impl Writer {
     }
 }
 
-/// The order of keys: numbers before texts, and `a2` before `a10`.
+/// Orders keys naturally: numbers before strings, and `a2` before `a10`.
 fn order(one: &Key, two: &Key) -> Ordering {
     let (one, two) = match (one, two) {
         (Key::Text(one), Key::Text(two)) => (one.lossy(), two.lossy()),
@@ -215,7 +215,7 @@ fn order(one: &Key, two: &Key) -> Ordering {
     match (first.is_alphabetic(), second.is_alphabetic()) {
         (true, true) => first.cmp(&second),
         (false, false) => {
-            // Digits from here on are numbers; a zero may stand inside one.
+            // Compare the remaining digits as numbers. A zero here may be in the middle of a number.
             let digits_before = one[..at].iter().rev().take_while(|digit| digit.is_ascii_digit());
             let is_inside =
                 (first == '0' || second == '0') && digits_before.into_iter().any(|digit| *digit != '0');

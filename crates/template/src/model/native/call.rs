@@ -1,4 +1,4 @@
-//! Calls functions with named arguments.
+//! Exposes the template functions to Tera, which calls them with named arguments.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::super::value::{Type, Value};
 use super::Shared;
 use super::values::suited;
 
-/// The names of arguments, in the order in which the other language has them. What is not here takes `value`.
+/// Argument names of each function, in the positional order of Go templates. Unlisted functions take `value`.
 const NAMES: &[(&[&str], &[&str])] = &[
     (&["service", "connect"], &["name", "filter"]),
     (&["node", "caLeaf", "env", "mustEnv"], &["name"]),
@@ -41,10 +41,10 @@ const NAMES: &[(&[&str], &[&str])] = &[
     (&["printf", "spew_printf", "spew_sprintf"], &["format"]),
 ];
 
-/// Filters that tera has itself; the functions with these names are only functions.
+/// Tera's built-in filters. Our functions with these names are not registered as filters.
 const FILTERS_OF_TERA: &[&str] = &["indent", "join", "split", "trim"];
 
-/// Lets a template use a function, also as a filter.
+/// Registers `function` with Tera, as a function and as a filter.
 pub(super) fn register(tera: &mut Tera, function: &'static Function, shared: &Arc<Shared>) {
     if matches!(function.run, Run::And | Run::Or) {
         return;
@@ -80,8 +80,8 @@ impl Shared {
     }
 }
 
-/// The arguments in their order: the named ones, then those of the list `args`. What is filtered is the argument `value`, or
-/// the last one.
+/// Puts the arguments in positional order: the named ones, then the elements of `args`. A filter's input
+/// becomes the argument `value`, or else the last argument.
 fn arguments<'a>(
     function: &Function,
     given: &'a Kwargs,
@@ -92,7 +92,10 @@ fn arguments<'a>(
     let names = names.map_or(&["value"][..], |(_, names)| *names);
     let is_known = |name: &str| name == ARGS || names.contains(&name);
     if let Some((key, _)) = given.iter().find(|(key, _)| !key.as_str().is_some_and(is_known)) {
-        return Err(format!("there is no argument `{key}`, but `{}` and `{ARGS}`", names.join("`, `")));
+        return Err(format!(
+            "unknown argument `{key}`; the arguments are `{}` and `{ARGS}`",
+            names.join("`, `")
+        ));
     }
     let by_name =
         |name: &str| given.iter().find(|(key, _)| key.as_str() == Some(name)).map(|(_, value)| value);
@@ -111,18 +114,18 @@ fn arguments<'a>(
         }
     }
     if let Some(more) = more {
-        values.extend(more.as_array().ok_or_else(|| format!("`{ARGS}` is no list"))?);
+        values.extend(more.as_array().ok_or_else(|| format!("`{ARGS}` is not a list"))?);
     }
     values.extend(filtered);
     Ok(values)
 }
 
-/// The arguments as the function takes them.
+/// Checks the number of arguments and converts them to the function's parameter types.
 fn typed(function: &Function, values: Vec<Value>) -> Result<Vec<Value>, String> {
     let (wanted, count) = (function.takes.len(), values.len());
     if count < wanted || (count > wanted && function.rest.is_none()) {
         let at_least = if function.rest.is_some() { "at least " } else { "" };
-        return Err(format!("wants {at_least}{wanted} arguments, got {count}"));
+        return Err(format!("expected {at_least}{wanted} arguments, got {count}"));
     }
     let types = function.takes.iter().copied().chain(std::iter::repeat(function.rest.unwrap_or(Type::Any)));
     values.into_iter().zip(types).map(|(value, of)| fit(suited(value, of), of)).collect()

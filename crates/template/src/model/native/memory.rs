@@ -1,4 +1,5 @@
-//! Facts that are remembered between the runs of a template.
+//! A cache of [`Facts`] for Tera templates. One render may take several passes, and the cache is filled
+//! between them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,18 +11,18 @@ use ring::digest;
 
 use super::super::{Answer, Facts, Question};
 
-/// Questions of one kind, with the answers that are known.
+/// Lookups of one kind, with their results if they have been resolved.
 #[derive(Debug)]
-struct Asked<Q, A>(BTreeMap<Q, Option<A>>);
+struct Lookups<Q, A>(BTreeMap<Q, Option<A>>);
 
-impl<Q, A> Default for Asked<Q, A> {
+impl<Q, A> Default for Lookups<Q, A> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<Q: Ord + Clone, A: Clone> Asked<Q, A> {
-    /// The answer. Without one, the question is noted.
+impl<Q: Ord + Clone, A: Clone> Lookups<Q, A> {
+    /// Returns the cached result. On a miss, records the lookup as pending.
     fn get(&mut self, question: &Q) -> Option<A> {
         match self.0.get(question) {
             Some(answer) => answer.clone(),
@@ -29,7 +30,7 @@ impl<Q: Ord + Clone, A: Clone> Asked<Q, A> {
         }
     }
 
-    /// Answers what is open. Tells whether anything was.
+    /// Resolves all pending lookups. Returns whether there were any.
     fn learn(&mut self, answer: impl Fn(&Q) -> A) -> bool {
         let mut is_new = false;
         for (question, known) in self.0.iter_mut().filter(|(_, known)| known.is_none()) {
@@ -39,53 +40,53 @@ impl<Q: Ord + Clone, A: Clone> Asked<Q, A> {
         is_new
     }
 
-    /// Opens all questions again.
+    /// Marks all lookups as pending again.
     fn forget(&mut self) {
         self.0.values_mut().for_each(|answer| *answer = None);
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Memory(Mutex<Known>);
+pub(super) struct Memory(Mutex<Cache>);
 
 #[derive(Debug, Default)]
-struct Known {
-    answers: Asked<Question, Option<Arc<Answer>>>,
-    variables: Asked<String, Option<String>>,
-    programs: Asked<(String, Vec<String>), Result<Vec<u8>, String>>,
-    zones: Asked<String, Option<Vec<u8>>>,
-    addresses: Asked<(), Result<address::Facts, String>>,
+struct Cache {
+    answers: Lookups<Question, Option<Arc<Answer>>>,
+    variables: Lookups<String, Option<String>>,
+    programs: Lookups<(String, Vec<String>), Result<Vec<u8>, String>>,
+    zones: Lookups<String, Option<Vec<u8>>>,
+    addresses: Lookups<(), Result<address::Facts, String>>,
     now: Timestamp,
-    /// Random bytes are made from these, so that each run of a rendering has the same ones.
+    /// Random bytes are derived from this seed, so that every pass of a render gets the same ones.
     seed: [u8; 32],
     drawn: u64,
 }
 
 impl Memory {
-    /// Begins a rendering. It will mostly ask what the last one asked.
+    /// Starts a render and prefetches the previous render's lookups, most of which will be needed again.
     pub(super) fn begin(&self, facts: &dyn Facts) {
         let known = &mut *self.0.lock();
         known.answers.forget();
         known.variables.forget();
-        known.programs = Asked::default();
-        known.addresses = Asked::default();
+        known.programs = Lookups::default();
+        known.addresses = Lookups::default();
         known.now = facts.now();
         facts.random(&mut known.seed);
         known.learn(facts);
     }
 
-    /// Begins a run.
+    /// Starts a new pass.
     pub(super) fn rewind(&self) {
         self.0.lock().drawn = 0;
     }
 
-    /// Finds out what the last run asked in vain. Tells whether there was anything.
+    /// Resolves the lookups that missed the cache in the last pass. Returns whether there were any.
     pub(super) fn learn(&self, facts: &dyn Facts) -> bool {
         self.0.lock().learn(facts)
     }
 }
 
-impl Known {
+impl Cache {
     fn learn(&mut self, facts: &dyn Facts) -> bool {
         let is_new = [
             self.answers.learn(|question| facts.get(question)),
@@ -125,7 +126,8 @@ impl Facts for Memory {
         self.0.lock().addresses.get(&()).unwrap_or_else(|| Ok(address::Facts::default()))
     }
 
-    /// Nothing at first: the run goes on, so that one more run is enough for all programs.
+    /// Returns empty output on a cache miss, so that the pass continues and one more pass is enough for all
+    /// plugins.
     fn plugin(&self, program: &str, arguments: &[String]) -> Result<Vec<u8>, String> {
         let question = (program.to_owned(), arguments.to_vec());
         self.0.lock().programs.get(&question).unwrap_or_else(|| Ok(Vec::new()))

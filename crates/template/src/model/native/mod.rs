@@ -1,7 +1,8 @@
-//! Templates in tera's language, with the functions of the others.
+//! Tera templates, with the same functions as Go templates.
 //!
-//! Tera keeps functions for as long as a template, so they cannot hold the caller's facts. They hold a [`Memory`] instead:
-//! what it does not know yet, it notes, and the template is run again once the facts have told it.
+//! Tera keeps registered functions for the lifetime of the template, so they cannot borrow the caller's
+//! facts. They read from a [`Memory`] instead, which records cache misses. The misses are then resolved from
+//! the facts, and the template is run again.
 
 mod call;
 mod memory;
@@ -15,21 +16,21 @@ use parking_lot::Mutex;
 use tera::{Context, Delimiters, ErrorKind, Tera};
 
 use self::memory::Memory;
-use self::values::Seen;
+use self::values::Conversions;
 use super::functions::{self, Patterns};
 use super::{Facts, Options, Phase, Rendered, TemplateError};
 
-/// A template that was read, with all that its functions need.
+/// A parsed Tera template and the state that its functions need.
 #[derive(Debug)]
 pub(super) struct Engine {
     tera: Tera,
     name: String,
     shared: Arc<Shared>,
-    /// The functions serve one rendering at a time.
+    /// Serializes renders, because the functions share their state.
     turn: Mutex<()>,
 }
 
-/// What the functions hold.
+/// State shared by the registered functions.
 #[derive(Debug)]
 struct Shared {
     options: Options,
@@ -37,12 +38,12 @@ struct Shared {
     state: Mutex<State>,
 }
 
-/// What one run leaves behind.
+/// State accumulated during one pass.
 #[derive(Debug, Default)]
 struct State {
     result: Rendered,
     patterns: Patterns,
-    seen: Seen,
+    seen: Conversions,
 }
 
 impl Engine {
@@ -59,7 +60,7 @@ impl Engine {
         let text = std::str::from_utf8(text).map_err(|error| {
             fault(
                 super::error::position(text, error.valid_up_to()),
-                "the template is no UTF-8 here".to_owned(),
+                "the template is not valid UTF-8".to_owned(),
             )
         })?;
         let shared = Shared { options: options.clone(), memory: Memory::default(), state: Mutex::default() };
@@ -73,7 +74,7 @@ impl Engine {
         if let Some(wrong) = own.into_iter().find(|own| !own.is_empty() && own.len() != 2) {
             return Err(fault(
                 (1, 1),
-                format!("the delimiters of tera have two characters each, {wrong:?} has not"),
+                format!("Tera delimiters must be two characters long, but got {wrong:?}"),
             ));
         }
         let or = |own: &str, usual: &'static str| -> Cow<'static, str> {
@@ -125,13 +126,13 @@ impl Engine {
     }
 }
 
-/// The place of an error, from 1, and its message.
+/// Extracts the 1-based line and column and the message from a Tera error.
 fn explained(error: &tera::Error, name: &str) -> ((usize, usize), String) {
     if let ErrorKind::SyntaxError(report) | ErrorKind::RenderingError(report) = error.kind() {
         let span = report.span();
         return ((span.start_line, span.start_col + 1), report.message().to_owned());
     }
-    // Unknown functions come as a text for people: `error: MESSAGE`, then `--> NAME:LINE:COLUMN`.
+    // Unknown functions are only reported as formatted text: `error: MESSAGE`, then `--> NAME:LINE:COLUMN`.
     let text = error.to_string();
     let place = text.split_once(&format!("--> {name}:")).and_then(|(_, behind)| {
         let mut numbers = behind.split([':', '\n']).map(|number| number.trim().parse().ok());
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_catalog_gives_the_structs_of_the_other_language() {
+    fn catalog_functions_return_the_same_structs_as_in_go_templates() {
         let text = "{% for one in service(name=\"web\") %}{{ one.Name }} {{ one.Port }}\n{% endfor %}";
         let lines = render(text).unwrap();
         assert!(lines.lines().count() > 1 && lines.lines().all(|line| line.starts_with("web ")), "{lines}");
@@ -187,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn delimiters_are_those_of_the_options() {
+    fn uses_the_configured_delimiters() {
         let options = |left: &str, right: &str| Options {
             language: Language::Tera,
             left_delimiter: left.to_owned(),
@@ -198,11 +199,11 @@ mod tests {
             Template::parse("a", r#"{{ << env(name="ORACLE_NAME") >> }}"#, &options("<<", ">>")).unwrap();
         assert_eq!(World::new().fill(&template).unwrap().text, b"{{ oracle }}");
         let error = Template::parse("a", "", &options("<<<", ">>")).unwrap_err().to_string();
-        assert_eq!(error, r#"a:1:1: the delimiters of tera have two characters each, "<<<" has not"#);
+        assert_eq!(error, r#"a:1:1: Tera delimiters must be two characters long, but got "<<<""#);
     }
 
     #[test]
-    fn errors_name_the_place_and_the_function() {
+    fn errors_include_the_position_and_the_function() {
         for (text, want) in [
             ("\n {{ nothing() }}", "in.tera:2:5: Unknown function `nothing`"),
             ("\n{% if %}", "in.tera:2:"),
@@ -212,11 +213,11 @@ mod tests {
             ),
             (
                 "{{ key(nam=\"a\") }}",
-                "in.tera:1:4: error calling key: there is no argument `nam`, but `path`",
+                "in.tera:1:4: error calling key: unknown argument `nam`; the arguments are `path`",
             ),
             (
                 "{{ keyOrDefault(path=\"a\") }}",
-                "in.tera:1:4: error calling keyOrDefault: wants 2 arguments, got 1",
+                "in.tera:1:4: error calling keyOrDefault: expected 2 arguments, got 1",
             ),
             (
                 "{{ key(path=[1]) }}",

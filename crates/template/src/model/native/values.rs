@@ -1,4 +1,4 @@
-//! Values of templates as tera's, and back.
+//! Converts between template values and Tera values.
 
 use std::collections::HashMap;
 
@@ -9,15 +9,15 @@ use super::super::value::numbers::{float, whole};
 use super::super::value::types::LIST;
 use super::super::value::{Key, List, Type, Value};
 
-/// Deepest nesting that is converted. Maps can hold themselves.
+/// Maximum nesting depth that is converted. A map can contain itself.
 const DEPTH_MAX: usize = 100;
 
-/// Lists and maps that were given to tera, by their addresses: when they come back, they have their types again. Each entry
-/// holds its value, so that no other one gets the address.
+/// The lists and maps passed to Tera, keyed by address, so that their original types can be restored when
+/// Tera passes them back. Each entry keeps its value alive, so that the address is not reused.
 #[derive(Debug, Default)]
-pub(super) struct Seen(HashMap<usize, (Own, Value)>);
+pub(super) struct Conversions(HashMap<usize, (Own, Value)>);
 
-impl Seen {
+impl Conversions {
     pub(super) fn given(&mut self, value: &Value, depth: usize) -> Own {
         let own = match value {
             Value::Nothing | Value::Nil | Value::NilPointer(_) => return Own::none(),
@@ -26,7 +26,7 @@ impl Seen {
             Value::Int(number) | Value::Int64(number) => return (*number).into(),
             Value::Uint8(number) => return (*number).into(),
             Value::Uint64(number) => return (*number).into(),
-            // JSON has no integers, but ports are some.
+            // JSON numbers are all floats, but whole numbers such as ports should become integers.
             Value::Float(number) if float(whole(*number)).to_bits() == number.to_bits() => {
                 return whole(*number).into();
             }
@@ -92,7 +92,7 @@ fn address(own: &Own) -> Option<usize> {
     list.or_else(|| own.as_map().map(|map| std::ptr::from_ref(map).addr()))
 }
 
-/// A value as an argument of the type `of`: tera has fewer types.
+/// Coerces a value to the parameter type `of`, because Tera has fewer types than Go.
 pub(super) fn suited(value: Value, of: Type) -> Value {
     match (&value, of) {
         (Value::Int(number), Type::Int64) => Value::Int64(*number),

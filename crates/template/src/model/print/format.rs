@@ -1,24 +1,25 @@
-//! `fmt.Sprintf`, with its remarks on what does not fit: `%!d(string=x)`, `%!s(MISSING)`, `%!(EXTRA int=1)`.
+//! Implements Go's `fmt.Sprintf`, including its error markers: `%!d(string=x)`, `%!s(MISSING)`,
+//! `%!(EXTRA int=1)`.
 
 use super::super::value::{Value, decode};
 use super::value::{Flags, Printer};
 
-/// Widest padding, as in Go.
+/// Maximum width and precision, as in Go.
 const WIDTH_MAX: usize = 1_000_000;
 
 struct Format<'a> {
     rest: &'a [u8],
     values: &'a [Value],
-    /// The next argument.
+    /// The index of the next argument.
     next: usize,
-    /// Whether an argument was chosen by its number: then none is left over.
+    /// Whether an explicit argument index was used. If so, unused arguments are not reported.
     reordered: bool,
-    /// Whether the last number was none of an argument.
+    /// Whether the last explicit argument index was invalid.
     wrong_index: bool,
     printer: Printer,
 }
 
-/// Writes `values` into the places of `format`.
+/// Formats `values` according to `format`.
 pub(crate) fn sprintf(format: &[u8], values: &[Value]) -> Vec<u8> {
     let mut format = Format {
         rest: format,
@@ -55,7 +56,7 @@ impl Format<'_> {
         std::str::from_utf8(digits).ok()?.parse().ok().filter(|number| *number <= WIDTH_MAX)
     }
 
-    /// `[2]`: the number of the next argument.
+    /// Parses an explicit argument index such as `[2]`.
     fn index(&mut self) -> bool {
         if self.rest.first() != Some(&b'[') {
             return false;
@@ -77,7 +78,7 @@ impl Format<'_> {
         number.is_some()
     }
 
-    /// A width or precision that is an argument: `*`.
+    /// Reads a `*` width or precision from the next argument.
     fn star(&mut self, complaint: &str) -> Option<i64> {
         let number = self.values.get(self.next).and_then(Value::as_int);
         self.next += usize::from(self.next < self.values.len());
@@ -105,7 +106,7 @@ impl Format<'_> {
         }
     }
 
-    /// One place, behind its `%`.
+    /// Parses and formats one directive, starting after its `%`.
     fn place(&mut self) {
         self.wrong_index = false;
         let mut flags = self.flags();
@@ -156,7 +157,7 @@ impl Format<'_> {
         self.next += 1;
         self.printer.flags = flags;
         if verb == 'v' {
-            // With this verb the two flags mean something else.
+            // With `%v`, the flags `#` and `+` have a different meaning.
             self.printer.as_source = std::mem::take(&mut self.printer.flags.sharp);
             self.printer.with_names = std::mem::take(&mut self.printer.flags.plus);
         }
@@ -166,7 +167,7 @@ impl Format<'_> {
         self.printer.with_names = false;
     }
 
-    /// Names the arguments that no place took.
+    /// Reports the arguments that no directive consumed.
     fn extra(&mut self) {
         if self.reordered || self.next >= self.values.len() {
             return;

@@ -1,4 +1,4 @@
-//! How Go's package `fmt` writes values: `print`, `printf`, and every action of a template.
+//! Formats values like Go's `fmt` package, for `print`, `printf` and the output of template actions.
 
 mod format;
 mod value;
@@ -7,7 +7,7 @@ pub(crate) use self::format::sprintf;
 pub(crate) use self::value::Printer;
 use super::value::{Kind, Type, Value};
 
-/// What an action writes. Fails with the type of what cannot be written.
+/// Writes the value of an action. If the value is not printable, returns its type as the error.
 pub(crate) fn action(out: &mut Vec<u8>, value: &Value) -> Result<(), Type> {
     match value {
         Value::Text(text) => out.extend_from_slice(text),
@@ -25,19 +25,19 @@ fn plain(out: &mut Vec<u8>, value: &Value) {
     *out = printer.out;
 }
 
-/// A value as `%v` writes it.
+/// Formats a value with `%v`.
 pub(crate) fn bytes(value: &Value) -> Vec<u8> {
     let mut out = Vec::new();
     plain(&mut out, value);
     out
 }
 
-/// The same as UTF-8.
+/// Like [`bytes()`], but converted to UTF-8.
 pub(crate) fn text(value: &Value) -> String {
     String::from_utf8_lossy(&bytes(value)).into_owned()
 }
 
-/// `fmt.Sprint`: a blank between two values of which none is a string.
+/// Go's `fmt.Sprint`: adds a space between two values if neither is a string.
 pub(crate) fn sprint(values: &[Value]) -> Vec<u8> {
     let mut out = Vec::new();
     let mut after_text = true;
@@ -52,7 +52,7 @@ pub(crate) fn sprint(values: &[Value]) -> Vec<u8> {
     out
 }
 
-/// `fmt.Sprintln`: a blank between all values, and a newline.
+/// Go's `fmt.Sprintln`: separates all values with spaces and appends a newline.
 pub(crate) fn sprintln(values: &[Value]) -> Vec<u8> {
     let mut out = values.iter().map(bytes).collect::<Vec<_>>().join(&b' ');
     out.push(b'\n');

@@ -1,4 +1,4 @@
-//! Writes single values with the verbs and flags of `printf`.
+//! Formats a single value according to a `printf` verb and flags.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use super::super::syntax::quote::{is_printable, quote_with};
 use super::super::value::numbers::format_float;
 use super::super::value::{Record, Type, Value, characters};
 
-/// Deepest nesting that is written. Maps can hold themselves.
+/// Maximum nesting depth of the output. A map can contain itself.
 const DEPTH_MAX: usize = 100;
 
-/// What stands between `%` and the verb.
+/// The flags, width and precision between `%` and the verb.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Flags {
     pub(crate) width: Option<usize>,
@@ -25,9 +25,9 @@ pub(crate) struct Flags {
 pub(crate) struct Printer {
     pub(crate) out: Vec<u8>,
     pub(crate) flags: Flags,
-    /// `%#v`: as in Go's source.
+    /// `%#v`: Go syntax.
     pub(crate) as_source: bool,
-    /// `%+v`: with the names of fields.
+    /// `%+v`: include field names.
     pub(crate) with_names: bool,
     depth: usize,
 }
@@ -41,7 +41,7 @@ impl Printer {
         self.out.extend_from_slice(text.as_bytes());
     }
 
-    /// Adds blanks up to the width, or zeros where the flag allows it.
+    /// Writes `text` padded to the width with spaces, or with zeros if the `0` flag applies.
     fn pad(&mut self, text: &[u8]) {
         let length = characters(text).count();
         let missing = self.flags.width.unwrap_or(0).saturating_sub(length);
@@ -62,7 +62,7 @@ impl Printer {
         }
     }
 
-    /// `%!d(string=x)`
+    /// Writes a marker such as `%!d(string=x)` for a verb that does not fit the value.
     fn wrong_verb(&mut self, value: &Value, verb: char) {
         self.write(&format!("%!{verb}("));
         match value.of() {
@@ -105,7 +105,7 @@ impl Printer {
                     map.entries().iter().map(|(key, value)| (key.value(), value.clone())).collect();
                 self.nested(value, |printer| printer.map(&pairs, value, verb));
             }
-            // A version is printed as it is written.
+            // A record with a `String` field, such as a semantic version, prints as that field.
             Value::Struct(record) | Value::Pointer(record) if record.get("String").is_some() => {
                 self.text(&record.text("String"), verb, value);
             }
@@ -192,7 +192,7 @@ impl Printer {
             (false, false, true) => " ",
             (false, false, false) => "",
         };
-        // A precision, or zeros up to the width, add digits behind the sign.
+        // A precision or zero padding adds zeros after the sign.
         let width = self.flags.width.unwrap_or(0).saturating_sub(sign.len());
         let wanted = match self.flags.precision {
             Some(0) if size == 0 => return self.pad(b""),

@@ -1,16 +1,16 @@
-//! Arguments: each becomes a value of the type that the function takes.
+//! Converts arguments to the parameter types of a function.
 
 use super::super::syntax::nodes::{Operand, Term};
 use super::super::value::{Kind, Type, Value};
-use super::evaluate::{Given, constant, other_side};
+use super::evaluate::{Arguments, constant, other_side};
 use super::place::Place;
 use super::{Step, Walk};
 
 impl<'t> Walk<'t, '_> {
-    /// The value of an operand for a parameter of this type.
+    /// Evaluates an operand for a parameter of type `of`.
     pub(super) fn argument(&mut self, dot: &Value, of: Type, operand: &'t Operand) -> Step<Value> {
         self.place = Place::Operand(operand);
-        let nothing = Given { operands: &[], last: None };
+        let nothing = Arguments { operands: &[], last: None };
         match &operand.term {
             Term::Dot => fit(dot.clone(), of),
             Term::Nil if of.can_be_nil() => Ok(Value::zero(of)),
@@ -24,7 +24,7 @@ impl<'t> Walk<'t, '_> {
     }
 }
 
-/// The value itself if the type takes it.
+/// Checks that `value` is assignable to the type `of`, converting nil and pointers as Go does.
 pub(crate) fn fit(value: Value, of: Type) -> Step<Value> {
     let Some(own) = value.of() else {
         if of == Type::Reflect {
@@ -44,7 +44,7 @@ pub(crate) fn fit(value: Value, of: Type) -> Step<Value> {
     }
 }
 
-/// A constant as a value of this type.
+/// Converts a literal to a value of type `of`.
 fn literal(term: &Term, of: Type) -> Step<Value> {
     let (wanted, value) = match of.kind() {
         Kind::Interface => ("value", any(term)?),

@@ -1,4 +1,4 @@
-//! The values of pipelines, commands and fields.
+//! Evaluates pipelines, commands and field accesses.
 
 use std::sync::Arc;
 
@@ -13,14 +13,14 @@ use super::{Step, Walk};
 
 /// The arguments of a call.
 #[derive(Clone, Copy)]
-pub(super) struct Given<'t, 'v> {
-    /// Those that are written behind the function.
+pub(super) struct Arguments<'t, 'v> {
+    /// The operands written after the function name.
     pub(super) operands: &'t [Operand],
-    /// The value of the command before this one in the pipeline.
+    /// The value piped in from the previous command.
     pub(super) last: Option<&'v Value>,
 }
 
-impl Given<'_, '_> {
+impl Arguments<'_, '_> {
     const NOTHING: Self = Self { operands: &[], last: None };
 
     fn count(self) -> usize {
@@ -29,7 +29,7 @@ impl Given<'_, '_> {
 }
 
 impl<'t> Walk<'t, '_> {
-    /// The value of a pipeline, after its variables are set.
+    /// Evaluates a pipeline and assigns its variables.
     pub(super) fn pipeline(&mut self, dot: &Value, pipe: &'t Pipe) -> Step<Value> {
         self.place = Place::Pipe(pipe);
         self.session.enter()?;
@@ -51,7 +51,7 @@ impl<'t> Walk<'t, '_> {
 
     fn command(&mut self, dot: &Value, command: &'t Command, last: Option<&Value>) -> Step<Value> {
         let Some((first, operands)) = command.operands.split_first() else { return Ok(Value::Nothing) };
-        let given = Given { operands, last };
+        let given = Arguments { operands, last };
         match &first.term {
             Term::Field(_) | Term::Chain(..) | Term::Variable(..) => return self.operand(dot, first, given),
             Term::Function(function) => {
@@ -74,8 +74,13 @@ impl<'t> Walk<'t, '_> {
         }
     }
 
-    /// The value of a field, a variable, a function or a chain.
-    pub(super) fn operand(&mut self, dot: &Value, operand: &'t Operand, given: Given<'t, '_>) -> Step<Value> {
+    /// Evaluates a field, variable, function or chain.
+    pub(super) fn operand(
+        &mut self,
+        dot: &Value,
+        operand: &'t Operand,
+        given: Arguments<'t, '_>,
+    ) -> Step<Value> {
         self.place = Place::Operand(operand);
         match &operand.term {
             Term::Field(fields) => self.fields(dot, dot.clone(), fields, operand, given),
@@ -91,7 +96,7 @@ impl<'t> Walk<'t, '_> {
             Term::Chain(inner, fields) => {
                 let value = match &inner.term {
                     Term::Pipe(pipe) => self.pipeline(dot, pipe)?,
-                    _ => self.operand(dot, inner, Given::NOTHING)?,
+                    _ => self.operand(dot, inner, Arguments::NOTHING)?,
                 };
                 self.fields(dot, value, fields, operand, given)
             }
@@ -101,17 +106,17 @@ impl<'t> Walk<'t, '_> {
         }
     }
 
-    /// `receiver.a.b.c`; only the last one can be a method with arguments.
+    /// Evaluates `receiver.a.b.c`. Only the last element can be a method with arguments.
     fn fields(
         &mut self,
         dot: &Value,
         mut receiver: Value,
         fields: &'t [String],
         node: &'t Operand,
-        given: Given<'t, '_>,
+        given: Arguments<'t, '_>,
     ) -> Step<Value> {
         for (position, field) in fields.iter().enumerate() {
-            let given = if position + 1 == fields.len() { given } else { Given::NOTHING };
+            let given = if position + 1 == fields.len() { given } else { Arguments::NOTHING };
             receiver = self.field(dot, receiver, field, node, given)?;
         }
         Ok(receiver)
@@ -123,7 +128,7 @@ impl<'t> Walk<'t, '_> {
         receiver: Value,
         name: &'t str,
         node: &'t Operand,
-        given: Given<'t, '_>,
+        given: Arguments<'t, '_>,
     ) -> Step<Value> {
         let Some(of) = receiver.of() else {
             if self.source.options.error_on_missing_key {
@@ -165,14 +170,14 @@ impl<'t> Walk<'t, '_> {
         Err(format!("can't evaluate field {name} in type {of}"))
     }
 
-    /// Calls a function, or a method of `receiver`. `caller` is what an error of the function itself names.
+    /// Calls a function, or a method of `receiver`. If the function itself fails, the error points to `caller`.
     pub(super) fn call(
         &mut self,
         dot: &Value,
         function: &'static Function,
         caller: Place<'t>,
         receiver: Option<Value>,
-        given: Given<'t, '_>,
+        given: Arguments<'t, '_>,
     ) -> Step<Value> {
         let name = function.name;
         let takes = &function.takes[usize::from(receiver.is_some())..];
@@ -202,8 +207,8 @@ impl<'t> Walk<'t, '_> {
         })
     }
 
-    /// `and` and `or`: the first value that decides, or the last one.
-    fn decide(&mut self, dot: &Value, decides: bool, given: Given<'t, '_>) -> Step<Value> {
+    /// Evaluates `and` or `or`: returns the first value that short-circuits, or else the last one.
+    fn decide(&mut self, dot: &Value, decides: bool, given: Arguments<'t, '_>) -> Step<Value> {
         let mut value = Value::Nothing;
         for operand in given.operands {
             value = self.argument(dot, Type::Reflect, operand)?;
@@ -215,14 +220,15 @@ impl<'t> Walk<'t, '_> {
     }
 }
 
-fn without_arguments(first: &Operand, given: Given<'_, '_>) -> Step<()> {
+fn without_arguments(first: &Operand, given: Arguments<'_, '_>) -> Step<()> {
     if given.count() == 0 {
         return Ok(());
     }
     Err(format!("can't give argument to non-function {}", first.term))
 }
 
-/// A number where any type goes: its spelling decides.
+/// Converts a number literal that has no expected type. Its spelling determines whether it is an integer or a
+/// float.
 pub(super) fn constant(number: &Number) -> Step<Value> {
     match (number.float.filter(|_| number.is_float()), number.int) {
         (Some(float), _) => Ok(Value::Float(float)),
@@ -231,7 +237,7 @@ pub(super) fn constant(number: &Number) -> Step<Value> {
     }
 }
 
-/// A struct and a pointer to it stand for each other where one of them is wanted.
+/// Converts between a struct and a pointer to it, which are interchangeable as arguments.
 pub(super) fn other_side(value: &Value) -> Option<Value> {
     match value {
         Value::Pointer(record) => Some(Value::Struct(Arc::clone(record))),

@@ -1,4 +1,4 @@
-//! Fills a template: walks through its actions and writes what they give.
+//! The interpreter for Go templates: walks the syntax tree and writes the output of each action.
 
 mod arguments;
 mod evaluate;
@@ -17,37 +17,37 @@ use super::value::numbers::{int, signed};
 use super::value::{Channel, List, Text, Value};
 use super::{Options, Phase, TemplateError};
 
-/// Deepest nesting of templates that call each other, as in Go: more comes from a recursion without an end.
+/// Maximum depth of nested template calls, as in Go. Exceeding it indicates infinite recursion.
 const TEMPLATES_MAX: usize = 100_000;
 
-/// A template as it was read.
+/// A parsed template with its source text.
 #[derive(Debug)]
 pub(crate) struct Source {
-    /// For errors.
+    /// The name used in error messages.
     pub(crate) name: String,
     pub(crate) text: Vec<u8>,
     pub(crate) trees: Trees,
     pub(crate) options: Options,
 }
 
-/// A result, or why the template fails.
+/// The result of an evaluation step, or an error message.
 type Step<T> = Result<T, String>;
 
-/// What is left to do at one level: actions are not nested on the stack of this program.
+/// One level of the interpreter's explicit stack, which keeps nested actions off the native stack.
 struct Frame<'t> {
     nodes: std::slice::Iter<'t, Node>,
     dot: Value,
-    /// How many variables there were before.
+    /// The number of variables in scope before this frame.
     variables: usize,
-    then: Then<'t>,
+    then: Continuation<'t>,
 }
 
-/// What follows the last node.
-enum Then<'t> {
+/// The action to take after a frame's last node.
+enum Continuation<'t> {
     Nothing,
-    /// The next round of a loop.
+    /// Start the next iteration of a loop.
     Loop(Loop<'t>),
-    /// Back to the template that called this one, with its variables and its name.
+    /// Return to the calling template, restoring its variables and name.
     Return(Vec<Variable<'t>>, &'t Text),
 }
 
@@ -56,7 +56,7 @@ struct Loop<'t> {
     items: Items,
 }
 
-/// What a loop walks through: pairs of index and element.
+/// An iterator over the index and element pairs of a loop.
 enum Items {
     List(List, usize),
     Map(std::vec::IntoIter<(Value, Value)>),
@@ -72,10 +72,10 @@ pub(crate) struct Walk<'t, 's> {
     text: Vec<u8>,
     frames: Vec<Frame<'t>>,
     variables: Vec<Variable<'t>>,
-    /// What is at work, for errors.
+    /// The node being evaluated, for error messages.
     place: Place<'t>,
     template: &'t Text,
-    /// How many templates are around.
+    /// The current depth of nested template calls.
     templates: usize,
 }
 
@@ -100,7 +100,7 @@ impl Iterator for Items {
     }
 }
 
-/// The text of a whole template.
+/// Renders the main template of `source`.
 pub(crate) fn text<'t>(source: &'t Source, session: &mut Session<'t>) -> Result<Vec<u8>, TemplateError> {
     let Some((name, tree)) = source.trees.get_key_value(&Text::default()) else { return Ok(Vec::new()) };
     Walk::new(source, session, name).run(tree, Value::Nothing).map_err(|error| *error)
@@ -120,7 +120,7 @@ impl<'t, 's> Walk<'t, 's> {
         }
     }
 
-    /// The text that `tree` gives.
+    /// Executes `tree` and returns its output.
     pub(crate) fn run(mut self, tree: &'t Nodes, dot: Value) -> Result<Vec<u8>, Box<TemplateError>> {
         self.variables.push(("$", dot.clone()));
         self.enter(tree, dot, 0);
@@ -143,9 +143,9 @@ impl<'t, 's> Walk<'t, 's> {
         }
     }
 
-    /// Begins a branch. When it ends, there are as many variables as before its condition.
+    /// Enters a branch. When it ends, variables declared in its condition or body go out of scope.
     fn enter(&mut self, nodes: &'t Nodes, dot: Value, variables: usize) {
-        self.frames.push(Frame { nodes: nodes.iter(), dot, variables, then: Then::Nothing });
+        self.frames.push(Frame { nodes: nodes.iter(), dot, variables, then: Continuation::Nothing });
     }
 
     fn walk(&mut self) -> Step<()> {
@@ -199,34 +199,34 @@ impl<'t, 's> Walk<'t, 's> {
 
     /// Leaves the branches inside the innermost loop.
     fn leave_to_loop(&mut self) {
-        while self.frames.last().is_some_and(|frame| !matches!(frame.then, Then::Loop(_))) {
+        while self.frames.last().is_some_and(|frame| !matches!(frame.then, Continuation::Loop(_))) {
             self.frames.pop();
         }
     }
 
-    /// Ends a level, or begins the next round of a loop.
+    /// Pops the current frame, or starts the next iteration if it is a loop.
     fn leave(&mut self) {
         let Some(mut frame) = self.frames.pop() else { return };
         match frame.then {
-            Then::Nothing => self.variables.truncate(frame.variables),
-            Then::Return(variables, template) => {
+            Continuation::Nothing => self.variables.truncate(frame.variables),
+            Continuation::Return(variables, template) => {
                 self.variables = variables;
                 self.template = template;
                 self.templates -= 1;
             }
-            Then::Loop(ref mut around) => match around.items.next() {
+            Continuation::Loop(ref mut around) => match around.items.next() {
                 Some((index, element)) => self.round(frame, index, element),
                 None => self.variables.truncate(frame.variables),
             },
         }
     }
 
-    /// Begins a round of a loop.
+    /// Starts a loop iteration.
     fn round(&mut self, mut frame: Frame<'t>, index: Value, element: Value) {
-        let Then::Loop(Loop { range, .. }) = &frame.then else { return };
+        let Continuation::Loop(Loop { range, .. }) = &frame.then else { return };
         let pipe = &range.pipe;
         self.variables.truncate(frame.variables + if pipe.assigns { 0 } else { pipe.variables.len() });
-        // The last variable is the element, one before it the index.
+        // The last variable gets the element, and the one before it gets the index.
         for (name, value) in pipe.variables.iter().rev().zip([element.clone(), index]) {
             self.set(name, value);
         }
@@ -235,7 +235,7 @@ impl<'t, 's> Walk<'t, 's> {
         self.frames.push(frame);
     }
 
-    /// Changes the last variable with this name.
+    /// Assigns to the innermost variable with this name. Returns whether it exists.
     fn set(&mut self, name: &str, value: Value) -> bool {
         let variable = self.variables.iter_mut().rev().find(|(known, _)| *known == name);
         variable.map(|(_, old)| *old = value).is_some()
@@ -276,7 +276,7 @@ impl<'t, 's> Walk<'t, 's> {
         let mut around = Loop { range, items };
         match around.items.next() {
             Some((index, element)) => {
-                let frame = Frame { nodes: [].iter(), dot, variables, then: Then::Loop(around) };
+                let frame = Frame { nodes: [].iter(), dot, variables, then: Continuation::Loop(around) };
                 self.round(frame, index, element);
             }
             None => self.enter(&range.otherwise, dot, variables),
@@ -299,7 +299,7 @@ impl<'t, 's> Walk<'t, 's> {
         self.templates += 1;
         let variables = std::mem::replace(&mut self.variables, vec![("$", dot.clone())]);
         let caller = std::mem::replace(&mut self.template, name);
-        let then = Then::Return(variables, caller);
+        let then = Continuation::Return(variables, caller);
         self.frames.push(Frame { nodes: tree.iter(), dot, variables: 0, then });
         Ok(())
     }

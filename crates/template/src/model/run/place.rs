@@ -1,11 +1,11 @@
-//! The part of a template that is at work: errors name it.
+//! Tracks the template node being evaluated, for error messages.
 
 use super::super::Options;
 use super::super::syntax::nodes::{Call, Command, Operand, Pipe};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Place<'t> {
-    /// Nothing yet.
+    /// Evaluation has not started.
     Start,
     Pipe(&'t Pipe),
     Command(&'t Command),
@@ -26,7 +26,7 @@ impl Place<'_> {
         }
     }
 
-    /// As Go writes it.
+    /// Formats the node as Go does.
     pub(super) fn text(self, options: &Options) -> String {
         let action = |inner: String| {
             let or = |own: &String, usual: &str| if own.is_empty() { usual.to_owned() } else { own.clone() };

@@ -1,4 +1,4 @@
-//! What one rendering knows, asks and leaves behind.
+//! The state of a single render: its inputs, the queries that it makes and its side outputs.
 
 use std::sync::Arc;
 
@@ -8,12 +8,12 @@ use super::super::value::{Map, Value};
 use super::super::{Answer, Facts, Options, Question, Rendered};
 use super::{Source, Walk};
 
-/// Deepest nesting of pipelines, also through `executeTemplate`: each uses stack.
+/// Maximum nesting depth of pipelines, including through `executeTemplate`. Each level uses stack space.
 const NESTING_MAX: usize = 150;
-/// Deepest nesting of values.
+/// Maximum nesting depth of values.
 const DEPTH_MAX: usize = 500;
 
-/// The state that all functions of a rendering share.
+/// The state shared by all functions during one render.
 pub(crate) struct Session<'t> {
     /// The template, for `executeTemplate`.
     source: Option<&'t Source>,
@@ -21,14 +21,14 @@ pub(crate) struct Session<'t> {
     pub(crate) facts: &'t dyn Facts,
     /// The values of `scratch`.
     pub(crate) scratch: Map,
-    /// The regular expressions that were used.
+    /// The cache of compiled regular expressions.
     pub(crate) patterns: Patterns,
-    /// Everything but the text.
+    /// The result so far, except for the output text.
     pub(crate) result: Rendered,
     nesting: usize,
     /// How many more actions may run. Only tests with random templates limit them.
     pub(crate) actions_left: u64,
-    /// Longest text in bytes: more comes from a loop without an end or a wrong number.
+    /// Maximum output size in bytes. Exceeding it indicates an infinite loop or a wrong count.
     pub(crate) size_max: usize,
 }
 
@@ -48,7 +48,7 @@ impl<'t> Session<'t> {
         }
     }
 
-    /// The answer to a question. Without one, the text that is made is not complete.
+    /// Records a query and returns its result. If there is none yet, the output is marked as incomplete.
     pub(crate) fn ask(&mut self, question: Question) -> Option<Arc<Answer>> {
         let answer = self.facts.get(&question);
         if answer.is_none() {
@@ -58,21 +58,21 @@ impl<'t> Session<'t> {
         answer
     }
 
-    /// Notes that the text is not complete until the answer to a question is another one.
+    /// Marks the output as incomplete until the result of `question` changes.
     pub(crate) fn lack(&mut self, question: Question) {
         self.result.missing.insert(question);
     }
 
-    /// Refuses what would have too many bytes.
+    /// Fails if `size` exceeds the output size limit.
     pub(crate) fn check_size(&self, size: usize) -> Result<(), String> {
         let most = self.size_max;
-        if size > most { Err(format!("the result has more than {most} bytes")) } else { Ok(()) }
+        if size > most { Err(format!("the result is larger than {most} bytes")) } else { Ok(()) }
     }
 
     /// Enters a pipeline, until [`Self::leave`].
     pub(super) fn enter(&mut self) -> Result<(), String> {
         if self.nesting == NESTING_MAX {
-            return Err(format!("more than {NESTING_MAX} pipelines inside each other"));
+            return Err(format!("more than {NESTING_MAX} nested pipelines"));
         }
         self.nesting += 1;
         Ok(())
@@ -95,7 +95,7 @@ impl<'t> Session<'t> {
             Run::Call(run) => {
                 let value = run(self, values)?;
                 if value.depth() > DEPTH_MAX {
-                    return Err(format!("more than {DEPTH_MAX} lists and maps inside each other"));
+                    return Err(format!("more than {DEPTH_MAX} levels of nested lists and maps"));
                 }
                 Ok(value)
             }
@@ -104,7 +104,7 @@ impl<'t> Session<'t> {
         }
     }
 
-    /// The text of a template that is defined in the same file.
+    /// Renders a named template that is defined in the same file.
     pub(crate) fn execute(&mut self, name: &Value, dot: Value) -> Outcome {
         let (Some(source), Value::Text(name)) = (self.source, name) else {
             return Err("there are no templates to execute".to_owned());

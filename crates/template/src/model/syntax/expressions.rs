@@ -1,4 +1,4 @@
-//! Reads what stands inside actions: pipelines of commands, their operands and fields.
+//! Parses the contents of actions: pipelines, commands, operands and fields.
 
 use super::super::functions::{self, Function};
 use super::super::value::Text;
@@ -9,7 +9,7 @@ use super::parser::{Parsed, Parser};
 use super::quote::{quote, unquote};
 
 impl Parser<'_> {
-    /// Up to and with the token `end`.
+    /// Parses a pipeline up to and including the token `end`.
     pub(super) fn pipeline(&mut self, context: &str, end: Kind) -> Parsed<Pipe> {
         let at = self.peek_after_space().at;
         let (variables, assigns) = self.declarations(context)?;
@@ -50,7 +50,7 @@ impl Parser<'_> {
         Ok(Pipe { at, variables, assigns, commands })
     }
 
-    /// `$x :=`, `$x =`, or `$i, $x :=` of a range, if there is one.
+    /// Parses an optional `$x :=`, `$x =` or, in a range, `$i, $x :=`.
     fn declarations(&mut self, context: &str) -> Parsed<(Vec<String>, bool)> {
         let mut names = Vec::new();
         loop {
@@ -82,7 +82,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Operands up to `|`, which is taken, or to the end of the pipeline, which is not.
+    /// Parses operands up to a `|`, which is consumed, or up to the end of the pipeline, which is not.
     fn command(&mut self) -> Parsed<Command> {
         let at = self.peek_after_space().at;
         let mut operands = Vec::new();
@@ -107,7 +107,7 @@ impl Parser<'_> {
         Ok(Command { at, operands })
     }
 
-    /// A term and the fields behind it; none if the next token is no term.
+    /// Parses a term and the fields that follow it. Returns `None` if the next token is not a term.
     fn operand(&mut self) -> Parsed<Option<Operand>> {
         let Some(mut operand) = self.term()? else { return Ok(None) };
         if self.peek().kind != Kind::Field {
@@ -184,7 +184,7 @@ impl Parser<'_> {
     }
 }
 
-/// `.Name` without its dot.
+/// Returns the name in a `.Name` token.
 fn field(token: &Token<'_>) -> String {
     token.lossy().trim_start_matches('.').to_owned()
 }

@@ -1,17 +1,16 @@
-//! Cuts a template into texts and the words of its actions.
+//! The lexer for Go templates: splits the source into literal text and the tokens of its actions.
 
 use std::borrow::Cow;
 
 use super::super::value::decode;
 use super::quote::quote;
 
-/// What a token is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The text says what is wrong. It is the last one.
+    /// A lexical error, with the message as the token's text. It is always the last token.
     Error,
     Bool,
-    /// A character that means nothing by itself, such as a comma.
+    /// A character with no meaning of its own, such as a comma.
     Char,
     CharConstant,
     Assign,
@@ -36,11 +35,10 @@ pub(crate) enum Kind {
     Keyword,
 }
 
-/// A piece of a template.
 #[derive(Debug, Clone)]
 pub(crate) struct Token<'t> {
     pub(crate) kind: Kind,
-    /// Where it begins.
+    /// The byte offset of the token.
     pub(crate) at: usize,
     pub(crate) text: Cow<'t, [u8]>,
 }
@@ -68,9 +66,9 @@ impl Token<'_> {
         String::from_utf8_lossy(&self.text)
     }
 
-    /// As Go's errors name it.
+    /// Formats the token as in Go's error messages.
     pub(crate) fn shown(&self) -> String {
-        /// Longer ones are cut.
+        /// Longer tokens are truncated.
         const CHARACTERS_MAX: usize = 10;
         match self.kind {
             Kind::Eof => "EOF".to_owned(),
@@ -89,17 +87,17 @@ pub(crate) struct Lexer<'t> {
     text: &'t [u8],
     left: &'t [u8],
     right: &'t [u8],
-    /// Where the current token begins.
+    /// The start offset of the current token.
     start: usize,
     position: usize,
     parens: usize,
     tokens: Vec<Token<'t>>,
 }
 
-/// A mistake ends the cutting.
+/// The result of a lexing step. An error stops the lexer.
 type Step = Result<(), String>;
 
-/// Cuts `text`. The last token is [`Kind::Eof`] or [`Kind::Error`].
+/// Tokenizes `text`. The last token is [`Kind::Eof`] or [`Kind::Error`].
 pub(crate) fn tokens<'t>(text: &'t [u8], left: &'t [u8], right: &'t [u8]) -> Vec<Token<'t>> {
     let mut lexer = Lexer { text, left, right, start: 0, position: 0, parens: 0, tokens: Vec::new() };
     match lexer.run() {
@@ -116,12 +114,12 @@ fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\r' | b'\n')
 }
 
-/// `- ` behind the left delimiter.
+/// Whether `text` starts with the trim marker that follows a left delimiter: `-` and whitespace.
 fn trims_before(text: &[u8]) -> bool {
     matches!(text, [b'-', blank, ..] if is_blank(*blank))
 }
 
-/// ` -` before the right delimiter.
+/// Whether `text` starts with the trim marker that precedes a right delimiter: whitespace and `-`.
 fn trims_behind(text: &[u8]) -> bool {
     matches!(text, [blank, b'-', ..] if is_blank(*blank))
 }
@@ -201,7 +199,7 @@ impl<'t> Lexer<'t> {
         Ok(())
     }
 
-    /// The length of the marker before a right delimiter that is here, and whether it trims.
+    /// If a right delimiter comes next, returns the length of its trim marker and whether it has one.
     fn at_right_delimiter(&self) -> Option<(usize, bool)> {
         let rest = self.rest();
         if trims_behind(rest) && rest[TRIM_LENGTH..].starts_with(self.right) {
@@ -210,7 +208,7 @@ impl<'t> Lexer<'t> {
         rest.starts_with(self.right).then_some((0, false))
     }
 
-    /// Takes the right delimiter if it is here.
+    /// Consumes the right delimiter if it comes next.
     fn right_delimiter(&mut self) -> Result<bool, String> {
         let Some((marker, trims)) = self.at_right_delimiter() else { return Ok(false) };
         if self.parens > 0 {
@@ -225,7 +223,7 @@ impl<'t> Lexer<'t> {
         Ok(true)
     }
 
-    /// Takes the next word inside an action.
+    /// Scans the next token inside an action.
     fn word(&mut self) -> Step {
         let character = self.next().ok_or("unclosed action")?;
         match character {
@@ -266,7 +264,7 @@ impl<'t> Lexer<'t> {
         Ok(())
     }
 
-    /// The rest of a run of blanks. Its last one may belong to ` -}}`.
+    /// Scans the rest of a run of whitespace. The last space may belong to the trim marker in ` -}}`.
     fn space(&mut self) {
         self.position = self.start + blanks_at_start(&self.text[self.start..]);
         let last = self.position - 1;
@@ -296,7 +294,7 @@ impl<'t> Lexer<'t> {
         Ok(())
     }
 
-    /// The rest of a field, a variable or an identifier.
+    /// Scans the rest of a field, variable or identifier.
     fn name(&mut self, kind: Kind) -> Step {
         while self.peek().is_some_and(is_name) {
             self.next();
@@ -329,7 +327,7 @@ impl<'t> Lexer<'t> {
         while self.accept(set) {}
     }
 
-    /// A number, perhaps a wrong one: the parser finds out.
+    /// Scans a number. The parser checks whether it is valid.
     fn number(&mut self) -> Step {
         self.accept(b"+-");
         let mut digits: &[u8] = b"0123456789_";
@@ -365,7 +363,7 @@ fn is_name(character: char) -> bool {
     character == '_' || character.is_alphanumeric()
 }
 
-/// `U+0023 '#'`
+/// Formats a character like Go's `%#U`: `U+0023 '#'`.
 fn code(character: char) -> String {
     format!("U+{:04X} '{character}'", u32::from(character))
 }

@@ -1,4 +1,4 @@
-//! Reads templates in the language of Go's `text/template`.
+//! Lexer and parser for Go's `text/template` language.
 
 mod expressions;
 mod lexer;

@@ -1,4 +1,4 @@
-//! The parts of a template. Their texts are those of Go's errors.
+//! The syntax tree of a Go template. Nodes display as they do in Go's error messages.
 
 use std::fmt;
 
@@ -7,10 +7,10 @@ use super::super::value::Text;
 use super::number::Number;
 use super::quote::quote;
 
-/// What a template or a branch does, in order.
+/// The body of a template or a branch.
 pub(crate) type List = Vec<Node>;
 
-/// A text or an action.
+/// Literal text or an action.
 #[derive(Debug)]
 pub(crate) enum Node {
     Text(Text),
@@ -24,7 +24,7 @@ pub(crate) enum Node {
     Continue,
 }
 
-/// `if … else if … else …`, or the same of `with`.
+/// `if … else if … else …`, or the same chain using `with`.
 #[derive(Debug)]
 pub(crate) struct Branch {
     /// `with`: the value becomes the dot.
@@ -59,7 +59,7 @@ pub(crate) struct Call {
 pub(crate) struct Pipe {
     pub(crate) at: usize,
     pub(crate) variables: Vec<String>,
-    /// `=` and not `:=`.
+    /// Whether the operator is `=` rather than `:=`.
     pub(crate) assigns: bool,
     pub(crate) commands: Vec<Command>,
 }
@@ -71,7 +71,7 @@ pub(crate) struct Command {
     pub(crate) operands: Vec<Operand>,
 }
 
-/// A value or the call of a function, and its place in the text.
+/// A value or a function call, with its byte offset in the source.
 #[derive(Debug)]
 pub(crate) struct Operand {
     pub(crate) at: usize,
@@ -154,7 +154,7 @@ impl fmt::Display for Pipe {
     }
 }
 
-/// Without the delimiters, which only the template knows.
+/// Omits the delimiters, which depend on the template's options.
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "template {}", quote(&self.name))?;

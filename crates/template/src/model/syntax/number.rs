@@ -1,12 +1,12 @@
-//! Numbers in templates. They have no type until it is known where they go.
+//! Number literals in templates. Like Go's untyped constants, they get their type from where they are used.
 
 use super::super::value::numbers::{float, float_of, whole};
 use super::quote::unquote_character;
 
-/// A number with all meanings that it can have.
+/// A number literal, with its value in each type that can represent it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Number {
-    /// As it is written.
+    /// The literal as written.
     pub(crate) text: String,
     pub(crate) int: Option<i64>,
     pub(crate) uint: Option<u64>,
@@ -14,7 +14,7 @@ pub(crate) struct Number {
 }
 
 impl Number {
-    /// Whether its spelling makes it a float where any type goes.
+    /// Whether the spelling makes the literal a float when no particular type is expected.
     pub(crate) fn is_float(&self) -> bool {
         let text = self.text.as_str();
         let is_hex = text.starts_with("0x") || text.starts_with("0X");
@@ -22,7 +22,7 @@ impl Number {
         self.float.is_some() && !is_whole && text.contains(['.', 'e', 'E', 'p', 'P'])
     }
 
-    /// Reads a character such as `'a'`.
+    /// Parses a character constant such as `'a'`.
     pub(crate) fn character(text: &[u8]) -> Result<Self, String> {
         let shown = String::from_utf8_lossy(text).into_owned();
         let character =
@@ -31,7 +31,7 @@ impl Number {
         Ok(Self { text: shown, int: Some(code.into()), uint: Some(code.into()), float: Some(code.into()) })
     }
 
-    /// Reads a number as Go's source code has them.
+    /// Parses a number in Go's literal syntax.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if text.ends_with('i') {
             return Err(format!("complex numbers are not supported: {text:?}"));
@@ -60,12 +60,12 @@ impl Number {
     }
 }
 
-#[allow(clippy::float_cmp, reason = "whether a number is whole is exact")]
+#[allow(clippy::float_cmp, reason = "the test for a whole number must be exact")]
 fn exactly(one: f64, two: f64) -> bool {
     one == two
 }
 
-/// Digits with `_` only between digits, or behind the prefix of another base.
+/// Removes underscores, which are only allowed between digits or after a base prefix.
 fn without_underscores(digits: &str, has_prefix: bool) -> Option<String> {
     let is_wrong = (digits.starts_with('_') && !has_prefix) || digits.ends_with('_') || digits.contains("__");
     (!is_wrong).then(|| digits.replace('_', ""))
@@ -98,7 +98,7 @@ fn fraction(text: &str) -> Option<f64> {
     number.is_finite().then_some(number)
 }
 
-/// `1.8p3`: hexadecimal digits times a power of two.
+/// Parses a hexadecimal float such as `1.8p3`: hex digits times a power of two.
 fn hexadecimal(text: &str) -> Option<f64> {
     let (digits, exponent) = text.split_once(['p', 'P'])?;
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
@@ -116,7 +116,7 @@ mod tests {
     use super::Number;
 
     #[test]
-    fn numbers_have_the_meanings_of_gos_constants() {
+    fn parses_numbers_like_go_constants() {
         for (text, int, uint, float) in [
             ("42", Some(42), Some(42), 42.0),
             ("-7", Some(-7), None, -7.0),

@@ -1,4 +1,4 @@
-//! Makes the tree of a template. Mistakes have Go's words.
+//! Builds the syntax tree of a Go template. Error messages match Go's.
 
 use std::collections::HashMap;
 
@@ -7,13 +7,14 @@ use super::lexer::{Kind, Token, tokens};
 use super::nodes::{Arm, Branch, Call, List, Node, Range};
 use super::quote::{quote, unquote};
 
-/// Deepest nesting of branches and brackets. Templates in use have up to ten levels, and each level uses stack.
+/// Maximum nesting depth of branches and parentheses, which bounds stack usage. Real templates have at most
+/// ten levels.
 const DEPTH_MAX: usize = 100;
 
-/// The templates of a file by their names; that of the file itself has the name "".
+/// The templates in a file, by name. The main template has the empty name.
 pub(crate) type Trees = HashMap<Text, List>;
 
-/// A mistake and its place.
+/// A syntax error and its byte offset.
 #[derive(Debug)]
 pub(crate) struct Fault {
     pub(crate) at: usize,
@@ -22,14 +23,14 @@ pub(crate) struct Fault {
 
 pub(super) type Parsed<T> = Result<T, Fault>;
 
-/// What ended a list of nodes.
+/// The action that terminated a list of nodes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
     End,
     Else,
 }
 
-/// What an action is.
+/// A parsed action.
 enum Action {
     Node(Node),
     End(End),
@@ -37,23 +38,23 @@ enum Action {
 
 pub(super) struct Parser<'t> {
     tokens: Vec<Token<'t>>,
-    /// The next token.
+    /// The index of the next token.
     pub(super) next: usize,
-    /// The farthest token that was looked at: mistakes are found there.
+    /// The index of the farthest token examined, which is where errors are reported.
     farthest: usize,
-    /// How an action is written, for errors.
+    /// The action delimiters, for error messages.
     delimiters: (&'t [u8], &'t [u8]),
-    /// Where the current action began, for errors of the lexer.
+    /// The start offset of the current action, for reporting lexer errors.
     action: Option<usize>,
     text: &'t [u8],
     pub(super) variables: Vec<String>,
-    /// How many `range` are around.
+    /// The number of enclosing `range` actions.
     ranges: usize,
     pub(super) depth: usize,
     trees: Trees,
 }
 
-/// Reads a template between these delimiters.
+/// Parses a template with the delimiters `left` and `right`.
 pub(crate) fn parse(text: &[u8], left: &[u8], right: &[u8]) -> Result<Trees, Fault> {
     let mut parser = Parser {
         tokens: tokens(text, left, right),
@@ -72,7 +73,7 @@ pub(crate) fn parse(text: &[u8], left: &[u8], right: &[u8]) -> Result<Trees, Fau
     Ok(parser.trees)
 }
 
-/// Whether there is nothing but blanks.
+/// Whether `list` contains only whitespace.
 fn is_empty(list: &List) -> bool {
     list.iter().all(|node| matches!(node, Node::Text(text) if text.trim_ascii().is_empty()))
 }
@@ -130,7 +131,7 @@ impl<'t> Parser<'t> {
         if token.kind == kind { Ok(token) } else { self.unexpected(&token, context) }
     }
 
-    /// `{{end}}`, as it is written in this template.
+    /// Formats an action such as `{{end}}` with this template's delimiters.
     fn shown(&self, word: &str) -> String {
         let (left, right) = self.delimiters;
         format!("{}{word}{}", String::from_utf8_lossy(left), String::from_utf8_lossy(right))
@@ -147,7 +148,7 @@ impl<'t> Parser<'t> {
         Ok(())
     }
 
-    /// The whole file. Only here are there definitions.
+    /// Parses the whole file. `define` is only allowed at this level.
     fn root(&mut self) -> Parsed<List> {
         let mut root = List::new();
         while self.peek().kind != Kind::Eof {
@@ -188,7 +189,7 @@ impl<'t> Parser<'t> {
         self.add(name, body)
     }
 
-    /// The body of a definition or a block, which sees no variables of others.
+    /// Parses the body of a `define` or `block`, which cannot see outer variables.
     fn own_template(&mut self, context: &str) -> Parsed<List> {
         let variables = std::mem::replace(&mut self.variables, vec!["$".to_owned()]);
         let ranges = std::mem::take(&mut self.ranges);
@@ -201,7 +202,7 @@ impl<'t> Parser<'t> {
         Ok(body)
     }
 
-    /// Nodes up to `{{end}}` or `{{else}}`.
+    /// Parses nodes up to `{{end}}` or `{{else}}`.
     fn list(&mut self) -> Parsed<(List, End)> {
         self.deeper()?;
         let mut list = List::new();
@@ -248,7 +249,7 @@ impl<'t> Parser<'t> {
                 b"break" => return self.jump(Node::Break, "break"),
                 b"continue" => return self.jump(Node::Continue, "continue"),
                 b"else" => {
-                    // What follows `else` is left to the branch that it belongs to.
+                    // In `else if` and `else with`, the enclosing branch parses the rest.
                     if !matches!(&*self.peek_after_space().text, b"if" | b"with") {
                         self.expect(Kind::RightDelimiter, "else")?;
                     }
@@ -277,7 +278,7 @@ impl<'t> Parser<'t> {
         Ok(Action::Node(node))
     }
 
-    /// `if` or `with`, whose keyword has been read.
+    /// Parses `if` or `with`, after its keyword.
     fn branch(&mut self, sets_dot: bool) -> Parsed<Action> {
         let context = if sets_dot { "with" } else { "if" };
         let variables = self.variables.len();
@@ -290,7 +291,7 @@ impl<'t> Parser<'t> {
             if end == End::End {
                 break;
             }
-            // Behind the action of a plain `else` there is never a keyword.
+            // A plain `{{else}}` is never followed by a keyword token.
             if !self.peek_after_space().is(context) {
                 otherwise = self.last_list()?;
                 break;
@@ -301,7 +302,7 @@ impl<'t> Parser<'t> {
         Ok(Action::Node(Node::Branch(Branch { sets_dot, arms, otherwise })))
     }
 
-    /// What follows `{{else}}`.
+    /// Parses the body after `{{else}}`.
     fn last_list(&mut self) -> Parsed<List> {
         match self.list()? {
             (list, End::End) => Ok(list),
@@ -320,7 +321,7 @@ impl<'t> Parser<'t> {
         Ok(Action::Node(Node::Range(Box::new(Range { pipe, body, otherwise }))))
     }
 
-    /// `{{ block "name" pipeline }} … {{ end }}`: a definition that is used where it stands.
+    /// Parses `{{ block "name" pipeline }} … {{ end }}`, which defines a template and calls it in place.
     fn block(&mut self) -> Parsed<Action> {
         let context = "block clause";
         let (at, name) = self.name(context)?;

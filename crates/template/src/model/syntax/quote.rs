@@ -1,4 +1,4 @@
-//! Quoted texts of Go: read in templates, written by `%q`.
+//! Go string quoting: parses quoted literals in templates and formats `%q`.
 
 use std::fmt::Write as _;
 use std::sync::LazyLock;
@@ -7,11 +7,11 @@ use regex::Regex;
 
 use super::super::value::{Text, characters, decode};
 
-/// What Go prints as it is, beyond ASCII: letters, marks, numbers, punctuation and symbols.
+/// The non-ASCII characters that Go prints unescaped: letters, marks, numbers, punctuation and symbols.
 static PRINTABLE: LazyLock<Option<Regex>> =
     LazyLock::new(|| Regex::new(r"^[\p{L}\p{M}\p{N}\p{P}\p{S}]$").ok());
 
-/// Whether Go prints a character as it is.
+/// Whether Go prints `character` unescaped.
 pub(crate) fn is_printable(character: char) -> bool {
     match character {
         ' '..='~' => true,
@@ -23,12 +23,12 @@ pub(crate) fn is_printable(character: char) -> bool {
     }
 }
 
-/// In double quotes, with escapes for what cannot be printed.
+/// Double-quotes `text`, escaping non-printable characters.
 pub(crate) fn quote(text: &[u8]) -> String {
     quote_with(text, '"', false)
 }
 
-/// In quotes of this kind; `ascii` escapes all that is not ASCII.
+/// Quotes `text` with `mark`. If `ascii` is set, non-ASCII characters are escaped too.
 pub(crate) fn quote_with(text: &[u8], mark: char, ascii: bool) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push(mark);
@@ -75,7 +75,7 @@ fn escape(quoted: &mut String, character: char, mark: char, ascii: bool) {
     }
 }
 
-/// The text that a quoted one means; `None` if it is none. Its quotes are part of it.
+/// Decodes a string literal, given with its quotes. Returns `None` if it is invalid.
 pub(crate) fn unquote(quoted: &[u8]) -> Option<Text> {
     let (mark, rest) = quoted.split_first()?;
     let inner = rest.strip_suffix(std::slice::from_ref(mark))?;
@@ -93,7 +93,7 @@ pub(crate) fn unquote(quoted: &[u8]) -> Option<Text> {
     }
 }
 
-/// The character that a constant such as `'\n'` means.
+/// Decodes a character constant such as `'\n'`.
 pub(crate) fn unquote_character(quoted: &[u8]) -> Option<char> {
     let inner = quoted.strip_prefix(b"'")?;
     let mut text = Vec::new();
@@ -108,7 +108,8 @@ pub(crate) fn unquote_character(quoted: &[u8]) -> Option<char> {
     }
 }
 
-/// Adds the first character of `rest`, or what its escape means, to `text`; answers what follows.
+/// Decodes the first character or escape sequence of `rest`, appends it to `text`, and returns the remaining
+/// input.
 fn unescape<'a>(rest: &'a [u8], mark: u8, text: &mut Vec<u8>) -> Option<&'a [u8]> {
     let (first, behind) = rest.split_first()?;
     if *first == mark {
@@ -162,7 +163,7 @@ mod tests {
     use super::{quote, unquote, unquote_character};
 
     #[test]
-    fn quotes_and_escapes_are_gos() {
+    fn quotes_and_unquotes_like_go() {
         for (text, quoted) in [
             (&b"a\"b\\"[..], r#""a\"b\\""#),
             ("tab\t ü ☕ \u{301}".as_bytes(), "\"tab\\t ü ☕ \u{301}\""),
@@ -173,7 +174,7 @@ mod tests {
             assert_eq!(unquote(quoted.as_bytes()).as_deref(), Some(text), "{quoted}");
         }
         assert_eq!(unquote(b"`a\\n\r\n`").as_deref(), Some(&b"a\\n\n"[..]));
-        assert_eq!(unquote(br#""\101\x41\u00fc\'""#), None, "a single quote needs no escape");
+        assert_eq!(unquote(br#""\101\x41\u00fc\'""#), None, "a single quote must not be escaped");
         assert_eq!(unquote(br#""\101\x41\u00fc""#).as_deref(), Some("AAü".as_bytes()));
         for wrong in [&b"\"a"[..], b"\"a\"b\"", br#""\z""#, br#""\x4""#, b"", b"\""] {
             assert_eq!(unquote(wrong), None);

@@ -1,4 +1,4 @@
-//! Single features of the language, and what goes wrong.
+//! Tests of individual language features and their errors.
 
 use super::super::{FileToWrite, Language, Options, Question, Rendered, Template, TemplateError};
 use super::World;
@@ -75,7 +75,7 @@ fn logic_and_printing() {
 }
 
 #[test]
-fn keys_services_and_what_becomes_of_them() {
+fn kv_service_and_helper_functions_render_expected_output() {
     check(&[
         (
             r#"{{ keyOrDefault "app/name" "x" }}|{{ keyOrDefault "app/none" "x" }}|{{ keyOrDefault "app/empty" "x" }}"#,
@@ -118,7 +118,7 @@ fn errors_name_file_line_column_and_function() {
     check(&[
         (
             "\n{{ secret \"a\" }}",
-            "in.ctmpl:2:4: at <secret \"a\">: error calling secret: templates read nothing from Vault; take the value from a key, a file or the environment",
+            "in.ctmpl:2:4: at <secret \"a\">: error calling secret: Vault is not supported; read the value from a KV entry, a file or the environment",
         ),
         ("{{ if false }}{{ nomadVar \"a\" }}{{ end }}fine", "fine"),
         (
@@ -140,14 +140,14 @@ fn errors_name_file_line_column_and_function() {
 }
 
 #[test]
-fn endless_templates_end_with_an_error() {
+fn runaway_templates_fail_with_an_error() {
     let parentheses = |inner: &str| format!("{}{inner}{}", "(print ".repeat(90), ")".repeat(90));
     let executed = parentheses("(executeTemplate \"a\")");
     for (text, want) in [
         (parentheses("1"), "1"),
         (
             format!("{{{{ define \"a\" }}}}{{{{ {executed} }}}}{{{{ end }}}}{{{{ template \"a\" }}}}"),
-            "more than 150 pipelines",
+            "more than 150 nested pipelines",
         ),
         (
             "{{ define \"a\" }}{{ template \"a\" }}{{ end }}{{ template \"a\" }}".to_owned(),
@@ -155,9 +155,9 @@ fn endless_templates_end_with_an_error() {
         ),
         (
             "{{ $x := sprig_list }}{{ range 1000 }}{{ $x = sprig_list $x }}{{ end }}".to_owned(),
-            "more than 500 lists and maps",
+            "more than 500 levels of nested lists and maps",
         ),
-        ("{{ sprig_repeat 2000000000 \"x\" }}".to_owned(), "more than 1073741824 bytes"),
+        ("{{ sprig_repeat 2000000000 \"x\" }}".to_owned(), "larger than 1073741824 bytes"),
     ] {
         let text = if text.contains("{{") { text } else { format!("{{{{ {text} }}}}") };
         assert!(render(&text).contains(want), "{want}");
@@ -165,7 +165,7 @@ fn endless_templates_end_with_an_error() {
 }
 
 #[test]
-fn what_acts_outside_is_left_to_the_caller() {
+fn side_effects_are_returned_to_the_caller() {
     let text = r#"a{{ "b" | writeToFile "/f" "root" "0" "0640" "append,newline" }}{{ spew_printf "%d" 1 }}"#;
     let rendered = render_with(text, &Options::default()).unwrap();
     assert_eq!((&*rendered.text, &*rendered.printed), (&b"a"[..], &b"1"[..]));
@@ -192,7 +192,7 @@ fn denied_functions_fail_only_where_they_are_called() {
 }
 
 #[test]
-fn what_is_not_known_yet_is_asked_and_missing() {
+fn unresolved_queries_are_reported_as_missing() {
     let template = Template::parse(
         "a",
         r#"{{ key "a" }}{{ range service "web" }}{{ key .Node }}{{ end }}"#,
@@ -206,7 +206,7 @@ fn what_is_not_known_yet_is_asked_and_missing() {
 }
 
 #[test]
-fn templates_can_be_shared_by_threads() {
+fn templates_are_send_and_sync() {
     fn is_shared<T: Send + Sync>() {}
     is_shared::<Template>();
 }

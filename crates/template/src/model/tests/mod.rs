@@ -1,4 +1,5 @@
-//! Plays the templates in `tests/fixtures/templates` and compares with what consul-template 0.42.1 wrote or said.
+//! Renders the templates in `tests/fixtures/templates` and compares the results with the recorded output and
+//! errors of consul-template 0.42.1.
 
 mod language;
 
@@ -14,7 +15,7 @@ use serde_json::Value as Json;
 
 use super::{Answer, Facts, Options, Phase, Question, Rendered, Template, TemplateError};
 
-/// A catalog that is asked over an API, as the recorded answers of an agent tell it.
+/// A mock catalog that serves recorded agent responses.
 pub(super) struct World {
     answers: Json,
     known: RefCell<BTreeMap<Question, Arc<Answer>>>,
@@ -26,7 +27,7 @@ impl World {
         Self { answers: serde_json::from_slice(&answers).unwrap(), known: RefCell::default() }
     }
 
-    /// What the agent would answer; none for another datacenter, which it does not reach.
+    /// Returns the response that the agent would give. Other datacenters are unreachable and yield `None`.
     fn ask(&self, question: &Question) -> Option<Answer> {
         let file = |path: &str| match path {
             "data.txt" => Some("text of a file\nwith two lines\n"),
@@ -57,7 +58,7 @@ impl World {
         question.read(status, &serde_json::to_vec(&pairs).unwrap()).ok()
     }
 
-    /// Renders until nothing new is asked.
+    /// Renders repeatedly until the template makes no new queries.
     pub(super) fn fill(&self, template: &Template) -> Result<Rendered, TemplateError> {
         loop {
             let rendered = template.render(self)?;
@@ -134,7 +135,7 @@ fn options(path: &Path) -> Options {
     options
 }
 
-/// An error as consul-template logs it.
+/// Formats an error as consul-template logs it.
 fn logged(error: &TemplateError) -> String {
     let (line, column) = (error.line, error.column - 1);
     match error.phase {
@@ -149,7 +150,7 @@ fn logged(error: &TemplateError) -> String {
     }
 }
 
-/// What is different in one case.
+/// Runs one fixture and describes the mismatch, if any.
 fn difference(path: &Path) -> Option<String> {
     let text = fs::read(path).unwrap();
     let world = World::new();
@@ -161,12 +162,12 @@ fn difference(path: &Path) -> Option<String> {
     match (outcome, wanted) {
         (Ok(rendered), Some(wanted)) if rendered.missing.is_empty() => (rendered.text != wanted)
             .then(|| format!("{}\n--- wanted\n{}", lossy(&rendered.text), lossy(&wanted))),
-        // A file that does not exist is the caller's matter.
+        // Reporting a missing file is the caller's responsibility.
         (Ok(rendered), None) if told.starts_with("waits") || told.contains("watcher reported error") => {
             rendered.missing.is_empty().then(|| "is complete".to_owned())
         }
         (Err(error), None) => {
-            // Later versions of Go say more at the end.
+            // Later versions of Go append details to the message.
             let logged = logged(&error);
             let wanted = told.lines().nth(1).unwrap_or_default().trim_start_matches("[ERR] (cli) ");
             (!logged.starts_with(wanted)).then(|| format!("{logged}\n--- wanted\n{wanted}"))

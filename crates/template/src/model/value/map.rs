@@ -1,4 +1,4 @@
-//! Go's maps: shared by all who have them, and sorted when they are printed or walked through.
+//! Go maps: reference types whose entries are sorted when printed or iterated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,18 +9,18 @@ use parking_lot::Mutex;
 use super::types::MAP;
 use super::{Text, Type, Value};
 
-/// A key. The order is that in which templates see the entries.
+/// A map key. Its ordering is the order in which templates see the entries.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
     Nil,
     Bool(bool),
-    /// The bits of a float, so that their order is that of the numbers.
+    /// The bits of a float, encoded so that they sort numerically.
     Float(u64),
     Int(i64),
     Text(Text),
 }
 
-/// What a map holds at one moment.
+/// A snapshot of a map's entries.
 pub(crate) type Entries = Arc<BTreeMap<Key, Value>>;
 
 /// A map. All clones share the entries.
@@ -32,8 +32,8 @@ struct Shared {
     of: Type,
     /// See [`Value::depth`].
     depth: AtomicUsize,
-    /// The lock is only held to read or replace the pointer: whoever walks through the entries, perhaps to come back to the
-    /// same map, has a copy.
+    /// The lock is only held to read or replace the pointer. Iteration works on a snapshot, so it can safely
+    /// access the same map again.
     entries: Mutex<Option<Entries>>,
 }
 
@@ -115,7 +115,7 @@ impl PartialEq for Map {
 }
 
 impl Key {
-    /// The key that a value is, if Go can compare it.
+    /// Converts a value to a key, if it is comparable in Go.
     pub(crate) fn from_value(value: &Value) -> Option<Self> {
         Some(match value {
             Value::Nothing | Value::Nil => Self::Nil,
@@ -140,7 +140,7 @@ impl Key {
 
 const SIGN: u64 = 1 << 63;
 
-/// Bits whose order as integers is that of the numbers.
+/// Encodes a float so that integer order matches numeric order.
 fn sortable(number: f64) -> u64 {
     let bits = number.to_bits();
     if bits & SIGN == 0 { bits | SIGN } else { !bits }
@@ -155,7 +155,7 @@ mod tests {
     use super::{Key, Value};
 
     #[test]
-    fn numbers_as_keys_are_in_their_order() {
+    fn float_keys_sort_numerically() {
         let numbers = [-1e300, -1.5, -0.0, 0.5, 2.0, f64::INFINITY];
         let keys: Vec<Key> = numbers.iter().filter_map(|one| Key::from_value(&Value::Float(*one))).collect();
         assert!(keys.is_sorted());

@@ -1,4 +1,5 @@
-//! The values of templates, with Go's types: they decide how a value is printed, compared and passed on.
+//! Template values. They have Go's types, which determine how a value is printed, compared and passed to
+//! functions.
 
 mod map;
 pub(crate) mod numbers;
@@ -16,13 +17,13 @@ pub(crate) use self::text::{Text, characters, decode};
 pub(crate) use self::types::{Kind, Schema, Type};
 use self::types::{LIST, TEXTS};
 
-/// A value. Clones are cheap; those of maps share their contents, as in Go.
+/// A template value. Clones are cheap, and clones of a map share its entries, as in Go.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum Value {
-    /// No value: a nil without a type.
+    /// No value: an untyped nil.
     #[default]
     Nothing,
-    /// The nil of `interface {}`, an element of a list or map.
+    /// A nil `interface {}`, as an element of a list or map.
     Nil,
     Bool(bool),
     Int(i64),
@@ -43,7 +44,7 @@ pub(crate) enum Value {
     Duration(i64),
 }
 
-/// A slice. It is not changed once it is made.
+/// An immutable slice.
 #[derive(Debug, Clone)]
 pub(crate) struct List {
     of: Type,
@@ -64,7 +65,7 @@ pub(crate) struct Record {
     pub(crate) fields: Vec<Value>,
 }
 
-/// What `loop` gives: each number can be taken once.
+/// The channel that `loop` returns. Each number can be received only once.
 #[derive(Debug)]
 pub(crate) struct Channel {
     next: AtomicI64,
@@ -100,7 +101,7 @@ impl Record {
         self.fields.get(self.schema.position(field)?)
     }
 
-    /// A field that the schema has.
+    /// Returns a string field, or an empty string if there is no such field.
     pub(crate) fn text(&self, field: &str) -> Text {
         match self.get(field) {
             Some(Value::Text(text)) => text.clone(),
@@ -110,7 +111,7 @@ impl Record {
 }
 
 impl Schema {
-    /// A struct whose fields `value` gives by their names.
+    /// Builds a struct by calling `value` with the name of each field.
     pub(crate) fn fill(&'static self, mut value: impl FnMut(&'static str) -> Value) -> Arc<Record> {
         let fields = self.fields.iter().map(|field| value(field.name)).collect();
         Arc::new(Record { schema: self, fields })
@@ -141,7 +142,7 @@ impl Value {
         Self::List(List::new(LIST, items))
     }
 
-    /// Its type; none for [`Value::Nothing`].
+    /// The value's type; `None` for [`Value::Nothing`].
     pub(crate) fn of(&self) -> Option<Type> {
         Some(match self {
             Self::Nothing => return None,
@@ -165,7 +166,7 @@ impl Value {
         })
     }
 
-    /// The name of its type in errors: `%T`.
+    /// The type's name as `%T` prints it, for error messages.
     pub(crate) fn type_name(&self) -> String {
         match self {
             Self::Nothing | Self::Nil => "<nil>".to_owned(),
@@ -177,7 +178,7 @@ impl Value {
         self.of().map(Type::kind)
     }
 
-    /// The value that a variable of this type has before anything is assigned.
+    /// The zero value of a type.
     pub(crate) fn zero(of: Type) -> Self {
         match of {
             Type::Any | Type::Reflect => Self::Nil,
@@ -201,7 +202,7 @@ impl Value {
         }
     }
 
-    /// How many lists and maps are inside each other. Each of them uses stack when they are dropped or compared.
+    /// The nesting depth of lists and maps. Dropping or comparing a value uses stack space for each level.
     pub(crate) fn depth(&self) -> usize {
         match self {
             Self::List(list) => list.items.as_ref().map_or(0, |items| items.depth),
@@ -210,12 +211,12 @@ impl Value {
         }
     }
 
-    /// What an `interface {}` holds: its nil is no value at all.
+    /// Unwraps an `interface {}`: `Nil` becomes `Nothing`.
     pub(crate) fn unwrapped(self) -> Self {
         if matches!(self, Self::Nil) { Self::Nothing } else { self }
     }
 
-    /// An element of a list or map of `interface {}`.
+    /// Wraps a value in an `interface {}`, for use in a list or map: `Nothing` becomes `Nil`.
     pub(crate) fn wrapped(self) -> Self {
         if matches!(self, Self::Nothing) { Self::Nil } else { self }
     }
@@ -230,7 +231,7 @@ impl Value {
         }
     }
 
-    /// The truth of `if`: not the zero of its type.
+    /// Whether `if` treats the value as true, which it does unless the value is zero or empty.
     pub(crate) fn is_true(&self) -> bool {
         match self {
             Self::Nothing | Self::Nil | Self::NilPointer(_) => false,
@@ -263,7 +264,7 @@ impl Value {
         }
     }
 
-    /// The length that `len` tells.
+    /// The length, as returned by the `len` function.
     pub(crate) fn len(&self) -> Option<usize> {
         match self {
             Self::Text(text) => Some(text.len()),

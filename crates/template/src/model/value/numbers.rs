@@ -1,28 +1,28 @@
-//! Numbers as Go converts and writes them.
+//! Number conversions and float formatting that match Go's.
 
 use jiff::Zoned;
 use jiff::civil;
 use jiff::tz::TimeZone;
 
-/// A whole number as a float: the nearest one.
+/// Converts a signed integer to the nearest float.
 #[allow(clippy::cast_precision_loss, reason = "Go's conversion: the nearest float")]
 pub(crate) fn float(number: i64) -> f64 {
     number as f64
 }
 
-/// The same of an unsigned one.
+/// Converts an unsigned integer to the nearest float.
 #[allow(clippy::cast_precision_loss, reason = "Go's conversion: the nearest float")]
 pub(crate) fn float_of(number: u64) -> f64 {
     number as f64
 }
 
-/// A float without its fraction; huge ones become the largest integer.
-#[allow(clippy::cast_possible_truncation, reason = "the fraction is what is left out")]
+/// Truncates a float to an integer, saturating if it is out of range.
+#[allow(clippy::cast_possible_truncation, reason = "truncation is intended")]
 pub(crate) fn whole(number: f64) -> i64 {
     number as i64
 }
 
-/// An unsigned number as the signed one of the same bits.
+/// Reinterprets an unsigned integer as signed.
 pub(crate) fn signed(number: u64) -> i64 {
     number.cast_signed()
 }
@@ -32,7 +32,7 @@ pub(crate) fn int(length: usize) -> i64 {
     i64::try_from(length).unwrap_or(i64::MAX)
 }
 
-/// The time before any is given: the first of January of the year 1.
+/// Go's zero time: January 1 of year 1.
 pub(crate) fn zero_time() -> Zoned {
     civil::date(1, 1, 1).to_zoned(TimeZone::UTC).unwrap_or_default()
 }
@@ -44,8 +44,8 @@ struct Decimal {
 }
 
 impl Decimal {
-    /// Of a finite number that is not negative; `precision` counts the digits behind the first, and without one there are
-    /// as many as the number needs.
+    /// Decomposes a finite, non-negative number. `precision` is the number of digits after the first; `None`
+    /// uses as many as needed.
     fn new(number: f64, precision: Option<usize>) -> Self {
         let text = match precision {
             Some(precision) => format!("{number:.precision$e}"),
@@ -57,8 +57,8 @@ impl Decimal {
     }
 }
 
-/// A float as Go's `strconv.FormatFloat` writes it for `e`, `E`, `f`, `g` and `G`. Without a precision it has as many digits as
-/// it needs.
+/// Formats a float like Go's `strconv.FormatFloat`, for `e`, `E`, `f`, `g` and `G`. Without a precision, it
+/// uses as many digits as needed.
 pub(crate) fn format_float(number: f64, verb: char, precision: Option<usize>) -> String {
     if number.is_nan() {
         return "NaN".to_owned();
@@ -80,7 +80,7 @@ pub(crate) fn format_float(number: f64, verb: char, precision: Option<usize>) ->
     format!("{sign}{text}")
 }
 
-/// `1.5e+06`: the exponent has a sign and two digits at least.
+/// Formats in scientific notation, such as `1.5e+06`. The exponent has a sign and at least two digits.
 fn scientific(decimal: &Decimal, precision: Option<usize>) -> String {
     let (first, rest) = decimal.digits.split_at(1.min(decimal.digits.len()));
     let mut text = String::from_utf8_lossy(first).into_owned();
@@ -93,9 +93,9 @@ fn scientific(decimal: &Decimal, precision: Option<usize>) -> String {
     format!("{text}e{sign}{:02}", exponent.abs())
 }
 
-/// `%g`: with an exponent when the number is small or large, and without zeros at the end.
+/// Formats like `%g`: with an exponent for very small or large numbers, and without trailing zeros.
 fn general(size: f64, precision: Option<usize>) -> String {
-    /// What counts as large when the number has as many digits as it needs.
+    /// The exponent at which scientific notation starts if no precision is given.
     const SHORTEST: usize = 6;
     let wanted = precision.map(|precision| precision.max(1));
     let mut decimal = Decimal::new(size, wanted.map(|wanted| wanted - 1));
@@ -135,7 +135,7 @@ mod tests {
     use super::format_float;
 
     #[test]
-    fn floats_are_written_as_in_go() {
+    fn formats_floats_like_go() {
         for (number, verb, precision, want) in [
             (0.0, 'g', None, "0"),
             (100_000.0, 'g', None, "100000"),

@@ -1,4 +1,4 @@
-//! The structs of consul-template and of Consul's Go client that templates see, field by field.
+//! Schemas of the structs that templates see, mirroring those of consul-template and Consul's Go client.
 
 use super::types::{Field, Schema, TEXT_MAP, TEXTS, Type};
 
@@ -92,7 +92,7 @@ pub(crate) static HEALTH_CHECK_DEFINITION: Schema = Schema {
     ],
 };
 
-/// From `nodes`, and a part of what `node` gives.
+/// A catalog node, from `nodes` and as part of the result of `node`.
 pub(crate) static NODE: Schema = Schema {
     name: "dependency.Node",
     fields: &[

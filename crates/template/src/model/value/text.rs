@@ -1,16 +1,16 @@
-//! Go's strings: any bytes, mostly UTF-8.
+//! Go strings: arbitrary bytes that are usually UTF-8.
 
 use std::borrow::Cow;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// A text that is cheap to clone.
+/// A byte string that is cheap to clone.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Text(Arc<[u8]>);
 
 impl Text {
-    /// As UTF-8; other bytes are replaced.
+    /// Converts to UTF-8, replacing invalid bytes.
     pub(crate) fn lossy(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.0)
     }
@@ -60,7 +60,8 @@ impl fmt::Debug for Text {
     }
 }
 
-/// The first character of some bytes and its length; a byte that is no UTF-8 is a replacement character of length 1.
+/// Decodes the first character and returns it with its length. An invalid byte yields a replacement character
+/// of length 1.
 pub(crate) fn decode(bytes: &[u8]) -> Option<(char, usize)> {
     let head = &bytes[..bytes.len().min(4)];
     let valid = match std::str::from_utf8(head) {
@@ -74,7 +75,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<(char, usize)> {
     }
 }
 
-/// The characters of some bytes with their bytes.
+/// Iterates over the characters in `bytes`, each with its encoded bytes.
 pub(crate) fn characters(mut bytes: &[u8]) -> impl Iterator<Item = (char, &[u8])> {
     std::iter::from_fn(move || {
         let (character, length) = decode(bytes)?;

@@ -1,14 +1,14 @@
-//! Go's types, as far as templates meet them. They decide which function takes which value, how missing keys look, and what
-//! errors say.
+//! The subset of Go's type system that templates use. Types determine which values a function accepts, the
+//! value of a missing key, and the wording of errors.
 
 use std::fmt;
 
-/// A type of Go.
+/// A Go type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Type {
     /// `interface {}`: a value of any type.
     Any,
-    /// `reflect.Value`: what functions take that accept even a nil without a type.
+    /// `reflect.Value`: the parameter type of functions that accept even an untyped nil.
     Reflect,
     Bool,
     Int,
@@ -28,9 +28,9 @@ pub(crate) enum Type {
     Map(&'static Type, &'static Type),
     Struct(&'static Schema),
     Pointer(&'static Schema),
-    /// What `loop` gives.
+    /// The type that `loop` returns.
     Channel,
-    /// What `scratch` gives.
+    /// The type that `scratch` returns.
     Scratch,
 }
 
@@ -46,9 +46,9 @@ pub(crate) struct Schema {
 pub(crate) struct Field {
     pub(crate) name: &'static str,
     pub(crate) of: Type,
-    /// Its name in JSON.
+    /// The field's name in JSON.
     pub(crate) json: &'static str,
-    /// Whether JSON leaves it out when it is empty.
+    /// Whether the field is omitted from JSON when it is empty.
     pub(crate) omit_empty: bool,
 }
 
@@ -105,7 +105,7 @@ pub(crate) enum Kind {
 }
 
 impl Type {
-    /// What a slice, a map or a channel holds.
+    /// The element type of a slice, map or channel.
     pub(crate) fn element(self) -> Self {
         match self {
             Self::List(element) | Self::Map(_, element) => *element,
@@ -132,7 +132,7 @@ impl Type {
         }
     }
 
-    /// The name of its kind, as `sprig_kindOf` and some errors have it.
+    /// The name of the type's kind, as used by `sprig_kindOf` and some errors.
     pub(crate) fn kind_name(self) -> &'static str {
         match self {
             Self::Int64 | Self::Duration => "int64",
@@ -164,15 +164,15 @@ impl Type {
             )
     }
 
-    /// Whether a value of this type can be assigned to `other` as it is.
+    /// Whether a value of this type is assignable to `other` without conversion.
     pub(crate) fn fits(self, other: Self) -> bool {
         let plain = |of| if of == Self::Tags { TEXTS } else { of };
-        // A named type and one without a name fit when they are built alike; two named ones do not.
+        // A named type is assignable to an unnamed type with the same structure, but not to another named type.
         matches!(other, Self::Any | Self::Reflect) || self == other || plain(self) == plain(other)
     }
 }
 
-/// As `%T` writes it.
+/// Formats the type like `%T`.
 impl fmt::Display for Type {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,4 +1,4 @@
-//! Random texts, encodings and hashes.
+//! Sprig functions for random strings, encodings and hashes.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,11 +11,12 @@ use super::super::hash::{decoded, sha};
 use super::super::{Function, fixed, refused};
 use super::{INT, STRING, size, text, text_of};
 
-/// Longest random text.
+/// Maximum length of a random string.
 const LENGTH_MAX: usize = 1 << 20;
 
-const KEYS: &str = "templates make no keys, certificates and password hashes: they would be others at each rendering; take them from a file or a key";
-const NETWORK: &str = "templates ask no name servers; take the address from the catalog";
+const KEYS: &str = "generating keys, certificates and password hashes is not supported, because they would change on every \
+    render; read them from a file or a KV entry";
+const NETWORK: &str = "DNS lookups are not supported; read the address from the catalog";
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed("sprig_randAlphaNum", &[INT], |session, values| {
@@ -99,7 +100,7 @@ fn number(session: &Session<'_>) -> u64 {
     u64::from_le_bytes(bytes)
 }
 
-/// Random characters of one kind.
+/// Returns a random string of the printable ASCII characters that satisfy `is_wanted`.
 fn random(session: &Session<'_>, length: &Value, is_wanted: fn(&u8) -> bool) -> Value {
     let wanted: Vec<u8> = (b' '..=b'~').filter(is_wanted).collect();
     let length = size(length).min(LENGTH_MAX);
@@ -144,7 +145,7 @@ fn from_base32(text: &[u8]) -> Option<Vec<u8>> {
     Some(decoded)
 }
 
-/// Replaces `$name` and `${name}`.
+/// Expands `$name` and `${name}` from the environment.
 fn expanded(session: &Session<'_>, text: &str) -> String {
     let mut result = String::with_capacity(text.len());
     let mut rest = text;

@@ -1,4 +1,4 @@
-//! Defaults, types, and JSON without errors.
+//! Sprig functions for default values, type inspection and JSON.
 
 use super::super::super::value::types::MAP;
 use super::super::super::value::{Type, Value};

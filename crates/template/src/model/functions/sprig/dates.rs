@@ -1,4 +1,4 @@
-//! Dates. Without a name of a zone they are those of this machine.
+//! Sprig date functions. Unless a time zone is given, they use the machine's local zone.
 
 use corediscover_model::duration;
 use jiff::tz::TimeZone;
@@ -11,17 +11,17 @@ use super::{ANY, STRING, text_of};
 
 const SECOND: i64 = 1_000_000_000;
 const DAY: &str = "2006-01-02";
-const HERE: &str = "Local";
+const LOCAL_ZONE: &str = "Local";
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed("sprig_now", &[], |session, _| {
-        let zone = time::zone(session, HERE);
+        let zone = time::zone(session, LOCAL_ZONE);
         Ok(Value::Time(session.facts.now().to_zoned(zone).into()))
     }),
     fixed("sprig_date", &[STRING, ANY], |session, values| {
-        Ok(shown(session, &text_of(&values[0]).lossy(), &values[1], HERE))
+        Ok(shown(session, &text_of(&values[0]).lossy(), &values[1], LOCAL_ZONE))
     }),
-    fixed("sprig_htmlDate", &[ANY], |session, values| Ok(shown(session, DAY, &values[0], HERE))),
+    fixed("sprig_htmlDate", &[ANY], |session, values| Ok(shown(session, DAY, &values[0], LOCAL_ZONE))),
     fixed("sprig_dateInZone", &[STRING, ANY, STRING], |session, values| Ok(in_zone(session, values))),
     fixed("sprig_date_in_zone", &[STRING, ANY, STRING], |session, values| Ok(in_zone(session, values))),
     fixed("sprig_htmlDateInZone", &[ANY, STRING], |session, values| {
@@ -76,7 +76,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// The moment that a value stands for; now if it stands for none.
+/// Converts a time or Unix timestamp to an instant. Any other value yields the current time.
 fn moment(session: &Session<'_>, value: &Value) -> Timestamp {
     let seconds = match value {
         Value::Time(time) => return time.timestamp(),
@@ -103,7 +103,7 @@ fn modified(values: &[Value]) -> Outcome {
 
 fn read(session: &Session<'_>, values: &[Value]) -> Outcome {
     let (layout, text) = (text_of(&values[0]), text_of(&values[1]));
-    let zone: TimeZone = time::zone(session, HERE);
+    let zone: TimeZone = time::zone(session, LOCAL_ZONE);
     let time = layout::parse(&layout.lossy(), &text.lossy(), &zone);
     let wrong = || format!("parsing time {:?} as {:?}: cannot parse", text.lossy(), layout.lossy());
     time.map(|time| Value::Time(time.into())).ok_or_else(wrong)

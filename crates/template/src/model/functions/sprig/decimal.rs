@@ -1,4 +1,4 @@
-//! Arithmetic with decimal fractions: `addf 0.1 0.2` is 0.3.
+//! Decimal arithmetic, so that `addf 0.1 0.2` is exactly 0.3.
 
 /// `digits / 10^scale`.
 #[derive(Debug, Clone, Copy)]
@@ -7,11 +7,11 @@ pub(super) struct Decimal {
     scale: u32,
 }
 
-/// Digits behind the point that a division gives.
+/// Number of decimal places in the result of a division.
 const DIVISION_SCALE: u32 = 16;
 
 impl Decimal {
-    /// The decimal fraction that a float is written as; none if it is too large or too small.
+    /// Converts a float using its printed decimal form. Returns `None` if it is out of range.
     fn new(number: f64) -> Option<Self> {
         let text = number.is_finite().then(|| number.to_string())?;
         let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
@@ -28,7 +28,7 @@ impl Decimal {
     }
 }
 
-/// An operation on decimals, and the same one on floats for numbers that have no place in a decimal.
+/// An operation on decimals, with a floating-point fallback for numbers that do not fit in a decimal.
 pub(super) struct Operation {
     decimal: fn(Decimal, Decimal) -> Option<Decimal>,
     float: fn(f64, f64) -> f64,
@@ -65,7 +65,7 @@ pub(super) const MULTIPLY: Operation = Operation {
 
 pub(super) const DIVIDE: Operation = Operation {
     decimal: |one, two| {
-        // One digit more than is kept, for rounding.
+        // Compute one extra digit for rounding.
         let dividend = one.with_scale((two.scale + DIVISION_SCALE + 1).max(one.scale))?;
         let scale = (two.scale + DIVISION_SCALE + 1).max(one.scale) - two.scale;
         let quotient = dividend.checked_div(two.digits)?;

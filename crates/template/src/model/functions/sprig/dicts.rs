@@ -1,4 +1,5 @@
-//! Dictionaries: maps with texts as keys. Functions that change one change it for all who have it.
+//! Sprig functions for dictionaries, which are maps with string keys. Mutations are visible through every
+//! reference to the map.
 
 use super::super::super::value::types::{LIST, MAP};
 use super::super::super::value::{Key, Map, Type, Value};
@@ -80,7 +81,7 @@ fn key(name: &Value) -> Key {
     Key::Text(text_of(name))
 }
 
-/// The entries whose keys are named, or the others.
+/// Returns the entries whose keys are listed or, if `named` is false, those whose keys are not.
 fn chosen(values: &[Value], named: bool) -> Value {
     let names: Vec<Key> = values[1..].iter().map(key).collect();
     let entries = map(&values[0]).entries();
@@ -95,9 +96,9 @@ fn merged_all(values: &[Value], replaces: bool) -> Value {
     values[0].clone()
 }
 
-/// The same value with maps of its own.
+/// Returns a deep copy of `value` that shares no maps with it.
 fn copied(value: &Value, depth: usize) -> Outcome {
-    /// Maps can hold themselves.
+    /// Bounds the recursion, because a map can contain itself.
     const DEPTH_MAX: usize = 100;
     if depth > DEPTH_MAX {
         return Err(format!("more than {DEPTH_MAX} levels of nesting"));

@@ -1,4 +1,4 @@
-//! Lists.
+//! Sprig list functions.
 
 use super::super::super::run::Session;
 use super::super::super::value::numbers::int;
@@ -109,7 +109,7 @@ fn list(items: impl IntoIterator<Item = Value>) -> Value {
     Value::list(items.into_iter().map(Value::wrapped))
 }
 
-/// The elements of a list; `doing` is for the error.
+/// Returns the elements of a list. `doing` names the operation in the error message.
 fn of<'a>(value: &'a Value, doing: &str) -> Result<&'a [Value], String> {
     items(value).ok_or_else(|| {
         let kind = value.of().map_or("invalid", Type::kind_name);
@@ -126,7 +126,7 @@ fn ints(numbers: Vec<i64>) -> Value {
     Value::List(List::new(INTS, numbers.into_iter().map(Value::Int)))
 }
 
-/// The numbers from `start` up or down to before `end`.
+/// Returns the numbers from `start` towards `end` (exclusive) in increments of `step`.
 fn steps(session: &Session<'_>, start: i64, end: i64, step: i64) -> Result<Vec<i64>, String> {
     if step == 0 || (step < 0) != (end < start) {
         return Ok(Vec::new());

@@ -1,4 +1,4 @@
-//! The functions of the library sprig, which consul-template has under the names `sprig_…`.
+//! The functions of the Sprig library, which consul-template exposes with the prefix `sprig_`.
 
 mod chance;
 mod checks;
@@ -35,7 +35,7 @@ pub(super) const FAMILIES: &[&[Function]] = &[
     versions::FUNCTIONS,
 ];
 
-/// Functions that do what those without `must` do: an error ends the template in both cases.
+/// `must` variants that are aliases of the plain functions, because an error aborts the template in both cases.
 pub(super) const SAME_WITH_ERRORS: &[&str] = &[
     "sprig_mustAppend",
     "sprig_mustChunk",
@@ -61,14 +61,14 @@ pub(super) const SAME_WITH_ERRORS: &[&str] = &[
     "sprig_mustWithout",
 ];
 
-/// `sprig_append` for `sprig_mustAppend`.
+/// Strips `must` from a name: `sprig_mustAppend` becomes `sprig_append`.
 pub(super) fn without_must(name: &str) -> String {
     let bare = name.trim_start_matches("sprig_must");
     let (first, rest) = bare.split_at(1);
     format!("sprig_{}{rest}", first.to_ascii_lowercase())
 }
 
-/// A value as text.
+/// Converts a value to a string.
 fn text_of(value: &Value) -> Text {
     match value {
         Value::Text(text) => text.clone(),
@@ -76,7 +76,7 @@ fn text_of(value: &Value) -> Text {
     }
 }
 
-/// A value as a whole number; 0 for what is none.
+/// Converts a value to an integer, or to 0 if it is not numeric.
 fn int_of(value: &Value) -> i64 {
     match value {
         Value::Bool(truth) => i64::from(*truth),
@@ -97,7 +97,7 @@ fn int_of(value: &Value) -> i64 {
     }
 }
 
-/// A value as a float; 0 for what is none.
+/// Converts a value to a float, or to 0 if it is not numeric.
 fn float_from(value: &Value) -> f64 {
     match value {
         Value::Bool(truth) => f64::from(u8::from(*truth)),
@@ -122,7 +122,7 @@ fn text(value: &Value) -> &[u8] {
     }
 }
 
-/// A length, a count or a position that cannot be negative.
+/// Converts a length, count or index to `usize`. Negative values become 0.
 fn size(value: &Value) -> usize {
     value.as_int().and_then(|number| usize::try_from(number).ok()).unwrap_or_default()
 }

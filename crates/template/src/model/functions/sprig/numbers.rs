@@ -1,4 +1,4 @@
-//! Numbers. Texts count as the numbers that they spell, and all else as 0.
+//! Sprig number functions. Strings are parsed as numbers, and non-numeric values are treated as 0.
 
 use super::super::super::print;
 use super::super::super::value::Value;

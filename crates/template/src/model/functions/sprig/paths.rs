@@ -1,4 +1,4 @@
-//! Paths and URLs.
+//! Sprig functions for paths and URLs.
 
 use corediscover_model::url::find_invalid_escape;
 
@@ -48,7 +48,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// The shortest name of the same place.
+/// Returns the shortest equivalent path, like Go's `path.Clean`.
 fn clean(path: &str) -> String {
     let is_absolute = path.starts_with('/');
     let mut parts: Vec<&str> = Vec::new();
@@ -125,7 +125,7 @@ impl Url {
         Ok(url)
     }
 
-    /// The host without its port, and the port.
+    /// Splits the host into host name and port.
     fn address(&self) -> (&str, &str) {
         match self.host.rsplit_once(':') {
             Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => {
@@ -184,7 +184,7 @@ impl Url {
     }
 }
 
-/// Without `%XX`.
+/// Decodes `%XX` escapes.
 fn decoded(text: &str) -> Result<String, String> {
     if let Some(at) = find_invalid_escape(text) {
         let shown: String = text[at..].chars().take(3).collect();

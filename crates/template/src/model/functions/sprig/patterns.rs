@@ -1,4 +1,5 @@
-//! Regular expressions. Their arguments are not in the order of consul-template's functions.
+//! Sprig functions for regular expressions. Their argument order differs from that of consul-template's own
+//! functions.
 
 use regex::Regex;
 
@@ -56,7 +57,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// A negative number means all.
+/// Converts a limit on the number of results. A negative number means no limit.
 fn count(value: &Value) -> usize {
     value.as_int().and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX)
 }

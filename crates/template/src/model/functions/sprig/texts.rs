@@ -1,4 +1,4 @@
-//! Texts: cases, parts, quotes, padding.
+//! Sprig string functions: case conversion, substrings, quoting and padding.
 
 use super::super::super::print;
 use super::super::super::run::Session;
@@ -128,7 +128,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// All values but nil, with blanks between them.
+/// Formats all non-nil values and joins them with spaces.
 fn present(values: &[Value], write: impl Fn(&Value) -> Vec<u8>) -> Value {
     let present = values.iter().filter(|value| !matches!(value, Value::Nothing | Value::Nil));
     present.map(write).collect::<Vec<_>>().join(&b' ').into()
@@ -142,14 +142,14 @@ fn indent(session: &Session<'_>, values: &[Value], before: &str) -> Outcome {
     Ok([before.as_bytes(), pad.as_bytes(), &indented].concat().into())
 }
 
-/// `{_0: first, _1: second}`
+/// Builds the map `{_0: first, _1: second, …}`.
 fn numbered(parts: Vec<&[u8]>) -> Value {
     let name = |position: usize| Key::Text(format!("_{position}").into());
     let parts = parts.into_iter().enumerate().map(|(position, part)| (name(position), part.into()));
     Value::Map(Map::new(TEXT_MAP, parts))
 }
 
-/// The elements of a list as texts, without nil; a single value as a list.
+/// Converts a list to a list of strings, dropping nil elements. Any other value becomes a one-element list.
 fn texts(value: &Value) -> Value {
     match (items(value), value) {
         (Some(items), _) => {
@@ -161,7 +161,7 @@ fn texts(value: &Value) -> Value {
     }
 }
 
-/// What stands between words for `title`.
+/// Whether `title` treats the character as a word separator.
 fn is_separator(character: char) -> bool {
     !(character.is_alphanumeric() || character == '_') && (character.is_ascii() || character.is_whitespace())
 }

@@ -1,4 +1,4 @@
-//! Semantic versions, as the library of Masterminds compares them.
+//! Sprig functions for semantic versions, compatible with Go's `Masterminds/semver`.
 
 use std::cmp::Ordering;
 
@@ -6,7 +6,7 @@ use super::super::super::value::{Schema, Type, Value, types::Field};
 use super::super::{Function, fixed};
 use super::{STRING, text_of};
 
-/// What `semver` gives. The field `String` is how it is printed.
+/// The struct that `semver` returns. The field `String` holds its printed form.
 static VERSION: Schema = Schema {
     name: "semver.Version",
     fields: &[
@@ -61,14 +61,14 @@ const INVALID: &str = "Invalid Semantic Version";
 #[derive(Debug, Clone, PartialEq)]
 struct Version {
     numbers: [u64; 3],
-    /// How many numbers are given.
+    /// How many of the three numbers were specified.
     given: usize,
     prerelease: String,
     metadata: String,
 }
 
 impl Version {
-    /// Reads `v1.2.3-rc.1+build`; the last numbers can be missing, or `x` in constraints.
+    /// Parses a version such as `v1.2.3-rc.1+build`. Trailing numbers may be omitted, or be `x` in constraints.
     fn parse(text: &str) -> Option<Self> {
         let text = text.trim().strip_prefix('v').unwrap_or(text.trim());
         let (text, metadata) = text.split_once('+').unwrap_or((text, ""));
@@ -117,9 +117,9 @@ enum Sign {
     Less,
     AtLeast,
     AtMost,
-    /// `~`: the last given number may rise.
+    /// `~`: allows patch updates, or minor updates if only the major version is given.
     Tilde,
-    /// `^`: all may rise behind the first that is not 0.
+    /// `^`: allows updates that keep the first non-zero number.
     Caret,
 }
 
@@ -143,7 +143,7 @@ struct Bound {
     version: Version,
 }
 
-/// The bounds that all have to hold: `>=1.2, <2` or `1.2 - 2.0`.
+/// Parses a group of bounds that must all hold, such as `>=1.2, <2` or `1.2 - 2.0`.
 fn bounds(group: &str) -> Option<Vec<Bound>> {
     if let Some((first, last)) = group.split_once(" - ") {
         let bound = |sign, text: &str| Some(Bound { sign, version: Version::parse(text)? });
@@ -165,7 +165,7 @@ impl Bound {
     fn accepts(&self, version: &Version) -> bool {
         let bound = &self.version;
         let order = version.order(bound);
-        // How many numbers have to be the same.
+        // Whether the first `count` numbers match.
         let is_same = |count: usize| version.numbers[..count] == bound.numbers[..count];
         let is_partial = bound.given < 3;
         match self.sign {

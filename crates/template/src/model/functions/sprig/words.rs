@@ -1,10 +1,10 @@
-//! Words: names in other cases, lines of limited length, abbreviations.
+//! Word-based helpers for the Sprig string functions: case conversion, line wrapping and abbreviation.
 
 use super::super::text::{lower_of, upper_of};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// `_`, `-`, blanks.
+    /// `_`, `-` or whitespace.
     Connector,
     Punctuation,
     /// Begins with an upper-case letter.
@@ -29,7 +29,7 @@ fn kind_of(character: char) -> Kind {
     }
 }
 
-/// Cuts a name into words: `HTTPServer2` is `HTTP`, `Server` and `2`.
+/// Splits an identifier into words: `HTTPServer2` becomes `HTTP`, `Server` and `2`.
 fn words(text: &str) -> Vec<(Kind, String)> {
     let mut words: Vec<(Kind, String)> = Vec::new();
     let characters: Vec<char> = text.chars().collect();
@@ -37,7 +37,7 @@ fn words(text: &str) -> Vec<(Kind, String)> {
         let kind = kind_of(*character);
         let next = characters.get(position + 1).map(|next| kind_of(*next));
         let joins = match words.last() {
-            // The last capital of an abbreviation begins the next word if small letters follow it.
+            // The last capital of an acronym starts the next word if lower-case letters follow it.
             Some((Kind::Upper, word)) if kind == Kind::Upper => {
                 word.chars().all(char::is_uppercase) && next != Some(Kind::Lower)
             }
@@ -55,12 +55,12 @@ fn words(text: &str) -> Vec<(Kind, String)> {
     words
 }
 
-/// A name in small letters with `connector` between its words: `FirstName` is `first_name`.
+/// Lower-cases an identifier and joins its words with `connector`: `FirstName` becomes `first_name`.
 pub(super) fn lower_words(text: &str, connector: char) -> String {
     let words = words(text);
     let kind_at = |position: usize| words.get(position).map(|(kind, _)| *kind);
     let mut result = String::with_capacity(text.len() + 4);
-    // Whether a number has taken in what follows it: `2xx` is one word.
+    // Whether the current word began with a number and absorbs what follows: `2xx` is one word.
     let mut in_number = false;
     for (position, (kind, word)) in words.iter().enumerate() {
         let before = position.checked_sub(1).and_then(kind_at);
@@ -84,7 +84,7 @@ pub(super) fn lower_words(text: &str, connector: char) -> String {
     result
 }
 
-/// `http_server` is `HttpServer`. Connectors at the edges and second ones stay.
+/// Converts `http_server` to `HttpServer`. Leading, trailing and repeated connectors are kept.
 pub(super) fn camel_case(text: &str) -> String {
     let mut result = String::with_capacity(text.len());
     let mut rest = text.chars().peekable();
@@ -107,7 +107,7 @@ pub(super) fn initials(text: &str) -> String {
     text.split_whitespace().filter_map(|word| word.chars().next()).collect()
 }
 
-/// Shortens a text to `width` bytes with `...` at its end, and at its start if it begins at `offset`.
+/// Truncates `text` to `width` bytes with a trailing `...`, and with a leading one if `offset` skips the start.
 pub(super) fn abbreviate(text: &[u8], offset: usize, width: usize) -> Vec<u8> {
     if width < 4 || text.len() <= width {
         return text.to_vec();
@@ -126,7 +126,7 @@ pub(super) fn abbreviate(text: &[u8], offset: usize, width: usize) -> Vec<u8> {
     [b"...", &text[text.len() - kept..]].concat()
 }
 
-/// Breaks a text at blanks into lines of up to `width` bytes.
+/// Wraps `text` at spaces into lines of at most `width` bytes.
 pub(super) fn wrap(text: &[u8], width: usize, new_line: &[u8], breaks_words: bool) -> Vec<u8> {
     let width = width.max(1);
     let new_line = if new_line.is_empty() { b"\n" } else { new_line };
@@ -159,7 +159,7 @@ mod tests {
     use super::{abbreviate, camel_case, lower_words, wrap};
 
     #[test]
-    fn names_change_their_case_word_by_word() {
+    fn converts_identifiers_to_snake_and_camel_case() {
         for (name, want) in [
             ("FirstName", "first_name"),
             ("HTTPServer", "http_server"),
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn long_texts_are_shortened_or_broken() {
+    fn abbreviates_and_wraps_long_strings() {
         assert_eq!(abbreviate(b"hello world", 0, 5), b"he...");
         assert_eq!(abbreviate(b"1234 5678 9123", 5, 10), b"...5678...");
         assert_eq!(wrap(b"one two three four", 8, b"\n", false), b"one two\nthree\nfour");
