@@ -1,7 +1,7 @@
-//! The cluster key, by which machines prove that they belong together.
+//! The cluster key, a shared secret with which machines prove that they belong to the same cluster.
 //!
-//! Each use of it has its own key, derived from the cluster key and the name of the use, so that a proof for one of them
-//! is worth nothing to another.
+//! Each purpose has its own key, derived from the cluster key and the purpose's name, so that a proof for one
+//! purpose is useless for another.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,22 +11,22 @@ use base64::{DecodeError, Engine as _, alphabet};
 use ring::hmac;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// Base64 as Go reads it, which ignores bits that are left over.
+/// A base64 decoder that ignores trailing bits, as Go's does.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
     GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true),
 );
-/// Lengths of a key in bytes, as Consul's `encrypt` takes them.
+/// Valid key lengths in bytes, the same as for Consul's `encrypt`.
 const KEY_BYTES: [usize; 3] = [16, 24, 32];
 /// Length of a proof in bytes.
 pub const PROOF_BYTES: usize = 32;
 /// Length of a [`KeyId`] in bytes.
 pub const KEY_ID_BYTES: usize = 4;
 
-/// A text that is no cluster key, in Consul's words.
+/// Why a string is not a valid cluster key. The messages are Consul's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WrongKey {
-    /// Not base64; the place of the first byte that Go's decoder does not take.
+    /// Invalid base64, with the offset of the first byte that Go's decoder rejects.
     #[error("illegal base64 data at input byte {0}")]
     NotBase64(usize),
     /// Neither 16, 24 nor 32 bytes.
@@ -34,12 +34,12 @@ pub enum WrongKey {
     Length,
 }
 
-/// What names a key in public: the first bytes of an HMAC, from which nobody learns the key.
+/// A key's public identifier: the first bytes of an HMAC, which do not reveal the key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyId([u8; KEY_ID_BYTES]);
 
 impl KeyId {
-    /// The id as it is in a packet.
+    /// The id in wire format.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -65,9 +65,9 @@ impl fmt::Debug for KeyId {
     }
 }
 
-/// The text was not written by [`KeyId`]'s `Display`.
+/// The string is not a [`KeyId`] in its `Display` format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("no key id: 8 hexadecimal digits are expected")]
+#[error("invalid key id: expected 8 hexadecimal digits")]
 pub struct NoKeyId;
 
 impl FromStr for KeyId {
@@ -102,36 +102,38 @@ impl ClusterKey {
         Ok(Self { bytes: bytes.into(), fingerprint })
     }
 
-    /// The key in Consul's form. It is a secret: only for files of mode 0600, etcd, and an answer to who may read keys.
+    /// The key in Consul's base64 format. It is secret: write it only to files with mode 0600, to etcd, and
+    /// to clients that may read the keyring.
     pub fn to_base64(&self) -> String {
         BASE64.encode(&self.bytes)
     }
 
-    /// What names this key in public.
+    /// The key's public identifier.
     pub fn id(&self) -> KeyId {
         let mut id = [0; KEY_ID_BYTES];
         id.copy_from_slice(&self.fingerprint[..KEY_ID_BYTES]);
         KeyId(id)
     }
 
-    /// A secret for one use, which tells nothing about the cluster key or those of other uses.
+    /// Derives a secret for one purpose. It reveals nothing about the cluster key or about other derived
+    /// secrets.
     pub fn derive(&self, usage: &str) -> [u8; PROOF_BYTES] {
         mac(&self.bytes, &[b"corediscover use ", usage.as_bytes()].concat())
     }
 
-    /// Proves that who sends `message` has this key.
+    /// Computes a MAC that proves that the sender of `message` has this key.
     pub fn prove(&self, usage: &str, message: &[u8]) -> [u8; PROOF_BYTES] {
         mac(&self.derive(usage), message)
     }
 
-    /// Whether `proof` is that of [`ClusterKey::prove`]. Takes the same time for each wrong one.
+    /// Verifies a proof from [`ClusterKey::prove`] in constant time.
     pub fn accepts(&self, usage: &str, message: &[u8], proof: &[u8]) -> bool {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.derive(usage));
         hmac::verify(&key, message, proof).is_ok()
     }
 }
 
-/// The length is part of it, because HMAC fills short keys up with zeros.
+/// The input for a key's fingerprint. It includes the length, because HMAC pads short keys with zeros.
 fn fingerprinted(key: &[u8]) -> Vec<u8> {
     format!("corediscover key of {} bytes", key.len()).into_bytes()
 }
@@ -162,7 +164,7 @@ impl fmt::Debug for ClusterKey {
 impl FromStr for ClusterKey {
     type Err = WrongKey;
 
-    /// Reads base64 as Go does: with padding, and line ends do not count.
+    /// Parses base64 as Go does: padding is required, and line breaks are ignored.
     fn from_str(text: &str) -> Result<Self, WrongKey> {
         let text: String = text.chars().filter(|c| !matches!(c, '\r' | '\n')).collect();
         match BASE64.decode(&text) {
@@ -220,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_that_is_printed_has_the_secret() {
+    fn debug_output_does_not_contain_the_secret() {
         let key: ClusterKey = "AAECAwQFBgcICQoLDA0ODw==".parse().unwrap();
         let shown = format!("{key:?} {:?}", "short".parse::<ClusterKey>());
         assert!(!shown.contains("AAEC") && !shown.contains("00010203"), "{shown}");
@@ -228,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_and_the_same_with_zeros_behind_it_differ() {
+    fn key_differs_from_its_zero_padded_version() {
         let short = ClusterKey::new(&[7; 16]).unwrap();
         let long = ClusterKey::new(&[[7; 16], [0; 16]].concat()).unwrap();
         assert_ne!(short, long);
@@ -236,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_read_as_it_was_written() {
+    fn key_id_round_trips() {
         let id = key(1).id();
         assert_eq!(id.to_string().parse(), Ok(id));
         assert_eq!(KeyId::try_from(id.as_bytes()).ok(), Some(id));
@@ -246,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_holds_for_its_key_its_use_and_its_message() {
+    fn proof_is_bound_to_key_purpose_and_message() {
         let proof = key(1).prove("a", b"message");
         assert!(key(1).accepts("a", b"message", &proof));
         assert!(!key(2).accepts("a", b"message", &proof));

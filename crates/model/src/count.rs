@@ -1,4 +1,4 @@
-//! Counts and durations in words.
+//! Formats counts and durations for messages.
 
 use std::fmt::Display;
 use std::time::Duration;

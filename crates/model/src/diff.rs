@@ -1,4 +1,4 @@
-//! Compares two texts. The output has the format of `diff -u`, so that `patch` can read it.
+//! Computes a line diff of two strings in the format of `diff -u`, so that `patch` can read it.
 
 use std::ops::Range;
 
@@ -16,7 +16,8 @@ pub fn unified(old_name: &str, old: &str, new_name: &str, new: &str) -> String {
     if hunks.is_empty() {
         return String::new();
     }
-    // The formatter of `similar` omits a line count of 1 from a hunk header, and our output has always included it.
+    // The formatter of `similar` omits a line count of 1 from a hunk header, but this output always includes
+    // it.
     let mut text = format!("--- {old_name}\n+++ {new_name}\n");
     for hunk in &hunks {
         let (old_range, new_range) = (range(hunk, DiffOp::old_range), range(hunk, DiffOp::new_range));
@@ -52,7 +53,7 @@ mod tests {
     use super::unified;
 
     #[test]
-    fn equal_texts_have_no_difference() {
+    fn equal_inputs_have_an_empty_diff() {
         assert_eq!(unified("a", "1\n2\n", "b", "1\n2\n"), "");
         assert_eq!(unified("a", "", "b", ""), "");
     }

@@ -1,9 +1,9 @@
-//! Go's duration texts: `10s`, `1m30s`, `1.5h`.
+//! Parses and formats Go duration strings: `10s`, `1m30s`, `1.5h`.
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
-/// Why a text is not a duration, in the words of Go's `time.ParseDuration`.
+/// Why a string is not a duration. The messages are those of Go's `time.ParseDuration`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
     /// Malformed.
@@ -12,12 +12,11 @@ pub enum DurationError {
     /// A number without a unit.
     #[error("time: missing unit in duration {0:?}")]
     MissingUnit(String),
-    /// A unit that does not exist.
+    /// An unknown unit.
     #[error("time: unknown unit {unit:?} in duration {text:?}")]
     UnknownUnit {
-        /// The unit.
         unit: String,
-        /// The whole text.
+        /// The whole input.
         text: String,
     },
 }
@@ -36,7 +35,7 @@ const UNITS: [(&str, u64); 8] = [
 /// Parses a duration into nanoseconds; it may be negative.
 ///
 /// # Errors
-/// With Go's error texts.
+/// Returns Go's error messages.
 pub fn parse(text: &str) -> Result<i64, DurationError> {
     let invalid = || DurationError::Invalid(text.to_owned());
     let (negative, mut rest) = match text.strip_prefix('-') {
@@ -74,18 +73,18 @@ pub fn parse(text: &str) -> Result<i64, DurationError> {
     Ok(if negative { -total } else { total })
 }
 
-/// As [`parse`], but refuses negative durations.
+/// Like [`parse`], but rejects negative durations.
 ///
 /// # Errors
-/// With Go's error texts.
+/// Returns Go's error messages.
 pub fn parse_positive(text: &str) -> Result<Duration, DurationError> {
     let nanoseconds = u64::try_from(parse(text)?).map_err(|_| DurationError::Invalid(text.to_owned()))?;
     Ok(Duration::from_nanos(nanoseconds))
 }
 
-/// The text for a number that was given without its unit. People mean seconds.
+/// The error message for a number without a unit. It suggests seconds, which is usually what was meant.
 pub fn without_unit(number: impl std::fmt::Display) -> String {
-    format!("{number} is no duration: write \"{number}s\"")
+    format!("{number} is not a duration: write \"{number}s\"")
 }
 
 fn split_digits(text: &str) -> (&str, &str) {

@@ -56,7 +56,7 @@ pub fn glob(pattern: &str, name: &str) -> bool {
     }
 }
 
-/// Whether [`glob()`] understands a pattern.
+/// Whether `pattern` is valid for [`glob()`].
 pub fn is_pattern(pattern: &str) -> bool {
     parse_pattern(pattern).is_some()
 }

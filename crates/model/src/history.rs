@@ -1,17 +1,18 @@
-//! What differs between two states of the catalog, as people see it: nodes and instances that came or went, checks in another
-//! state, servers that were replaced.
+//! Computes the change history between two catalog states: nodes and instances that were added or removed,
+//! checks that changed status, and servers that were replaced.
 
 use serde::Serialize;
 
 use super::catalog::{Catalog, NodeRow, ServerTable, Service, Status, Swap};
 
-/// Longest text of a change, in characters. A check can say much, and most at its beginning.
+/// Maximum length of a change's text, in characters. Check output can be long, and its beginning is the most
+/// informative.
 const TEXT_CHARS_MAX: usize = 300;
 
 const ADDED: &str = "added";
 const REMOVED: &str = "removed";
 
-/// What a change concerns.
+/// The kind of object that changed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Subject {
@@ -22,19 +23,19 @@ pub enum Subject {
     Instance,
     /// The state of a check.
     Check,
-    /// The servers that keep the log.
+    /// The set of servers.
     Server,
 }
 
-/// A change.
+/// One entry in the change history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Change {
-    /// Its number at the agent that has seen it.
+    /// Its sequence number on the agent that observed it.
     pub index: u64,
-    /// When that agent has seen it (RFC 3339).
+    /// When that agent observed it (RFC 3339).
     pub time: String,
-    /// What it concerns.
+    /// The kind of object that changed.
     pub kind: Subject,
     /// The node.
     pub node: String,
@@ -45,12 +46,12 @@ pub struct Change {
     pub service_id: String,
     /// The name of the check.
     pub check: String,
-    /// The state of the check before; empty if the check is new.
+    /// The check's previous status; empty if the check is new.
     pub from: &'static str,
-    /// The new state of the check. Others are `added`, `removed` or `changed`; a machine that is to become a server is `nominated`, and
-    /// `withdrawn` if it did not.
+    /// For a check, its new status. For other objects, `added`, `removed` or `changed`. A machine that is to
+    /// become a server is `nominated`, and `withdrawn` if it did not become one.
     pub to: &'static str,
-    /// What the check says, or why the server came.
+    /// The check's output, or the reason for the server change.
     pub text: String,
 }
 
@@ -59,7 +60,7 @@ pub fn compare(old: &Catalog, new: &Catalog) -> Vec<Change> {
     let mut changes = Vec::new();
     for (before, after) in new.nodes_changed_since(old) {
         let Some(after) = after else {
-            // Its services and checks have gone with it.
+            // Its services and checks are not reported separately.
             changes.extend(before.map(|before| of_node(before, REMOVED)));
             continue;
         };
@@ -88,7 +89,7 @@ fn of_instance(row: &NodeRow, service: &Service, to: &'static str) -> Change {
     }
 }
 
-/// What clients of a service see of an instance.
+/// The fields of an instance that matter to the service's clients.
 fn offer(service: &Service) -> (&str, &[String], &str, u16) {
     (&service.name, &service.tags, &service.address, service.port)
 }
@@ -107,7 +108,7 @@ fn compare_instances(before: &NodeRow, after: &NodeRow, changes: &mut Vec<Change
     changes.extend(gone.map(|(_, service)| of_instance(before, service, REMOVED)));
 }
 
-/// A check that is new is told only when it does not pass: otherwise whatever was added is taken for healthy.
+/// A new check is reported only if it is not passing. A newly added object is otherwise assumed to be healthy.
 fn compare_checks(before: Option<&NodeRow>, after: &NodeRow, changes: &mut Vec<Change>) {
     for check in after.checks.iter() {
         let known = before.and_then(|before| before.checks.get(&check.check_id)).map(|known| known.status);
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_instances_and_checks_are_told_when_they_come_change_and_go() {
+    fn reports_added_changed_and_removed_nodes_instances_and_checks() {
         let mut catalog = Catalog::default();
         register(&mut catalog, "n0", 0, Status::Passing);
         let mut before = catalog.clone();
@@ -203,7 +204,7 @@ mod tests {
         );
         register(&mut catalog, "n1", 81, Status::Critical);
         assert_eq!(since(&catalog), [""; 0]);
-        // Its check has failed before anybody saw it run.
+        // The check is already critical when the instance first appears.
         register(&mut catalog, "n2", 80, Status::Critical);
         assert_eq!(
             since(&catalog),
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nomination_is_told_with_its_end() {
+    fn reports_nominations_and_their_outcomes() {
         let mut catalog = Catalog::default();
         let nominate = |node: &str| {
             let (node, incarnation) = (node.to_owned(), String::new());

@@ -1,8 +1,8 @@
-//! Facts about sockets and files of a machine. The host reads them, and `doctor` judges them.
+//! Information about a machine's sockets and files, collected by the host crate and evaluated by `doctor`.
 
 use std::net::IpAddr;
 
-/// The container engine's socket, as a file.
+/// The container engine's socket file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Socket {
     /// Its path.
@@ -15,10 +15,10 @@ pub struct Socket {
     pub podman: bool,
 }
 
-/// What a file is for.
+/// The role of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Purpose {
-    /// A program that root or the agent runs.
+    /// A binary that root or the agent runs.
     Runs,
     /// A systemd unit.
     Unit,
@@ -28,7 +28,7 @@ pub enum Purpose {
     Secret,
 }
 
-/// One file or folder.
+/// One file or directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     /// Its path.
@@ -37,7 +37,7 @@ pub struct Entry {
     pub purpose: Purpose,
     /// Its permission bits.
     pub mode: u32,
-    /// Whether it is a folder.
+    /// Whether it is a directory.
     pub folder: bool,
 }
 
@@ -60,16 +60,16 @@ impl Protocol {
     }
 }
 
-/// A program that has a socket open.
+/// A process that has a socket open.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holder {
     /// Its process id.
     pub pid: u32,
-    /// Its name, as the kernel has it.
+    /// The process name that the kernel reports.
     pub name: String,
     /// Path of its executable, if it can be read.
     pub program: Option<String>,
-    /// Its systemd unit, if that has a file.
+    /// Its systemd unit, if the unit has a unit file.
     pub unit: Option<String>,
 }
 
@@ -82,6 +82,6 @@ pub struct Listener {
     pub address: IpAddr,
     /// Its port.
     pub port: u16,
-    /// The program that has it open; `None` if this user may not know.
+    /// The process that has it open; `None` if the current user may not see that.
     pub holder: Option<Holder>,
 }

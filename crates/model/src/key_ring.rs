@@ -1,4 +1,4 @@
-//! The ring of cluster keys, which has more than one while the key is changed.
+//! The keyring of cluster keys. It holds more than one key during a key rotation.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 pub use super::cluster_key::{ClusterKey, KEY_ID_BYTES, KeyId, NoKeyId, PROOF_BYTES, WrongKey};
 
-/// Most keys of a ring. Their ids are in the tags of every member.
+/// Maximum number of keys in a keyring. Every member's gossip tags list their ids.
 pub const KEYS_MAX: usize = 4;
 
-/// A change of the ring that is not possible, in Consul's words.
+/// Why a keyring change was rejected. The messages are Consul's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RingError {
     /// Only an installed key can become the primary one.
@@ -21,37 +21,38 @@ pub enum RingError {
     #[error("Removing the primary key is not allowed")]
     Primary,
     /// See [`KEYS_MAX`].
-    #[error("the keyring has {KEYS_MAX} keys already: remove those that are no longer used")]
+    #[error("the keyring already has the maximum of {KEYS_MAX} keys: remove unused keys first")]
     Full,
 }
 
-/// What becomes of agents that do not have the key.
+/// How agents without the cluster key are treated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PlainText {
-    /// They are refused.
+    /// They are rejected.
     Refused,
-    /// They are served until all living members have the key; then the leader ends it.
+    /// They are accepted until all live members have the key. The leader then switches to `Refused`.
     Ending,
-    /// They are served until an operator ends it: the cluster gives up its key.
+    /// They are accepted until an operator changes the setting. Used when the cluster is giving up its key.
     Allowed,
 }
 
-/// The keys of a cluster: everything is encrypted and proved with the primary one, and read with each of them.
+/// A cluster's keys. The primary key encrypts and authenticates outgoing data, and every key is accepted for
+/// incoming data.
 ///
-/// All machines have the same ring. Of two different ones that machines of a cluster have, the one with the later
-/// [`RingState`] holds, and gossip brings it to all others.
+/// All machines have the same keyring. If two machines differ, the keyring with the greater [`RingState`]
+/// takes precedence, and gossip spreads it to all others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "StoredRing", into = "StoredRing")]
 pub struct KeyRing {
-    /// Counted up with each change.
+    /// Incremented with each change.
     version: u64,
     plain: PlainText,
     primary: ClusterKey,
     others: Vec<ClusterKey>,
 }
 
-/// How a ring is written into files and sent.
+/// The keyring's format in files and on the wire.
 #[derive(Serialize, Deserialize)]
 struct StoredRing {
     version: u64,
@@ -71,24 +72,25 @@ impl TryFrom<StoredRing> for KeyRing {
 
     fn try_from(stored: StoredRing) -> Result<Self, &'static str> {
         let mut keys = stored.keys.into_iter();
-        let primary = keys.next().ok_or("a keyring without keys")?;
+        let primary = keys.next().ok_or("the keyring has no keys")?;
         let ring = Self { version: stored.version, plain: stored.plain, primary, others: keys.collect() };
-        if ring.others.len() >= KEYS_MAX { Err("a keyring with too many keys") } else { Ok(ring) }
+        if ring.others.len() >= KEYS_MAX { Err("the keyring has too many keys") } else { Ok(ring) }
     }
 }
 
 impl KeyRing {
-    /// A ring of one key that nobody has changed yet; agents without it are refused.
+    /// A new keyring with a single key. Agents without the key are rejected.
     pub fn new(primary: ClusterKey) -> Self {
         Self { version: 0, plain: PlainText::Refused, primary, others: Vec::new() }
     }
 
-    /// The same for a cluster that had no key until now.
+    /// A new keyring for a cluster that has had no key so far. Agents without the key are accepted during the
+    /// migration.
     pub fn for_moving(primary: ClusterKey) -> Self {
         Self { plain: PlainText::Ending, ..Self::new(primary) }
     }
 
-    /// The key that this machine encrypts and proves with.
+    /// The key that this machine uses to encrypt and authenticate.
     pub fn primary(&self) -> &ClusterKey {
         &self.primary
     }
@@ -108,22 +110,22 @@ impl KeyRing {
         self.keys().any(|key| other.get(key.id()).is_some())
     }
 
-    /// What becomes of agents without the key.
+    /// How agents without the key are treated.
     pub fn plain(&self) -> PlainText {
         self.plain
     }
 
-    /// What others may know of this ring.
+    /// The keyring's public state, which contains no secrets.
     pub fn state(&self) -> RingState {
         RingState { version: self.version, plain: self.plain, ids: self.keys().map(ClusterKey::id).collect() }
     }
 
-    /// Whether this ring takes the place of `other`.
+    /// Whether this keyring supersedes `other`.
     pub fn is_later_than(&self, other: &Self) -> bool {
         self.state() > other.state()
     }
 
-    /// Sets what becomes of agents without the key.
+    /// Sets how agents without the key are treated.
     pub fn set_plain(&mut self, plain: PlainText) {
         if self.plain != plain {
             self.plain = plain;
@@ -131,19 +133,19 @@ impl KeyRing {
         }
     }
 
-    /// Whether the cluster has decided what becomes of agents without the key. Until then, one machine that was given the
-    /// key while its cluster had none makes all others serve such agents again.
+    /// Whether the cluster has decided how to treat agents without the key. Until then, a single machine that
+    /// was given the key while its cluster had none makes all others accept such agents again.
     pub fn is_settled(&self) -> bool {
         self.version > 0 && self.plain != PlainText::Ending
     }
 
-    /// All living members have the key: refuses agents without it from now on.
+    /// Rejects agents without the key from now on. Called once all live members have the key.
     pub fn settle(&mut self) {
         self.plain = PlainText::Refused;
         self.version += 1;
     }
 
-    /// Adds a key with which messages can be read from now on. One that is there is no error.
+    /// Adds a key for reading incoming messages. Installing an existing key is not an error.
     ///
     /// # Errors
     /// [`RingError::Full`].
@@ -173,7 +175,7 @@ impl KeyRing {
         Ok(())
     }
 
-    /// Removes a key. One that is not installed is no error, as in Consul.
+    /// Removes a key. As in Consul, removing a key that is not installed is not an error.
     ///
     /// # Errors
     /// [`RingError::Primary`].
@@ -187,8 +189,9 @@ impl KeyRing {
         Ok(())
     }
 
-    /// The ring of a machine that was given another key by hand, which it uses from now on. It keeps its other keys as
-    /// far as there is room. The version stays: what the cluster has decided holds.
+    /// The keyring after an operator has manually given this machine another key, which becomes the primary
+    /// one. The other keys are kept as far as there is room. The version is unchanged, so the cluster's own
+    /// changes take precedence.
     #[must_use]
     pub fn given(&self, key: ClusterKey) -> Self {
         let others = self.keys().filter(|known| **known != key).take(KEYS_MAX - 1).cloned().collect();
@@ -196,7 +199,7 @@ impl KeyRing {
     }
 }
 
-/// What the tags of a member say about its ring. The greater one is the later one.
+/// A member's keyring state, as published in its gossip tags. A greater state supersedes a lesser one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RingState {
     version: u64,
@@ -206,12 +209,12 @@ pub struct RingState {
 }
 
 impl RingState {
-    /// Whether a machine with this ring can read what is encrypted with the key.
+    /// Whether the keyring contains the key with this id.
     pub fn has(&self, id: KeyId) -> bool {
         self.ids.contains(&id)
     }
 
-    /// What becomes of agents without the key.
+    /// How agents without the key are treated.
     pub fn plain(&self) -> PlainText {
         self.plain
     }
@@ -221,7 +224,8 @@ impl RingState {
         &self.ids
     }
 
-    /// Of two rings with one version, which were given by hand, the larger one helps more machines to talk.
+    /// The sort key. Manually given keys can produce two keyrings with the same version. The larger one then
+    /// takes precedence, because it lets more machines communicate.
     fn rank(&self) -> (u64, PlainText, usize, &[KeyId]) {
         (self.version, self.plain, self.ids.len(), &self.ids)
     }
@@ -251,9 +255,9 @@ impl fmt::Display for RingState {
     }
 }
 
-/// The text was not written by [`RingState`]'s `Display`.
+/// The string is not a [`RingState`] in its `Display` format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("no state of a keyring")]
+#[error("invalid keyring state")]
 pub struct NoRingState;
 
 impl FromStr for RingState {
@@ -283,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_changes_its_primary_key_without_a_gap() {
+    fn key_rotation_installs_promotes_and_removes_keys() {
         let (old, new) = (key(1), key(2));
         let mut ring = KeyRing::new(old.clone());
         assert_eq!(ring.make_primary(&new), Err(RingError::NotInstalled));
@@ -294,7 +298,7 @@ mod tests {
         assert_eq!(ring.keys().collect::<Vec<_>>(), [&new, &old]);
         assert_eq!(ring.remove(&new), Err(RingError::Primary));
         assert_eq!(ring.remove(&old), Ok(()));
-        assert_eq!(ring.remove(&old), Ok(()), "a key that is not there is no error");
+        assert_eq!(ring.remove(&old), Ok(()), "removing a missing key is not an error");
         assert_eq!(ring.keys().collect::<Vec<_>>(), [&new]);
         assert!(ring.is_later_than(&installed) && !installed.is_later_than(&ring));
         assert!(
@@ -308,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_and_its_state_are_read_as_they_were_written() {
+    fn keyring_and_its_state_round_trip() {
         let mut ring = KeyRing::for_moving(key(1));
         ring.install(key(2)).unwrap();
         let written = serde_json::to_string(&ring).unwrap();
@@ -325,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_given_by_hand_is_used_until_the_cluster_says_otherwise() {
+    fn manually_given_key_is_primary_until_the_cluster_changes_the_keyring() {
         let before = KeyRing::new(key(1));
         let given = before.given(key(2));
         assert_eq!(given.keys().collect::<Vec<_>>(), [&key(2), &key(1)]);

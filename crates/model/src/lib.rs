@@ -1,7 +1,7 @@
 //! The pure core that the features share: catalog, API, ACLs, DNS, gossip and election.
 //!
-//! Nothing here is async, opens a file or a socket, reads a clock, the environment or a random source, or logs.
-//! Time, randomness and the order of events come in as values.
+//! Nothing here is async, opens a file or a socket, reads a clock, the environment or a random source, or
+//! logs. Time, randomness and the order of events are passed in as values.
 
 pub mod count;
 pub mod diff;

@@ -1,19 +1,19 @@
-//! The lines on which the values of a file stand, for messages about them.
+//! Tracks the line number of each value in a parsed file, for error messages.
 
 use std::collections::BTreeMap;
 
-/// The line of a value, and the lines of the values in it.
+/// The line of a value, and the lines of its nested values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Lines {
     line: usize,
-    /// By key in an object, by position in a list.
+    /// Nested values, by object key or list position.
     below: BTreeMap<String, Self>,
     /// Whether the value is a list that was made of repeated blocks. Without this, adding a block would scan all earlier ones.
     pub(crate) is_repeated_block: bool,
 }
 
 impl Lines {
-    /// A value on this line, from 1, without others in it.
+    /// A leaf value on this line, counted from 1.
     pub fn at(line: usize) -> Self {
         Self { line, ..Self::default() }
     }
@@ -23,17 +23,17 @@ impl Lines {
         self.line
     }
 
-    /// The lines of the value with this key or position. Those of the whole if it is not known.
+    /// The lines of the nested value with this key or position. Falls back to `self` if there is none.
     pub fn of(&self, key: &str) -> &Self {
         self.below.get(key).unwrap_or(self)
     }
 
-    /// Adds the lines of a value in this one.
+    /// Adds the lines of a nested value.
     pub fn put(&mut self, key: impl Into<String>, lines: Self) {
         self.below.insert(key.into(), lines);
     }
 
-    /// Removes them.
+    /// Removes and returns the lines of a nested value.
     pub fn take(&mut self, key: &str) -> Option<Self> {
         self.below.remove(key)
     }

@@ -6,5 +6,5 @@ pub const META_PAIRS_MAX: usize = 64;
 pub const META_KEY_BYTES_MAX: usize = 128;
 /// Longest value, in bytes.
 pub const META_VALUE_BYTES_MAX: usize = 512;
-/// Consul reserves keys with this prefix, and refuses services that use it.
+/// Consul reserves keys with this prefix, and rejects services that use it.
 pub const META_RESERVED_PREFIX: &str = "consul-";

@@ -21,10 +21,11 @@ pub enum NameError {
     /// Not usable as a bootstrap key.
     #[error("`{0}` is not a machine-id: use 1 to 64 letters, digits, `-`, `_` or `.`, as in /etc/machine-id")]
     MachineId(String),
-    /// Consul's own error text.
+    /// An invalid datacenter name. The message is Consul's.
     #[error("datacenter can only contain lowercase alphanumeric, - or _ characters.")]
     Datacenter(String),
-    /// Not a UUID. [`ClusterId::from_random`] makes only UUIDs, so the id was damaged in storage or on its way.
+    /// Not a UUID. [`ClusterId::from_random`] generates only UUIDs, so the id was corrupted in storage or in
+    /// transit.
     #[error("`{0}` is not a cluster id (a UUID is expected)")]
     ClusterId(String),
 }
@@ -32,7 +33,6 @@ pub enum NameError {
 macro_rules! text_name {
     ($name:ident) => {
         impl $name {
-            /// The name as text.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -95,7 +95,7 @@ impl Default for Datacenter {
     }
 }
 
-/// Identity of one cluster, which never changes. Servers refuse RPC from other cluster ids.
+/// Identity of one cluster, which never changes. Servers reject RPCs from other cluster ids.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ClusterId(String);
@@ -115,7 +115,7 @@ impl FromStr for ClusterId {
     }
 }
 
-/// Random bits as the text of a version 4 UUID (RFC 9562 §5.4).
+/// Formats random bits as a version 4 UUID (RFC 9562 §5.4).
 pub fn uuid_text(bits: u128) -> String {
     let bits = (bits & !(0xf << 76) & !(0x3 << 62)) | (0x4 << 76) | (0x2 << 62);
     let hex = format!("{bits:032x}");
@@ -131,15 +131,15 @@ pub fn is_uuid(text: &str) -> bool {
         })
 }
 
-/// Whether DNS can find this name: Consul's `^[A-Za-z0-9\-]+$`, at most 63 bytes. Other names are allowed, with a
-/// warning.
+/// Whether this name is a valid DNS label: Consul's `^[A-Za-z0-9\-]+$`, at most 63 bytes. Other names are
+/// allowed, with a warning.
 pub fn is_dns_label(name: &str) -> bool {
     (1..=DNS_LABEL_BYTES_MAX).contains(&name.len())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
 }
 
-/// Why DNS can never find a service or tag with this name, in Consul's words. Consul also warns about underscores, but
-/// they are found.
+/// Why a service or tag with this name cannot be resolved over DNS, as a fragment of Consul's warning. Consul
+/// also warns about underscores, but such names do resolve.
 pub fn hidden_from_dns(name: &str) -> Option<&'static str> {
     if name.len() > DNS_LABEL_BYTES_MAX {
         Some("it being too long. Valid lengths are between 1 and 63 bytes.")

@@ -1,5 +1,5 @@
-//! What to do when an agent is told to join another cluster. Two clusters cannot be merged, so machines have to move.
-//! The advice never discards the data of a cluster that has other members.
+//! Builds hints for an agent that was asked to join a different cluster. Two clusters cannot be merged, so
+//! machines have to move. A hint never discards the data of a cluster that has other members.
 
 use std::net::SocketAddr;
 
@@ -8,16 +8,16 @@ use crate::key_ring::RingState;
 use crate::membership::{Locked, OtherCluster};
 use crate::shell::quote;
 
-/// What `operator reset --encrypt` is told if the next cluster has no key.
+/// The value for `operator reset --encrypt` if the target cluster has no key.
 pub const NO_KEY: &str = "none";
-/// Advice where no machine may simply move.
-const KEEP_ONE: &str = "decide which cluster to keep; then move the machines of the other one by one, the last one with its \
-                        keys (`corediscover operator export`)";
+/// The hint for when this machine cannot simply move.
+const KEEP_ONE: &str = "decide which cluster to keep; then move the other cluster's machines one at a time, \
+                        and take the KV entries along with the last one (`corediscover operator export`)";
 
-/// Where this machine's agent runs. Needed for the command that moves it.
+/// How this machine's agent is run. Needed to build the command that moves it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Place {
-    /// The command that runs this program.
+    /// The command that runs this binary.
     pub program: String,
     /// The agent's data directory; `None` if it keeps its state in memory.
     pub data_dir: Option<String>,
@@ -27,26 +27,29 @@ pub struct Place {
     pub has_etcd: bool,
 }
 
-/// Only a machine that is alone may move, and only to a larger cluster.
+/// A machine may move only if it is the sole member of its cluster, and only to a larger cluster.
 fn may_move(other: &OtherCluster) -> bool {
     other.own_members <= 1 && other.members > 1
 }
 
-/// Exports keys and services. The file name has the cluster's id, so that no earlier export is overwritten.
+/// The command that exports KV entries and services. The file name contains the cluster's id, so that no
+/// earlier export is overwritten.
 fn export(other: &OtherCluster, program: &str) -> String {
     let id: String = other.own.chars().take_while(char::is_ascii_alphanumeric).collect();
     format!("{program} operator export ~/corediscover-{id}.json")
 }
 
-/// Resets this machine, so that it joins the other cluster as a new one, with the key there. Its old data stays on the disk.
+/// The command that resets this machine, so that it joins the other cluster as a new machine, with that
+/// cluster's key. Its old data stays on disk.
 fn reset(address: SocketAddr, encrypt: Option<&str>, program: &str, data_dir: &str) -> String {
     let data_dir = quote(data_dir);
     let encrypt = encrypt.map(|key| format!(" --encrypt {key}")).unwrap_or_default();
     format!("{program} operator reset --data-dir {data_dir} --keep-services --join {address}{encrypt}")
 }
 
-/// What `operator reset --encrypt` needs, so that a machine which has spoken to another cluster can join it: `theirs` and `ours`
-/// are the keys of the two. `None`: neither has one, or the other cluster gives its own to who comes without.
+/// The value for `operator reset --encrypt` with which a machine that has contacted another cluster can join
+/// it. `theirs` and `ours` are the two keyrings. Returns `None` if neither has a key, or if the other cluster
+/// hands its key to agents that join without one.
 pub fn key_there(theirs: Option<&RingState>, ours: Option<&RingState>) -> Option<String> {
     let ours = ours?;
     let common = theirs.and_then(|theirs| theirs.ids().iter().find(|id| ours.has(**id)));
@@ -72,12 +75,12 @@ pub fn moving_command(other: &OtherCluster, place: &Place) -> Option<String> {
     })
 }
 
-/// Advice for an operator whose join was refused.
+/// The hint for an operator whose join was rejected.
 pub fn advice(other: &OtherCluster, place: &Place) -> String {
     if !may_move(other) {
         return KEEP_ONE.to_owned();
     }
-    let how = "to move this machine there, after exporting its keys and services to a file";
+    let how = "to move this machine there, after exporting its KV entries and services to a file";
     match (moving_command(other, place), &place.data_dir) {
         (Some(command), _) => format!("{how}: {command}"),
         (None, Some(data_dir)) => format!(
@@ -94,8 +97,9 @@ pub fn advice(other: &OtherCluster, place: &Place) -> String {
     }
 }
 
-/// Advice for an operator whose join was refused because of the keys. Nothing is known of the cluster there, so it only leads to
-/// a second join, which compares the two. `has_key`: whether this agent has a key. No key is on a command line.
+/// The hint for an operator whose join was rejected because the encryption keys differ. Nothing is known
+/// about the other cluster yet, so the hint only leads to a second join, which compares the two clusters.
+/// `has_key` says whether this agent has a key. The commands never put a key on the command line.
 pub fn advice_on_keys(locked: &Locked, has_key: bool, place: &Place) -> String {
     let Place { program, data_dir, unit, .. } = place;
     let (address, host) = (locked.address, locked.address.ip());
@@ -105,9 +109,10 @@ pub fn advice_on_keys(locked: &Locked, has_key: bool, place: &Place) -> String {
     if locked.own_members > 1 && !is_ours {
         return match (&locked.cluster, locked.has_key) {
             (Some(_), _) => KEEP_ONE.to_owned(),
-            // Clients do not tell strangers their cluster.
+            // Clients do not reveal their cluster id to unauthenticated peers.
             (None, true) => format!(
-                "if that is this machine's own cluster, whose key was changed while it was away, bring the key here: {print} | \
+                "if that is this machine's own cluster, whose key changed while the machine was offline, \
+                 install the new key: {print} | \
                  {program} keyring -install -. Otherwise {KEEP_ONE}"
             ),
             (None, false) => {
@@ -121,11 +126,12 @@ pub fn advice_on_keys(locked: &Locked, has_key: bool, place: &Place) -> String {
         (true, Some(_)) => {
             let take = if has_key { "-install" } else { "-begin" };
             format!(
-                "to compare the clusters, and to move there, let this machine read what is said there and ask again: {print} | \
+                "to compare the clusters or move this machine, install the other cluster's key here \
+                 and join again: {print} | \
                  {program} keyring {take} - && {program} join {address}"
             )
         }
-        // What it has is worth nothing yet, so it may begin anew, and tells nobody of another key.
+        // This machine has no cluster yet, so it can be reset without losing data or spreading a different key.
         (there_is_one, None) => {
             let (fetch, key) = if there_is_one {
                 (format!("(umask 077; {print} >cluster-key) && "), "@cluster-key")
@@ -138,24 +144,26 @@ pub fn advice_on_keys(locked: &Locked, has_key: bool, place: &Place) -> String {
                     format!("to join: {fetch}systemctl stop {unit} && {reset}; systemctl start {unit}")
                 }
                 _ if there_is_one => format!(
-                    "bring the key here, `{print} >cluster-key`, and start the agent again with -encrypt-file cluster-key"
+                    "fetch the key with `{print} >cluster-key`, and start the agent again with -encrypt-file cluster-key"
                 ),
                 _ => "start the agent again without a key".to_owned(),
             }
         }
         (false, _) if is_ours => format!("to give that machine the cluster's key: {give}"),
         (false, _) => format!(
-            "to compare the clusters, and to move there, let this machine speak to those without a key and ask again: {program} \
+            "to compare the clusters or move this machine, allow unencrypted traffic here \
+             and join again: {program} \
              keyring -plain-text allow && {program} join {address}"
         ),
     }
 }
 
-/// The problem, for `status` and `doctor`.
+/// Describes the problem for `status` and `doctor`.
 pub fn symptom(other: &OtherCluster) -> String {
     let OtherCluster { address, cluster, members, own, own_members, .. } = other;
     format!(
-        "this agent is told to join {address}, which is in another cluster: {cluster} with {}; ours is {own} with {}",
+        "this agent is configured to join {address}, which is in another cluster: {cluster} with {}; \
+         its own cluster is {own} with {}",
         counted(*members, "member"),
         counted(*own_members, "member")
     )
@@ -189,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_lone_machine_is_told_to_move_after_exporting_its_keys() {
+    fn only_a_lone_machine_gets_a_command_to_export_and_move() {
         let command = moving_command(&other(3, 1), &place()).unwrap();
         assert_eq!(
             command,
@@ -206,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_takes_the_key_there_along_and_no_command_shows_one() {
+    fn move_command_names_the_target_key_by_id_only() {
         let key = |byte| ClusterKey::new(&[byte; 32]).unwrap();
         let (mut ours, theirs) = (KeyRing::new(key(1)), KeyRing::new(key(2)));
         assert_eq!(key_there(None, None), None);
@@ -221,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn who_lacks_a_key_learns_how_to_ask_again_unless_others_depend_on_it() {
+    fn key_mismatch_hint_depends_on_cluster_size_and_known_keys() {
         let own = Some("a0000000-0000-4000-8000-000000000000".to_owned());
         let address = "10.0.0.3:8301".parse().unwrap();
         let locked = Locked { address, has_key: true, cluster: None, own: own.clone(), own_members: 1 };
@@ -249,7 +257,7 @@ mod tests {
         let other = Locked { cluster: Some("b0000000".to_owned()), ..several.clone() };
         assert!(!told(&other, true).contains("keyring"), "the others would have to take the key too");
         let same = Locked { cluster: own, ..several };
-        assert!(told(&same, true).contains(" -install - "), "it has missed a change of the key");
+        assert!(told(&same, true).contains(" -install - "), "the machine missed a key rotation");
     }
 
     #[test]
@@ -267,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_unit_the_operator_is_told_to_stop_the_agent() {
+    fn without_a_unit_the_hint_says_to_stop_the_agent() {
         let place = Place { unit: None, ..place() };
         let told = advice(&other(3, 1), &place);
         assert!(

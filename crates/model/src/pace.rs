@@ -1,14 +1,14 @@
-//! How often work is repeated that takes longer the more members a cluster has.
+//! Rate-limits work whose cost grows with the number of cluster members.
 //!
-//! Such work is done at once when something changes, and later changes wait for the end of a pause and are then taken together. So
-//! its share of the processor stays the same while a large cluster starts. In a small one there is no pause.
+//! Such work runs immediately on the first change. Later changes wait for a delay and are then processed
+//! together, so CPU usage stays constant while a large cluster starts. Small clusters have no delay.
 
 use std::time::Duration;
 
-/// Up to this number of members there is no pause.
+/// Clusters with up to this many members have no delay.
 pub const MEMBERS_WITHOUT_PAUSE: usize = 64;
 
-/// The pause after work for this many members, if `each` is allowed for one of them.
+/// The delay after one run of the work: `each` per member.
 pub fn pause(members: usize, each: Duration) -> Duration {
     if members <= MEMBERS_WITHOUT_PAUSE {
         return Duration::ZERO;
@@ -23,7 +23,7 @@ mod tests {
     use super::pause;
 
     #[test]
-    fn the_pause_grows_with_the_cluster_and_small_clusters_have_none() {
+    fn delay_grows_with_the_cluster_and_is_zero_for_small_clusters() {
         let each = Duration::from_micros(100);
         let milliseconds = [0, 3, 64, 100, 1000].map(|members| pause(members, each).as_millis());
         assert_eq!(milliseconds, [0, 0, 0, 10, 100]);

@@ -1,21 +1,21 @@
-//! The protocol number: which log commands, fields, requests and gossip messages two agents of different releases may
-//! use.
+//! The protocol version, which determines the log commands, fields, requests and gossip messages that agents
+//! of different releases may use with each other.
 //!
-//! Every member announces the number that it speaks in its gossip tags and in the RPC hello; a member without a
-//! number is of release 0.1. The catalog has a number of its own (`Catalog::protocol`). It is raised once a feature
-//! needs it and every server speaks it.
+//! Every member announces its version in its gossip tags and in the RPC hello; a member without one runs
+//! release 0.1. The catalog has its own protocol version (`Catalog::protocol`), which is raised once a
+//! feature needs it and every server supports it.
 
 use super::membership::TagMap;
 
-/// What release 0.1 speaks.
+/// The protocol version of release 0.1.
 pub const FIRST: u32 = 1;
-/// What this version speaks. Raise it together with the first command, field, request or rule that the previous
-/// release does not know.
+/// The protocol version of this release. Raise it together with the first command, field, request or rule
+/// that the previous release does not support.
 pub const CURRENT: u32 = 3;
-/// The gossip tag with a member's number.
+/// The gossip tag with a member's protocol version.
 pub const TAG: &str = "protocol";
 
-/// The number that a member with these tags speaks.
+/// The protocol version of a member with these tags.
 pub fn of_tags(tags: &TagMap) -> u32 {
     tags.get(TAG).and_then(|number| number.parse().ok()).unwrap_or(FIRST)
 }
@@ -25,7 +25,7 @@ mod tests {
     use super::{FIRST, TAG, TagMap, of_tags};
 
     #[test]
-    fn a_member_without_a_number_is_of_release_0_1() {
+    fn missing_or_invalid_tag_means_the_first_protocol_version() {
         assert_eq!(of_tags(&TagMap::default()), FIRST);
         let tags = |number: &str| TagMap::from([(TAG.to_owned(), number.to_owned())]);
         assert_eq!((of_tags(&tags("7")), of_tags(&tags("?"))), (7, FIRST));

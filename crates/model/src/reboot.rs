@@ -1,8 +1,8 @@
-//! When a machine may reboot, and when its reboot is over.
+//! Decides when a machine may reboot, and when its reboot is complete.
 //!
-//! A machine may reboot while no other does, if the other servers keep a majority and the other machines keep enough healthy
-//! instances of every service. Its reboot is over when the services that it took away are back: otherwise an update that breaks
-//! machines would go from one to the next.
+//! A machine may reboot if no other machine is rebooting, the other servers keep a majority, and the other
+//! machines keep enough healthy instances of every service. A reboot is complete only when the machine's
+//! services are healthy again. Otherwise an update that breaks machines would spread from one to the next.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,17 +10,17 @@ use super::catalog::tables::reboot_lock::Grant;
 use super::catalog::{CONSUL_SERVICE, Catalog, Instance, Status, key_of};
 use super::sync::servers::ServerReport;
 
-/// Key in a service's metadata: how many healthy instances must remain while a machine reboots. Containers state it as
-/// `SERVICE_MIN_HEALTHY`.
+/// The service metadata key for the number of healthy instances that must remain while a machine reboots.
+/// Containers set it with `SERVICE_MIN_HEALTHY`.
 pub const MIN_HEALTHY: &str = "min_healthy";
-/// Longest time in minutes that a reboot normally takes, with the firmware's tests of a large machine.
+/// Longest time in minutes that a reboot normally takes, including a large machine's firmware self-test.
 const REBOOT_MINUTES_MAX: u64 = 15;
 
-/// Why a machine may not reboot, or why its reboot is not over.
+/// Why a machine may not reboot, or why its reboot is not complete.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denial {
     /// Another machine has the lock.
-    #[error("{0} reboots now, and only one machine reboots at a time")]
+    #[error("{0} is rebooting, and only one machine may reboot at a time")]
     Held(String),
     /// Too few servers would remain.
     #[error("{left} other servers are up, and {needed} are needed while {node} reboots")]
@@ -29,7 +29,7 @@ pub enum Denial {
         node: String,
         /// Other servers that are up.
         left: usize,
-        /// How many there must be.
+        /// The required number.
         needed: usize,
     },
     /// Too few instances of a service would remain.
@@ -39,15 +39,15 @@ pub enum Denial {
         service: String,
         /// Healthy instances on other machines.
         left: usize,
-        /// How many there must be.
+        /// The required number.
         needed: usize,
     },
-    /// An instance states a minimum that is no number.
-    #[error("{service} states {MIN_HEALTHY}={text}, which is not a number of instances")]
+    /// An instance's `min_healthy` is not a number.
+    #[error("{service} has {MIN_HEALTHY}={text}, which is not a number of instances")]
     NoNumber {
         /// The service's name.
         service: String,
-        /// What it states.
+        /// The invalid value.
         text: String,
     },
     /// After the reboot, a service lacks instances that it had before.
@@ -74,11 +74,12 @@ impl Denial {
     }
 }
 
-/// Decides whether a machine may reboot while no other does. Returns the services that others offer too or that state a minimum,
-/// with their healthy instances now: their loss would hurt once the next machine reboots.
+/// Decides whether `node` may reboot, assuming that no other machine is rebooting. Returns the services that
+/// must recover before the next reboot, with their current counts of healthy instances. These are the
+/// services that also run on other machines or that set a minimum.
 ///
 /// # Errors
-/// Why it may not.
+/// Returns the reason why the machine may not reboot.
 pub fn decide(
     catalog: &Catalog,
     servers: &[ServerReport],
@@ -88,7 +89,7 @@ pub fn decide(
     let mut missed = BTreeMap::new();
     let services = catalog.node(node).into_iter().flat_map(|row| row.services.values());
     let names: BTreeSet<&str> = services.map(|service| service.name.as_str()).collect();
-    // The servers were judged above.
+    // The `consul` service is covered by the majority check above.
     for name in names.into_iter().filter(|name| *name != CONSUL_SERVICE) {
         let all: Vec<Instance<'_>> = catalog.instances(name).collect();
         let is_here = |instance: &Instance<'_>| key_of(&instance.node().node) == key_of(node);
@@ -96,7 +97,7 @@ pub fn decide(
         if healthy(&here) == 0 {
             continue;
         }
-        // A service of this machine alone is away for the time of any reboot, whenever it comes.
+        // A service that runs only on this machine is down during any reboot, so waiting would not help.
         let needed = stated_minimum(&all)?.unwrap_or(usize::from(!others.is_empty()));
         let left = healthy(&others);
         if left < needed {
@@ -109,10 +110,10 @@ pub fn decide(
     Ok(missed)
 }
 
-/// Whether a reboot is over: every service has as many healthy instances as before.
+/// Checks that a reboot is complete: every service has as many healthy instances as before.
 ///
 /// # Errors
-/// The service that lacks instances.
+/// Returns the first service that lacks instances.
 pub fn is_over(catalog: &Catalog, grant: &Grant) -> Result<(), Denial> {
     for (service, before) in &grant.services {
         let healthy = healthy(&catalog.instances(service).collect::<Vec<_>>());
@@ -123,19 +124,20 @@ pub fn is_over(catalog: &Catalog, grant: &Grant) -> Result<(), Denial> {
     Ok(())
 }
 
-/// The alarm about a machine that has the lock for too long. `now` is in seconds since 1970.
+/// The alarm message if a machine has held the lock for too long. `now` is in seconds since 1970.
 pub fn alarm(catalog: &Catalog, grant: &Grant, now: u64) -> Option<String> {
     let minutes = now.saturating_sub(grant.at) / 60;
     let why = is_over(catalog, grant).err().map(|lack| format!(": {lack}")).unwrap_or_default();
     let node = &grant.node;
     (minutes >= REBOOT_MINUTES_MAX).then(|| {
         format!(
-            "{node} went to reboot {minutes} minutes ago and is not back in order{why}; no other machine may reboot"
+            "{node} started rebooting {minutes} minutes ago and has not recovered{why}; no other machine may reboot"
         )
     })
 }
 
-/// A cluster of one or two servers can spare none. There, a server may reboot while all others are up: otherwise it never could.
+/// Checks that the other voters keep a majority. With one or two servers that is impossible, so a server may
+/// then reboot if all others are up.
 fn keep_majority(servers: &[ServerReport], node: &str) -> Result<(), Denial> {
     let (own, others): (Vec<&ServerReport>, Vec<&ServerReport>) =
         servers.iter().filter(|server| server.voter).partition(|server| key_of(&server.name) == key_of(node));
@@ -148,12 +150,12 @@ fn keep_majority(servers: &[ServerReport], node: &str) -> Result<(), Denial> {
     Err(Denial::Servers { node: node.to_owned(), left, needed })
 }
 
-/// How many instances DNS answers with.
+/// The number of instances that DNS would return.
 fn healthy(instances: &[Instance<'_>]) -> usize {
     instances.iter().filter(|instance| instance.status() != Status::Critical).count()
 }
 
-/// The highest minimum that an instance states.
+/// The highest `min_healthy` that any instance sets.
 fn stated_minimum(instances: &[Instance<'_>]) -> Result<Option<usize>, Denial> {
     let mut highest = None;
     for service in instances.iter().map(|instance| instance.service) {
@@ -174,7 +176,7 @@ mod tests {
     use crate::catalog::{Catalog, Check, Command, NodeRegistration, Registration, Service, Status};
     use crate::sync::servers::ServerReport;
 
-    /// Registers `web` on a node; `minimum` is what it states.
+    /// Registers `web` on a node, with `minimum` as its `min_healthy`.
     fn register(catalog: &mut Catalog, node: &str, minimum: Option<&str>, status: Status) {
         let meta = minimum.map(|text| (MIN_HEALTHY.to_owned(), text.to_owned())).into_iter().collect();
         let service = Service { id: "web".to_owned(), name: "web".to_owned(), meta, ..Service::default() };
@@ -208,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_reboots_only_while_the_others_are_a_majority_or_all_of_a_small_cluster() {
+    fn server_reboot_needs_a_remaining_majority_or_all_peers_up() {
         let catalog = Catalog::default();
         for (up, may) in [
             (&[true][..], true),
@@ -227,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_reboots_only_while_others_offer_enough_instances_of_its_services() {
+    fn reboot_needs_enough_healthy_instances_on_other_machines() {
         use Status::{Critical, Passing, Warning};
         let none = || Denial::Service { service: "web".to_owned(), left: 0, needed: 1 };
         let one_of_two = || Denial::Service { service: "web".to_owned(), left: 1, needed: 2 };
@@ -254,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reboot_is_over_when_its_services_are_back_and_raises_an_alarm_when_it_takes_too_long() {
+    fn reboot_completes_when_services_recover_and_alarms_when_overdue() {
         let mut catalog = Catalog::default();
         register(&mut catalog, "a", None, Status::Passing);
         register(&mut catalog, "b", None, Status::Passing);
@@ -267,7 +269,7 @@ mod tests {
         assert_eq!(alarm(&catalog, &grant, 1000 + 14 * 60), None);
         let text = alarm(&catalog, &grant, 1000 + 20 * 60).unwrap();
         assert!(
-            text.contains("a went to reboot 20 minutes ago") && text.contains(&lack.to_string()),
+            text.contains("a started rebooting 20 minutes ago") && text.contains(&lack.to_string()),
             "{text}"
         );
     }

@@ -1,7 +1,7 @@
-//! What `exec` and the agents tell each other, in the form of Consul: a user event announces a job, which stands in a key, and
-//! each node answers in keys beside it.
+//! Consul's protocol for remote `exec`: a user event announces a job that is stored in a KV entry, and each
+//! node writes its results to entries next to it.
 //!
-//! All these keys belong to the session of the job. Once that has ended, nobody can write them any more.
+//! All these entries belong to the job's session, and cannot be written once the session is invalidated.
 
 use std::time::Duration;
 
@@ -14,21 +14,21 @@ use super::api::go;
 
 /// Name of the user event that announces a job.
 pub const EVENT: &str = "_rexec";
-/// The first part of the keys, unless another one is asked for.
+/// The default key prefix.
 pub const PREFIX: &str = "_rexec";
 
-/// The payload of the event: where the job is.
+/// The event's payload, which locates the job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Announcement {
-    /// The first part of the keys.
+    /// The key prefix.
     pub prefix: String,
-    /// The session that they belong to.
+    /// The job's session.
     pub session: String,
 }
 
 impl Announcement {
-    /// The beginning of all keys.
+    /// The common prefix of all the job's keys.
     pub fn folder(&self) -> String {
         format!("{}/{}/", self.prefix.trim_matches('/'), self.session)
     }
@@ -38,12 +38,12 @@ impl Announcement {
         format!("{}job", self.folder())
     }
 
-    /// The key by which a node says that it has the job.
+    /// The key with which a node acknowledges the job.
     pub fn acknowledgement(&self, node: &str) -> String {
         format!("{}{node}/ack", self.folder())
     }
 
-    /// The key of a part of a node's output. An empty part is a sign of life.
+    /// The key of one chunk of a node's output. An empty chunk is a heartbeat.
     pub fn output(&self, node: &str, number: u32) -> String {
         format!("{}{node}/out/{number:05x}", self.folder())
     }
@@ -53,7 +53,8 @@ impl Announcement {
         format!("{}{node}/exit", self.folder())
     }
 
-    /// What a key says, and about which node; `None` for the job, and for keys of somebody else.
+    /// Parses a key into the node name and the kind of result; `None` for the job itself and for unrelated
+    /// keys.
     pub fn answer<'a>(&self, key: &'a str) -> Option<(&'a str, Answer)> {
         let own = key.strip_prefix(&self.folder())?;
         if let Some(node) = own.strip_suffix("/ack") {
@@ -66,34 +67,34 @@ impl Announcement {
     }
 }
 
-/// What the key of an answer says, in the order in which it happens.
+/// The kind of result in a key. Variants are in chronological order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Answer {
-    /// The node has the job.
+    /// The node has received the job.
     Acknowledged,
-    /// The value is a part of the output.
+    /// The value is a chunk of the output.
     Output,
     /// The value is the exit code.
     Ended,
 }
 
-/// What the nodes are to run: a command, a program with its arguments, or a script.
+/// The job for the nodes to run: a shell command, a program with its arguments, or a script.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Job {
-    /// A text for a shell.
+    /// A shell command line.
     pub command: String,
     /// A program and its arguments.
     pub args: Option<Vec<String>>,
-    /// The content of a file that can be run.
+    /// The content of an executable file.
     #[serde(serialize_with = "go::bytes", deserialize_with = "bytes")]
     pub script: Vec<u8>,
-    /// Nanoseconds after which a node without output gives a sign of life.
+    /// Nanoseconds without output after which a node sends a heartbeat.
     pub wait: u64,
 }
 
 impl Job {
-    /// Time after which a node without output gives a sign of life.
+    /// The time without output after which a node sends a heartbeat.
     pub fn silence(&self) -> Duration {
         Duration::from_nanos(self.wait)
     }
@@ -120,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_tell_what_a_node_has_answered() {
+    fn result_keys_encode_the_node_and_the_kind_of_result() {
         let job = Announcement { prefix: "_rexec".to_owned(), session: "s1".to_owned() };
         assert_eq!(job.job(), "_rexec/s1/job");
         for (key, written, answer) in [

@@ -1,6 +1,7 @@
-//! Ids and names that belong to somebody even while no row has them. A caller who uses one needs that owner's permission.
+//! Reserved ids and names, which have an owner even while no row uses them. A caller needs write access to
+//! the owner to use one.
 //!
-//! Consul compares ids without regard to case, and so may its clients, so other spellings are reserved too.
+//! Consul compares ids case-insensitively, and its clients may too, so case variants are also reserved.
 
 use crate::acl::Resource;
 use crate::catalog::{CONSUL_SERVICE, Catalog, SERF_HEALTH};
@@ -12,7 +13,7 @@ pub fn is_built_in_check(check_id: &str) -> bool {
     [SERF_HEALTH, GOSSIP_PORT_CHECK, STORAGE_CHECK].contains(&check_id)
 }
 
-/// The resource that a caller must be allowed to write in order to give this id to a check of `service_id` on `node`.
+/// The resource on which a caller needs write access to give this id to a check of `service_id` on `node`.
 pub fn owner_of_check<'a>(node: &'a str, check_id: &str, service_id: &str) -> Option<Resource<'a>> {
     let is = |reserved: &str| check_id.eq_ignore_ascii_case(reserved);
     if is(STORAGE_CHECK) {
@@ -26,10 +27,10 @@ pub fn owner_of_check<'a>(node: &'a str, check_id: &str, service_id: &str) -> Op
         .then_some(Resource::Node(node))
 }
 
-/// The service names, besides `name`, that a caller must be allowed to write in order to register this instance.
+/// The service names, besides `name`, on which a caller needs write access to register this instance.
 ///
-/// Names that differ in case are one service in DNS and in the catalog, but ACL rules distinguish them. So a new spelling of a
-/// service needs the permission for the spelling that the catalog has.
+/// Names that differ in case are one service in DNS and in the catalog, but ACL rules distinguish them.
+/// Registering a new case variant therefore needs permission for the spelling that the catalog already has.
 pub fn owners_of_service<'a>(
     catalog: &'a Catalog,
     id: &str,

@@ -9,8 +9,9 @@ pub fn quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// Joins words to a command line for any user's shell. In quotes, tcsh allows no line breaks and replaces `!`, and fish
-/// removes backslashes; so a line with those is sent encoded, for sh to decode and run.
+/// Joins words into a command line that works in any login shell. Inside quotes, tcsh rejects line breaks and
+/// expands `!`, and fish removes backslashes. A line with those characters is therefore sent encoded, for sh
+/// to decode and run.
 pub fn command_line<Word: AsRef<str>>(words: &[Word]) -> String {
     let line = words.iter().map(|word| quote(word.as_ref())).collect::<Vec<_>>().join(" ");
     if !words.iter().any(|word| word.as_ref().contains(['\n', '!', '\\'])) {

@@ -1,4 +1,4 @@
-//! A random order that its seed determines.
+//! A deterministic, seeded shuffle.
 
 /// Fisher–Yates shuffle with `SplitMix64`. All orders are equally likely; the seed determines the result.
 pub fn shuffle<T>(items: &mut [T], seed: u64) {

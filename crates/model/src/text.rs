@@ -1,9 +1,9 @@
-//! Text as editors and shells save it: UTF-8 or UTF-16, with or without a byte-order mark.
+//! Decodes text files as editors and shells save them: UTF-8 or UTF-16, with or without a byte-order mark.
 
 use std::borrow::Cow;
 use std::fmt;
 
-/// Bytes that are no text in an encoding that is read.
+/// The bytes are not text in a supported encoding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NotText {
     line: usize,
@@ -26,7 +26,7 @@ impl fmt::Display for NotText {
                  `iconv -f WINDOWS-1252 -t UTF-8`",
                 self.line
             ),
-            Problem::Utf16 => write!(f, "line {}: broken UTF-16; save the file as UTF-8", self.line),
+            Problem::Utf16 => write!(f, "line {}: invalid UTF-16; save the file as UTF-8", self.line),
             Problem::Utf32 => write!(f, "this is UTF-32; save the file as UTF-8"),
         }
     }
@@ -34,8 +34,8 @@ impl fmt::Display for NotText {
 
 impl std::error::Error for NotText {}
 
-/// The text of a file, without its byte-order mark. UTF-16, which PowerShell's `>` writes, is recognised by its mark or
-/// by the zero byte beside an ASCII letter.
+/// Decodes a file's content and strips its byte-order mark. UTF-16, which PowerShell's `>` writes, is
+/// recognised by its mark or by the zero bytes next to ASCII characters.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(NotText { line: 1, problem: Problem::Utf32 }),
@@ -47,8 +47,8 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     }
 }
 
-/// Whether a character is a quote, but not the plain double one that strings of JSON and HCL need. Word processors and
-/// web pages make typographic ones of plain ones.
+/// Whether a character is a quotation mark other than the plain double quote that JSON and HCL strings need.
+/// Word processors and web pages often replace plain quotes with typographic ones.
 pub fn is_wrong_quote(character: char) -> bool {
     matches!(character, '\'' | '“' | '”' | '„' | '‟' | '«' | '»' | '″' | '‘' | '’' | '‚' | '‛' | '′')
 }
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_the_same_however_it_was_saved() {
+    fn decodes_utf8_and_utf16_with_or_without_bom() {
         let text = "{\"name\": \"größe 🦀\"}\r\n";
         let ascii = "{\"name\": \"web\"}\r\n";
         for bytes in [
@@ -103,10 +103,10 @@ mod tests {
     }
 
     #[test]
-    fn other_encodings_are_refused_with_the_line_and_the_remedy() {
+    fn rejects_other_encodings_with_the_line_and_a_hint() {
         for (bytes, words) in [
             (&b"a\nb\ngr\xf6\xdfe"[..], "line 3: the byte 0xF6 is not UTF-8; save the file as UTF-8"),
-            (b"\xff\xfea\0\n\0b", "line 2: broken UTF-16"),
+            (b"\xff\xfea\0\n\0b", "line 2: invalid UTF-16"),
             (b"\xff\xfe\0\0a\0\0\0", "this is UTF-32; save the file as UTF-8"),
         ] {
             let told = decode(bytes).unwrap_err().to_string();

@@ -1,6 +1,6 @@
 //! Reads unit files and unit names as systemd does.
 
-/// fleet and Ignition refuse lines of this many bytes or more (go-systemd's unit parser).
+/// fleet and Ignition reject lines of this many bytes or more (go-systemd's unit parser).
 pub const LINE_BYTES_LIMIT: usize = 2048;
 
 /// An option of a unit file.
@@ -14,7 +14,7 @@ pub struct UnitOption {
     pub value: String,
 }
 
-/// A place in a unit file.
+/// A position in a unit file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Position {
     /// The line, counted from 1.
@@ -40,11 +40,11 @@ pub enum Remark<'a> {
     },
     /// The line has no `=`.
     NotAnOption {
-        /// The line without surrounding blanks.
+        /// The line without surrounding whitespace.
         text: &'a str,
         /// Whether a section has begun.
         in_section: bool,
-        /// Whether the line above has blanks after a final backslash, so that it is not continued.
+        /// Whether the previous line has whitespace after its final backslash, which prevents continuation.
         after_backslash: bool,
     },
     /// The line is an option before the first section.
@@ -108,7 +108,7 @@ pub fn parse<'a>(text: &'a str, mut remark: impl FnMut(Position, Remark<'a>)) ->
     options
 }
 
-/// The lines of a text. Some old editors end them with a carriage return alone, which systemd accepts.
+/// Splits `text` into lines. Some old editors end lines with a lone carriage return, which systemd accepts.
 pub fn lines(text: &str) -> impl Iterator<Item = &str> {
     let end = if text.contains('\n') { '\n' } else { '\r' };
     text.strip_prefix('\u{feff}')
@@ -117,7 +117,7 @@ pub fn lines(text: &str) -> impl Iterator<Item = &str> {
         .map(|line| line.strip_suffix('\r').unwrap_or(line))
 }
 
-/// Whether the next line belongs to this one: it ends with a backslash that is not escaped by another one.
+/// Whether this line is continued on the next one, because it ends with an unescaped backslash.
 fn is_continued(line: &str) -> bool {
     (line.len() - line.trim_end_matches('\\').len()) % 2 == 1
 }
@@ -182,7 +182,8 @@ pub fn words(value: &str) -> Vec<String> {
     words
 }
 
-/// Splits a command line into words: quotes group them, a backslash keeps the next character, `%%` and `$$` mean `%` and `$`.
+/// Splits a command line into words. Quotes group words, a backslash escapes the next character, and `%%` and
+/// `$$` mean `%` and `$`.
 pub fn command_words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
@@ -216,7 +217,7 @@ mod tests {
     use super::{template_of, unit_options};
 
     #[test]
-    fn options_are_the_same_however_the_file_was_saved() {
+    fn parsing_ignores_bom_and_line_ending_style() {
         let text = "[Unit]\n# first\nDescription = a b \n[Service]\nExecStart=/a \\\n  # why\n  --b\\\n  c\n";
         let wanted = unit_options(text);
         let values: Vec<_> =

@@ -1,6 +1,6 @@
-//! Our own version, and the version of Consul that we report to clients.
+//! This release's version, and the Consul version that is reported to clients.
 
-/// Our own version.
+/// This release's version.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The version of Consul whose behaviour we follow; clients parse it from `agent/self`, tags and `consul version`.
 pub const CONSUL_VERSION: &str = "1.21.4";
@@ -8,10 +8,11 @@ pub const CONSUL_VERSION: &str = "1.21.4";
 pub const CONSUL_TEMPLATE_VERSION: &str = "0.42.1";
 /// Reported in place of Consul's revision (its commit).
 pub const REVISION: &str = concat!("corediscover-", env!("CARGO_PKG_VERSION"));
-/// What stands before our version in [`REVISION`].
+/// The prefix before the version in [`REVISION`].
 const REVISION_PREFIX: &str = "corediscover-";
 
-/// Our own version of a member, from its tag `build`, such as `1.21.4:corediscover-0.1.0`; empty if it has none.
+/// Extracts a member's corediscover version from its `build` tag, such as `1.21.4:corediscover-0.1.0`; empty
+/// if it has none.
 pub fn own_version(build: &str) -> &str {
     build.split_once(':').and_then(|(_, revision)| revision.strip_prefix(REVISION_PREFIX)).unwrap_or_default()
 }

@@ -1,7 +1,8 @@
 //! The cluster's ACL policy: how strictly agents enforce ACLs, and how the servers agree on that.
 //!
-//! Each agent announces its own configuration in a gossip tag. An agent without `acl.enabled` announces nothing, which differs from
-//! `enabled = false`: any client may replace a server, and a cluster must not open because its servers were replaced.
+//! Each agent announces its own configuration in a gossip tag. An agent without `acl.enabled` announces
+//! nothing, which differs from `enabled = false`: any client may replace a server, and replacing the servers
+//! must not turn ACLs off.
 
 use std::fmt;
 
@@ -90,8 +91,9 @@ impl Enforcement {
         self.stricter(other) == self
     }
 
-    /// The policy of a cluster that has `self` now, given the configuration of each of its servers. A setting changes only as far
-    /// as all servers agree, and a server without `acl.enabled` (`None`) agrees to no change.
+    /// Computes the cluster's next policy from the current one (`self`) and each server's configuration. A
+    /// setting changes only as far as all servers agree, and a server without `acl.enabled` (`None`) blocks
+    /// any change.
     #[must_use]
     pub fn agreed(self, servers: &[Option<Self>]) -> Self {
         let floor = servers.iter().map(|server| server.unwrap_or_default()).reduce(Self::weaker);

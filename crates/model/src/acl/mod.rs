@@ -1,7 +1,7 @@
-//! Access control lists as Consul has them: who may do what, decided without asking anybody.
+//! Consul-compatible access control lists: rules, permissions and token secrets. Evaluating them needs no I/O.
 //!
-//! A request carries a secret. The catalog's servers resolve it to an [`Identity`], whose [`Permissions`] answer every
-//! question about the request. Agents that are no servers ask one for the identity, and keep it for a while.
+//! A request carries a token secret. Servers resolve the secret to an [`Identity`], whose [`Permissions`]
+//! decide what the request may do. Client agents fetch the identity from a server and cache it.
 
 mod enforcement;
 mod permissions;
@@ -17,26 +17,27 @@ pub use self::permissions::{DefaultPolicy, Kind, Permissions, Rules};
 pub use self::secret::{Secret, SecretHash};
 pub use self::settings::{DownPolicy, Settings, Tokens};
 
-/// The accessor id of the anonymous token, which counts for requests without a secret.
+/// The accessor id of the anonymous token, which applies to requests without a secret.
 pub const ANONYMOUS: &str = "00000000-0000-0000-0000-000000000002";
 
-/// What a rule grants, and what a request wants. Each includes those before it.
+/// The access level that a rule grants or a request needs. Each level includes the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Access {
-    /// Nothing.
+    /// No access.
     Deny,
-    /// To read.
+    /// Read access.
     Read,
-    /// To list the keys under a prefix. Only keys know it, and it is asked for only with `acl.enable_key_list_policy`.
+    /// Listing the keys under a prefix. Applies only to KV, and is required only with
+    /// `acl.enable_key_list_policy`.
     List,
-    /// To change.
+    /// Write access.
     Write,
 }
 
-/// What a request is about.
+/// The resource that a request accesses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Resource<'a> {
-    /// Tokens, policies and roles. To write them is needed for snapshots too.
+    /// Tokens, policies and roles. Snapshots also require write access to this resource.
     Acl,
     /// The agent on the node with this name.
     Agent(&'a str),
@@ -44,17 +45,19 @@ pub enum Resource<'a> {
     Event(&'a str),
     /// One key.
     Key(&'a str),
-    /// All keys under a prefix. To write it, no rule may protect any of them: so it is with recursive deletes.
+    /// All keys under a prefix. Write access, as for a recursive delete, is denied if a rule protects any of
+    /// the keys.
     KeyPrefix(&'a str),
-    /// The keys of gossip.
+    /// The gossip encryption keys.
     Keyring,
-    /// The service mesh. Without a rule of its own, that of the operator counts.
+    /// The service mesh. Falls back to the `operator` rule if there is no `mesh` rule.
     Mesh,
     /// A node.
     Node(&'a str),
     /// The settings of the cluster.
     Operator,
-    /// Other clusters, of which there are none. Without a rule of its own, that of the operator counts.
+    /// Cluster peering, which is not implemented. Falls back to the `operator` rule if there is no `peering`
+    /// rule.
     Peering,
     /// A prepared query, by its name.
     Query(&'a str),
@@ -64,29 +67,29 @@ pub enum Resource<'a> {
     Session(&'a str),
 }
 
-/// An agent's question to a server: who has this secret?
+/// A request from an agent to a server to resolve a token secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WhoIs {
-    /// Which secret.
+    /// The hash of the secret to resolve.
     pub secret: SecretHash,
-    /// The default policy of the agent that asks.
+    /// The requesting agent's default policy.
     pub default_policy: DefaultPolicy,
-    /// Its datacenter: policies may be for some of them only.
+    /// The requesting agent's datacenter. Policies can be restricted to some datacenters.
     pub datacenter: String,
-    /// The time by its clock, in nanoseconds since 1970.
+    /// The requesting agent's current time, in nanoseconds since 1970.
     pub now: u64,
 }
 
-/// What a secret resolves to. The secret itself is not in it.
+/// A resolved token. Does not contain the secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The token's public id, which may be logged and shown.
     pub accessor_id: String,
-    /// What people wrote about it.
+    /// The token's description.
     pub description: String,
-    /// What it may do.
+    /// The token's effective permissions.
     pub permissions: Permissions,
-    /// When it expires, in nanoseconds since 1970.
+    /// The expiration time, in nanoseconds since 1970.
     pub expires_at: Option<u64>,
 }
 
@@ -96,7 +99,7 @@ impl Identity {
         self.accessor_id == ANONYMOUS
     }
 
-    /// Whether it counts no more. `now` is in nanoseconds since 1970.
+    /// Whether the token has expired. `now` is in nanoseconds since 1970.
     pub fn is_expired(&self, now: u64) -> bool {
         self.expires_at.is_some_and(|end| end <= now)
     }

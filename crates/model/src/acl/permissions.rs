@@ -1,4 +1,5 @@
-//! Rules, and what they allow: the exact name before the longest prefix, and after all rules the default policy.
+//! Evaluates ACL rules. An exact match takes precedence over the longest prefix match, and the default policy
+//! applies last.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -8,13 +9,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{Access, Resource};
 
-/// What counts where no rule does (`acl.default_policy`).
+/// The policy that applies when no rule matches (`acl.default_policy`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum DefaultPolicy {
     /// Everything but tokens, policies and roles is allowed.
     #[default]
     Allow,
-    /// Nothing is.
+    /// Everything is denied.
     Deny,
 }
 
@@ -48,7 +49,6 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All of them.
     const ALL: [Self; 12] = [
         Self::Acl,
         Self::Agent,
@@ -69,14 +69,15 @@ impl Kind {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rules(BTreeMap<Kind, Names>);
 
-/// The rules of one kind. A kind without names has one rule, for the empty prefix.
+/// The rules for one resource kind. An unnamed kind, such as `operator`, has a single rule for the empty
+/// prefix.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Names {
     exact: BTreeMap<String, Access>,
     prefix: BTreeMap<String, Access>,
 }
 
-/// What a token may do. Cheap to clone.
+/// A token's effective permissions. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Permissions(Arc<Inner>);
 
@@ -86,7 +87,7 @@ struct Inner {
     otherwise: Otherwise,
 }
 
-/// What counts where no rule does.
+/// The fallback when no rule matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Otherwise {
     Everything,
@@ -94,17 +95,17 @@ enum Otherwise {
 }
 
 impl Permissions {
-    /// Everything: a management token, and every request while ACLs are off.
+    /// Allows everything. Used for management tokens, and for every request while ACLs are disabled.
     pub fn all() -> Self {
         Self(Arc::new(Inner { rules: Rules::default(), otherwise: Otherwise::Everything }))
     }
 
-    /// Nothing.
+    /// Denies everything.
     pub fn none() -> Self {
         Self::of([], DefaultPolicy::Deny)
     }
 
-    /// What these policies allow together.
+    /// Merges the rules of `policies`.
     pub fn of<'a>(policies: impl IntoIterator<Item = &'a Rules>, default: DefaultPolicy) -> Self {
         let mut rules = Rules::default();
         for policy in policies {
@@ -113,12 +114,13 @@ impl Permissions {
         Self(Arc::new(Inner { rules, otherwise: Otherwise::Default(default) }))
     }
 
-    /// Whether these permissions are valid under this default policy, which is part of them.
+    /// Whether these permissions are valid under `policy`. Permissions include the default policy they were
+    /// computed with.
     pub fn is_under(&self, policy: DefaultPolicy) -> bool {
         self.0.otherwise == Otherwise::Everything || self.0.otherwise == Otherwise::Default(policy)
     }
 
-    /// Whether any key that begins with `prefix` may be readable. If not, the keys need not be looked at.
+    /// Whether any key that begins with `prefix` may be readable. If not, the caller can skip those keys.
     pub fn may_read_under(&self, prefix: &str) -> bool {
         // A rule for exactly the key `prefix` says nothing about longer keys, so prefix rules decide for those.
         let names = self.0.rules.0.get(&Kind::Key);
@@ -154,7 +156,7 @@ impl Permissions {
     }
 
     /// Whether the default policy or any rule of a kind that `is_relevant` grants this access. If not, [`Permissions::allows`]
-    /// is false for every name, and a request can be refused before the names in it are parsed.
+    /// is false for every name, and a request can be rejected before the names in it are parsed.
     pub fn allows_any(&self, wanted: Access, is_relevant: impl Fn(Kind) -> bool) -> bool {
         let Inner { rules, otherwise } = &*self.0;
         let relevant = rules.0.iter().filter(|(kind, _)| is_relevant(**kind));
@@ -182,18 +184,18 @@ fn of_resource(resource: Resource<'_>) -> (Kind, &str) {
 }
 
 impl Rules {
-    /// Adds the rule for one name.
+    /// Adds an exact-match rule.
     pub fn add_exact(&mut self, kind: Kind, name: &str, access: Access) {
         add(&mut self.0.entry(kind).or_default().exact, name, access);
     }
 
-    /// Adds the rule for all names that begin with `prefix`. The rule of a kind that has no names is that for the empty
-    /// prefix.
+    /// Adds a rule for all names that begin with `prefix`. Unnamed kinds use the empty prefix.
     pub fn add_prefix(&mut self, kind: Kind, prefix: &str, access: Access) {
         add(&mut self.0.entry(kind).or_default().prefix, prefix, access);
     }
 
-    /// What counts for a policy that cannot be read: nothing is allowed, because it may have denied anything.
+    /// Rules that deny everything. They replace a policy that cannot be parsed, since it may have denied
+    /// anything.
     pub fn closed() -> Self {
         let mut rules = Self::default();
         for kind in Kind::ALL {
@@ -202,7 +204,7 @@ impl Rules {
         rules
     }
 
-    /// These rules with `name` wherever `placeholder` stands in one of their names.
+    /// Returns these rules with `placeholder` replaced by `name` in every rule name.
     #[must_use]
     pub fn with_name(&self, placeholder: &str, name: &str) -> Self {
         let named = |rules: &BTreeMap<String, Access>| {
@@ -246,11 +248,11 @@ impl Rules {
 }
 
 impl Names {
-    /// What the longest prefix of `name` grants.
+    /// The access granted by the longest prefix rule that matches `name`.
     fn by_prefix(&self, name: &str) -> Option<Access> {
         let mut end = name;
         loop {
-            // The last rule up to `end` is the longest prefix, or shows how long that can be at most.
+            // The last rule at or before `end` is either the longest matching prefix or bounds its length.
             let upto: (Bound<&str>, Bound<&str>) = (Bound::Unbounded, Bound::Included(end));
             let (prefix, access) = self.prefix.range::<str, _>(upto).next_back()?;
             if end.starts_with(prefix.as_str()) {
@@ -261,13 +263,13 @@ impl Names {
     }
 }
 
-/// The part with which both texts begin.
+/// The longest common prefix of two strings.
 fn common_start<'a>(text: &'a str, other: &str) -> &'a str {
     let differs = text.char_indices().zip(other.chars()).find(|((_, one), two)| one != two);
     &text[..differs.map_or(text.len().min(other.len()), |((at, _), _)| at)]
 }
 
-/// Of two rules for the same name, a denial is the stronger one, then the one that grants more.
+/// Adds a rule. If the name already has one, a denial takes precedence, then the higher access level.
 fn add(rules: &mut BTreeMap<String, Access>, name: &str, access: Access) {
     let merged = match rules.get(name) {
         Some(Access::Deny) => Access::Deny,
@@ -293,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn the_exact_rule_counts_before_the_longest_prefix_and_that_before_the_default() {
+    fn exact_rule_overrides_longest_prefix_which_overrides_default() {
         let rules = keys(
             &[
                 ("", Access::Read),
@@ -313,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_denial_in_any_policy_counts_before_write_and_write_before_read() {
+    fn deny_overrides_write_and_write_overrides_read_across_policies() {
         let one = keys(&[("a", Access::Read), ("b", Access::Write)], &[]);
         let two = keys(&[("a", Access::Write), ("b", Access::Deny)], &[]);
         for order in [[&one, &two], [&two, &one]] {
@@ -347,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_policy_never_gives_away_tokens_and_the_operator_rules_the_mesh() {
+    fn default_allow_excludes_acl_and_mesh_falls_back_to_operator() {
         let open = Permissions::of([], DefaultPolicy::Allow);
         assert!(open.allows(Resource::Operator, Access::Write) && !open.allows(Resource::Acl, Access::Read));
         assert!(Permissions::all().allows(Resource::Acl, Access::Write));
@@ -361,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn permissions_arrive_as_they_were_sent() {
+    fn permissions_round_trip_through_msgpack() {
         let rules = keys(&[("a", Access::Read)], &[("b", Access::Write)]);
         for sent in [Permissions::of([&rules], DefaultPolicy::Deny), Permissions::all()] {
             let bytes = rmp_serde::to_vec_named(&sent).unwrap();
@@ -375,7 +377,7 @@ mod tests {
             prefixes in proptest::collection::btree_set("[abä]{0,4}", 0..12),
             name in "[abä]{0,6}",
         ) {
-            // Each rule grants something else than the next shorter one.
+            // Each rule grants a different level than the next shorter one.
             let access = |prefix: &str| [Access::Read, Access::List, Access::Write][prefix.chars().count() % 3];
             let mut rules = Rules::default();
             for prefix in &prefixes {

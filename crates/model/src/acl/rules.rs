@@ -1,7 +1,7 @@
-//! Reads the rules of a policy: HCL or JSON, as Consul 1.4 and later have them, and the older form that Consul 0.6 to 1.3
-//! had.
+//! Parses policy rules in HCL or JSON, in the syntax of Consul 1.4 and later and the legacy syntax of Consul
+//! 0.6 to 1.3.
 //!
-//! In the older form a name stands for all that begin with it. [`translate`] writes such rules as today's.
+//! In the legacy syntax every name is a prefix. [`translate`] converts such rules to the current syntax.
 
 use serde_json::Value;
 
@@ -11,7 +11,7 @@ use crate::configuration::json::{self, Repeated};
 use crate::hcl;
 use crate::lines::Lines;
 
-/// Kinds whose rules are for names, and how rules call them.
+/// Resource kinds whose rules take a name, with their keywords.
 const NAMED: [(&str, Kind); 7] = [
     ("agent", Kind::Agent),
     ("event", Kind::Event),
@@ -21,7 +21,7 @@ const NAMED: [(&str, Kind); 7] = [
     ("service", Kind::Service),
     ("session", Kind::Session),
 ];
-/// Kinds that have one rule.
+/// Resource kinds that take no name and have a single rule.
 const SINGLE: [(&str, Kind); 5] = [
     ("acl", Kind::Acl),
     ("keyring", Kind::Keyring),
@@ -29,20 +29,20 @@ const SINGLE: [(&str, Kind); 5] = [
     ("operator", Kind::Operator),
     ("peering", Kind::Peering),
 ];
-/// After the name of a kind: the rule is for all names that begin so.
+/// The keyword suffix that marks a prefix rule.
 const PREFIX: &str = "_prefix";
-/// What Consul Enterprise has.
+/// Keywords that only Consul Enterprise supports.
 const ENTERPRISE: [&str; 5] = ["namespace", "namespace_prefix", "partition", "partition_prefix", "sentinel"];
 
-/// Why rules are refused: the line, the rule and what is wrong.
+/// A parse error in policy rules, with the line, the rule and the problem.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("Failed to parse ACL rules: {0}")]
 pub struct RulesError(String);
 
-/// One rule as it is written.
+/// One parsed rule.
 struct Rule {
     kind: Kind,
-    /// How rules call the kind.
+    /// The keyword for `kind`.
     word: &'static str,
     target: Target,
     access: Access,
@@ -50,19 +50,19 @@ struct Rule {
     intentions: Option<Access>,
 }
 
-/// What a rule is for.
+/// The names that a rule matches.
 enum Target {
-    /// All of the kind, which has no names.
+    /// The whole resource kind, for kinds that take no name.
     All,
     Exact(String),
     Prefix(String),
 }
 
-/// Reads the rules of a policy.
+/// Parses the rules of a policy.
 ///
 /// # Errors
-/// With the first mistake. Consul ignores rules that it does not know, so that a misspelled denial allows everything; here
-/// they are mistakes.
+/// Returns the first error. Unknown rules are errors here. Consul ignores them, so that a misspelled denial
+/// has no effect.
 pub fn parse(text: &str) -> Result<Rules, RulesError> {
     let mut rules = Rules::default();
     for Rule { kind, target, access, .. } in written(text)? {
@@ -75,10 +75,10 @@ pub fn parse(text: &str) -> Result<Rules, RulesError> {
     Ok(rules)
 }
 
-/// Writes rules of Consul 0.6 to 1.3 as later ones, with the same meaning.
+/// Converts legacy rules (Consul 0.6 to 1.3) to equivalent rules in the current syntax.
 ///
 /// # Errors
-/// With the first mistake.
+/// Returns the first parse error.
 pub fn translate(text: &str) -> Result<String, RulesError> {
     let rule = |Rule { word, target, access, intentions, .. }| {
         let access = word_of(access);
@@ -93,9 +93,9 @@ pub fn translate(text: &str) -> Result<String, RulesError> {
     Ok(written(text)?.into_iter().map(rule).collect())
 }
 
-/// A text as HCL writes it.
+/// Quotes a string for HCL.
 pub(super) fn quoted(text: &str) -> String {
-    // Otherwise it would begin an expression.
+    // An unescaped `${` would start an interpolation.
     Value::from(text).to_string().replace("${", r"\u0024{")
 }
 
@@ -108,7 +108,7 @@ fn word_of(access: Access) -> &'static str {
     }
 }
 
-/// The rules in their order by name.
+/// Parses `text` into a list of rules, ordered by name.
 fn written(text: &str) -> Result<Vec<Rule>, RulesError> {
     let (value, lines) = values_of(text)?;
     let whole = Item { value: &value, lines: &lines };
@@ -149,7 +149,7 @@ fn values_of(text: &str) -> Result<(Value, Lines), RulesError> {
     Ok((Value::Object(object), lines))
 }
 
-/// Reads the block of a rule: its access, and that to intentions.
+/// Parses a rule's block into its `policy` and `intentions` access levels.
 fn block_of(kind: Kind, block: Item<'_>) -> Result<(Access, Option<Access>), (usize, String)> {
     let (mut policy, mut intentions) = (None, None);
     let fields =
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_told_with_line_and_rule() {
+    fn errors_name_the_line_and_rule() {
         for (text, told) in [
             ("nope", "line 1, column"),
             (
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_of_consul_1_3_are_translated_with_their_meaning() {
+    fn translating_legacy_rules_preserves_their_meaning() {
         let old = "key \"\" { policy = \"read\" }\nkey \"a\\\"b\" { policy = \"deny\" }\noperator = \"read\"\n\
                    service \"web\" { policy = \"write\" intentions = \"read\" }";
         let new = translate(old).unwrap();

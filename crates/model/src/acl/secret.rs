@@ -1,4 +1,4 @@
-//! Secrets of tokens, which never appear in logs and error texts.
+//! Token secrets, wrapped so that they never appear in logs or error messages.
 
 use std::fmt;
 
@@ -10,26 +10,25 @@ use serde::{Deserialize, Serialize};
 #[serde(transparent)]
 pub struct Secret(String);
 
-/// By what a secret is found: nobody learns from the time of a search how much of a guess was right, and agents ask
-/// servers without telling them the secret.
+/// The lookup key for a secret. Hashing keeps lookup timing from revealing how much of a guess was right, and
+/// lets agents query servers without sending the secret.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SecretHash([u8; 32]);
 
 impl Secret {
-    /// The secret of the anonymous token, which counts for requests without one.
+    /// The secret of the anonymous token, which applies to requests without a secret.
     pub const ANONYMOUS: &'static str = "anonymous";
 
-    /// Its text, for those who may see it.
+    /// Returns the secret in plain text.
     pub fn expose(&self) -> &str {
         &self.0
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The hash by which it is found. A request without a secret has that of the anonymous token.
+    /// The lookup hash. An empty secret hashes like the anonymous token's.
     pub fn hash(&self) -> SecretHash {
         let text = if self.is_empty() { Self::ANONYMOUS } else { &self.0 };
         let mut hash = [0; 32];
@@ -67,7 +66,7 @@ mod tests {
     use super::Secret;
 
     #[test]
-    fn a_secret_is_found_by_its_hash_and_not_shown() {
+    fn secret_has_a_stable_hash_and_is_hidden_in_debug_output() {
         let secret = Secret::from("7d6f3ff1-4e1c-4c6c-8a52-6bd0a2ea1a3d");
         assert!(!format!("{secret:?} {:?}", secret.hash()).contains("7d6f"));
         assert_eq!(secret.hash(), Secret::from(secret.expose()).hash());

@@ -1,33 +1,33 @@
-//! `acl` in the configuration of an agent.
+//! The `acl` section of the agent configuration.
 
 use std::time::Duration;
 
 use super::{DefaultPolicy, Secret};
 
-/// What an agent without a server to ask does with a token.
+/// How an agent treats tokens while no server is reachable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum DownPolicy {
-    /// `extend-cache` and `async-cache`: what it knows about the token still counts. One that it does not know has no rights.
+    /// `extend-cache` and `async-cache`: cached tokens stay valid, and uncached tokens have no permissions.
     #[default]
     ExtendCache,
-    /// `allow`: a token that it does not know may do everything.
+    /// `allow`: uncached tokens may do everything.
     Allow,
     /// `deny`: no token may do anything.
     Deny,
 }
 
-/// The settings, with Consul's defaults.
+/// The ACL settings, with Consul's defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// Whether requests need permissions at all.
     pub enabled: bool,
-    /// What counts where no rule does.
+    /// The policy that applies when no rule matches.
     pub default_policy: DefaultPolicy,
-    /// What counts when no server answers.
+    /// The policy that applies while no server is reachable.
     pub down_policy: DownPolicy,
-    /// How long the answer of a server about a token counts.
+    /// How long a resolved token is cached.
     pub token_ttl: Duration,
-    /// Whether lists of keys need [`super::Access::List`].
+    /// Whether listing keys requires [`super::Access::List`].
     pub enable_key_list_policy: bool,
     /// The agent's own tokens.
     pub tokens: Tokens,
@@ -38,15 +38,15 @@ pub struct Settings {
 pub struct Tokens {
     /// A management token that the first leader creates.
     pub initial_management: Option<Secret>,
-    /// Counts for requests without a token.
+    /// Used for requests without a token.
     pub default: Option<Secret>,
-    /// For what the agent itself writes and reads.
+    /// Used for the agent's own reads and writes.
     pub agent: Option<Secret>,
-    /// Gives access to this agent while no server answers.
+    /// Grants access to this agent while no server is reachable.
     pub agent_recovery: Option<Secret>,
     /// For registrations in configuration files.
     pub config_file_service_registration: Option<Secret>,
-    /// Counts for questions over DNS.
+    /// Used for DNS queries.
     pub dns: Option<Secret>,
 }
 

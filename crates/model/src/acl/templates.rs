@@ -1,10 +1,10 @@
-//! Policies that a name completes: the identities of services and nodes, and Consul's templated policies.
+//! Policy templates that take a name: service and node identities, and Consul's templated policies.
 
 use super::{Rules, rules};
 
-/// What stands in a template for the name.
+/// The placeholder for the name in a template.
 const NAME: &str = "{{.Name}}";
-/// What a template with a name needs, as a JSON schema.
+/// The JSON schema for the variables of a template that takes a name.
 const NAME_NEEDED: &str =
     r#"{"type":"object","properties":{"name":{"type":"string","minLength":1}},"required":["name"]}"#;
 
@@ -13,13 +13,13 @@ const NAME_NEEDED: &str =
 pub struct Template {
     /// Its name, `builtin/…`.
     pub name: &'static str,
-    /// What it is for.
+    /// A description for users.
     pub description: &'static str,
-    /// Rules, in which [`NAME`] may stand.
+    /// The rules, which may contain the [`NAME`] placeholder.
     pub text: &'static str,
 }
 
-/// For a service that registers itself and finds others. Service identities are the same.
+/// The template for a service that registers itself and discovers others. Service identities use it too.
 pub const SERVICE: Template = Template {
     name: "builtin/service",
     description: "For a service that registers itself and its sidecar proxy, and finds others.",
@@ -27,14 +27,14 @@ pub const SERVICE: Template = Template {
            service_prefix \"\" {\n\tpolicy = \"read\"\n}\nnode_prefix \"\" {\n\tpolicy = \"read\"\n}",
 };
 
-/// For the agent on a node. Node identities are the same.
+/// The template for a node's agent. Node identities use it too.
 pub const NODE: Template = Template {
     name: "builtin/node",
     description: "For an agent, which registers its node and finds services.",
     text: "\nnode \"{{.Name}}\" {\n\tpolicy = \"write\"\n}\nservice_prefix \"\" {\n\tpolicy = \"read\"\n}",
 };
 
-/// All templates by name.
+/// All templates, sorted by name.
 pub const TEMPLATES: [Template; 6] = [
     Template {
         name: "builtin/api-gateway",
@@ -44,20 +44,20 @@ pub const TEMPLATES: [Template; 6] = [
     },
     Template {
         name: "builtin/dns",
-        description: "For questions over DNS.",
+        description: "For DNS queries.",
         text: "\nnode_prefix \"\" {\n\tpolicy = \"read\"\n}\nservice_prefix \"\" {\n\tpolicy = \"read\"\n}\n\
                query_prefix \"\" {\n\tpolicy = \"read\"\n}",
     },
     NODE,
     Template {
         name: "builtin/nomad-client",
-        description: "For a client of Nomad.",
+        description: "For a Nomad client.",
         text: "agent \"{{.Name}}\" {\n  policy = \"read\"\n}\nnode \"{{.Name}}\" {\n  policy = \"write\"\n}\n\
                service_prefix \"\" {\n  policy = \"write\"\n}\n",
     },
     Template {
         name: "builtin/nomad-server",
-        description: "For a server of Nomad.",
+        description: "For a Nomad server.",
         text: "\nacl = \"write\"\nagent_prefix \"\" {\n  policy = \"read\"\n}\nnode_prefix \"\" {\n  policy = \"read\"\n}\n\
                service_prefix \"\" {\n  policy = \"write\"\n}",
     },
@@ -70,23 +70,23 @@ impl Template {
         TEMPLATES.into_iter().find(|template| template.name == name)
     }
 
-    /// Whether it needs a name.
+    /// Whether the template takes a name.
     pub fn needs_name(&self) -> bool {
         self.text.contains(NAME)
     }
 
-    /// What it needs, as a JSON schema; empty if nothing.
+    /// The JSON schema of the template's variables; empty if it has none.
     pub fn schema(&self) -> &'static str {
         if self.needs_name() { NAME_NEEDED } else { "" }
     }
 
-    /// The rules for a name, to read.
+    /// Renders the rules for `name` as text, for display.
     pub fn text_for(&self, name: &str) -> String {
         let quoted = rules::quoted(name);
         self.text.replace(NAME, &quoted[1..quoted.len() - 1])
     }
 
-    /// The rules for a name, whatever characters it has.
+    /// Builds the rules for `name`, which may contain any characters.
     pub fn rules_for(&self, name: &str) -> Rules {
         rules::parse(self.text).map_or_else(|_| Rules::closed(), |rules| rules.with_name(NAME, name))
     }
@@ -98,7 +98,7 @@ mod tests {
     use crate::acl::{Access, DefaultPolicy, Permissions, Resource, Rules};
 
     #[test]
-    fn a_template_grants_what_its_text_says_for_any_name() {
+    fn template_grants_its_rules_for_names_with_special_characters() {
         for name in ["web", "a\" { policy = \"write\" } key_prefix \"", "${x"] {
             let permissions = Permissions::of([&SERVICE.rules_for(name)], DefaultPolicy::Deny);
             assert!(permissions.allows(Resource::Service(name), Access::Write));

@@ -1,4 +1,5 @@
-//! JSON of `/v1/agent`: the agent's services, checks and members, `agent/self`, and the body of a check update.
+//! JSON for `/v1/agent`: the agent's services, checks and members, `agent/self`, and the body of a check
+//! update.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ const UPDATE: Table = Table { type_name: "agent.checkUpdate", names: &["Status",
 /// Decodes the body of `PUT /v1/agent/check/update/X`.
 ///
 /// # Errors
-/// With Consul's error texts.
+/// Returns Consul's error messages.
 pub fn decode_check_update(value: &Value) -> Result<(Status, String), ApiError> {
     let fields = UPDATE.take(value)?;
     let status = match fields.text("Status")?.as_str() {
@@ -69,8 +70,8 @@ pub fn service(out: &mut Vec<u8>, service: &Service, datacenter: &str, content_h
     out.push(b'}');
 }
 
-/// Writes a check in the agent's format: that of `/v1/health`, with both indexes 0, because only the catalog has
-/// indexes.
+/// Writes a check in the agent's format. This is the `/v1/health` format with both indexes 0, because only
+/// the catalog has indexes.
 pub fn check(out: &mut Vec<u8>, check: &Check) {
     if check.create_index == 0 && check.modify_index == 0 {
         health::check(out, check);
@@ -79,7 +80,7 @@ pub fn check(out: &mut Vec<u8>, check: &Check) {
     }
 }
 
-/// What `/v1/agent/health` says about how a check runs: nothing, in all the words that Consul has for it.
+/// The trailing fields of a check in `/v1/agent/health`, where the type and the definition are always empty.
 const NO_DEFINITION: &str = concat!(
     r#","Type":"","Definition":{"Interval":"0s","Timeout":"0s","DeregisterCriticalServiceAfter":"0s","HTTP":"","#,
     r#""Header":null,"Method":"","Body":"","TLSServerName":"","TLSSkipVerify":false,"TCP":"","GRPC":"","#,
@@ -106,7 +107,7 @@ pub fn member(out: &mut Vec<u8>, member: &Member) {
     json::raw(out, ",\"Tags\":");
     json::object(out, member.tags.iter(), json::text);
     json::number_field(out, ",\"Status\":", member.status as u64);
-    // The protocol versions of Consul's gossip; clients only show them.
+    // Consul's gossip protocol versions. Clients only display them.
     json::raw(out, ",\"ProtocolMin\":1,\"ProtocolMax\":5,\"ProtocolCur\":2");
     json::raw(out, ",\"DelegateMin\":2,\"DelegateMax\":5,\"DelegateCur\":4}");
 }
@@ -114,23 +115,23 @@ pub fn member(out: &mut Vec<u8>, member: &Member) {
 /// Content of `/v1/agent/self`.
 #[derive(Debug)]
 pub struct Myself<'a> {
-    /// Its datacenter.
+    /// The agent's datacenter.
     pub datacenter: &'a str,
-    /// Its name.
+    /// The node name.
     pub node_name: &'a str,
-    /// Its UUID.
+    /// The node's UUID.
     pub node_id: &'a str,
-    /// Whether it is a server.
+    /// Whether the agent is a server.
     pub server: bool,
-    /// The version of Consul that it reports: plain semver, because clients parse it.
+    /// The Consul version that the agent reports. It is plain semver, because clients parse it.
     pub version: &'a str,
-    /// Our own name and version.
+    /// This binary's own name and version.
     pub revision: &'a str,
     /// Effective settings.
     pub debug_config: &'a BTreeMap<String, Value>,
-    /// Where it is in the space of round trips.
+    /// The agent's network coordinate.
     pub coordinate: &'a Coordinate,
-    /// Its own member record; `None` until gossip has started.
+    /// The agent's own member record; `None` until gossip has started.
     pub member: Option<&'a Member>,
     /// Statistics as `info` prints them: section, name, value.
     pub stats: &'a BTreeMap<&'static str, BTreeMap<&'static str, String>>,

@@ -1,4 +1,4 @@
-//! JSON of `/v1/catalog`: registrations without an agent, and rows of nodes and services.
+//! JSON for `/v1/catalog`: direct (agentless) registrations, and node and service rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,7 +82,7 @@ pub(super) const CHECK: Table = Table {
     aliases: &[],
 };
 
-/// The durations in the definition of a check, in Go's order.
+/// The duration fields of a check definition, in Go's field order.
 const DEFINITION_TIMES: Table = Table {
     type_name: "structs.HealthCheckDefinition",
     names: &["Interval", "Timeout", "DeregisterCriticalServiceAfter"],
@@ -96,13 +96,13 @@ const DEREGISTER: Table = Table {
     aliases: &[],
 };
 
-/// A registration and its target datacenter (empty for our own).
+/// A request and its target datacenter (empty for the local one).
 pub type Addressed<T> = (T, String);
 
 /// Decodes the body of `PUT /v1/catalog/register`.
 ///
 /// # Errors
-/// [`ApiError::Server`] for requests that a Consul server refuses.
+/// Returns [`ApiError::Server`] for requests that a Consul server rejects.
 pub fn decode_register(value: &Value) -> Result<Addressed<Registration>, ApiError> {
     let fields = REGISTER.take(value)?;
     let node = NodeRegistration {
@@ -174,8 +174,8 @@ pub(super) fn decode_node_service(value: &Value) -> Result<Service, ApiError> {
     })
 }
 
-/// Decodes the DNS weights. Unlike an agent, Consul's servers take any number, and Go's client sends 0 for weights that are
-/// not set.
+/// Decodes the DNS weights. Unlike agents, Consul's servers accept any number, and Go's client sends 0 for
+/// unset weights.
 fn decode_weights(fields: &Fields<'_>) -> Result<Weights, DecodeError> {
     let Some(value) = fields.get("Weights") else { return Ok(Weights::default()) };
     let given = WEIGHTS.take(value)?;
@@ -192,7 +192,7 @@ pub(super) fn decode_health_check(value: &Value) -> Result<Check, ApiError> {
     let name = fields.text("Name")?;
     let check_id = Some(fields.text("CheckID")?).filter(|id| !id.is_empty()).unwrap_or_else(|| name.clone());
     if check_id.is_empty() {
-        // Nobody could remove it: a deregistration without an id concerns the whole node.
+        // Such a check could never be removed: a deregistration without an id applies to the whole node.
         return Err(ApiError::Server("Must provide CheckID or Name of a check"));
     }
     let status = match fields.text("Status")?.as_str() {
@@ -216,8 +216,8 @@ pub(super) fn decode_health_check(value: &Value) -> Result<Check, ApiError> {
     })
 }
 
-/// The definition of a check as JSON. As in Consul, the times come first and are written as Go writes them, and fields that are
-/// not set are left out.
+/// Normalizes a check definition to JSON. As in Consul, durations come first, in Go's format, and unset
+/// fields are omitted.
 fn decode_definition(value: &Value) -> Result<String, DecodeError> {
     let given = value.as_object().cloned().unwrap_or_default();
     let is_time = |(name, _): &(String, Value)| DEFINITION_TIMES.name_of(name).is_some();
@@ -240,7 +240,7 @@ fn decode_definition(value: &Value) -> Result<String, DecodeError> {
 /// Decodes the body of `PUT /v1/catalog/deregister`.
 ///
 /// # Errors
-/// [`ApiError::Server`] for requests that a Consul server refuses.
+/// Returns [`ApiError::Server`] for requests that a Consul server rejects.
 pub fn decode_deregister(value: &Value) -> Result<Addressed<Deregistration>, ApiError> {
     let fields = DEREGISTER.take(value)?;
     let given = |name| fields.text(name).map(|text| Some(text).filter(|text| !text.is_empty()));
@@ -290,7 +290,7 @@ pub(super) fn weights(out: &mut Vec<u8>, before: &str, service: &Service) {
     out.push(b'}');
 }
 
-/// Writes the fields for a service mesh, each behind its name.
+/// Writes the service mesh fields under the given JSON keys.
 fn mesh(out: &mut Vec<u8>, [proxy, connect, locality]: [&str; 3], service: &Service) {
     let or = |text: &str, otherwise: &str, out: &mut Vec<u8>| {
         json::raw(out, if text.is_empty() { otherwise } else { text });
@@ -371,8 +371,8 @@ pub fn service_node(out: &mut Vec<u8>, instance: Instance<'_>) {
     indexes(out, service.create_index, service.modify_index);
 }
 
-/// Writes `catalog/services`: every service name with the tags of its instances. Only instances that `keep` selects
-/// count; names without one are left out.
+/// Writes `catalog/services`: every service name with the tags of its instances. Only instances that pass
+/// `keep` are considered; services without such an instance are omitted.
 pub fn service_names(out: &mut Vec<u8>, catalog: &Catalog, mut keep: impl FnMut(&Instance<'_>) -> bool) {
     let mut names: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for row in catalog.services() {

@@ -16,7 +16,7 @@ use crate::sync::CheckRegistration;
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Shortest `DeregisterCriticalServiceAfter`. Shorter ones are raised to it, as in Consul.
 const DEREGISTER_AFTER_MIN: Duration = Duration::from_mins(1);
-/// Runs the text of a `Script`, unless `Shell` names another one.
+/// The shell that runs a `Script`, unless `Shell` is set.
 const SHELL: &str = "/bin/sh";
 
 /// The fields of a check.
@@ -64,10 +64,10 @@ pub const CHECK: Table = Table {
     aliases: &[("Args", "ScriptArgs")],
 };
 
-/// Decodes a check that is registered by itself.
+/// Decodes a standalone check registration.
 ///
 /// # Errors
-/// With Consul's error texts, in the order of Consul's checks.
+/// Returns Consul's error messages, validating in the same order as Consul.
 pub fn decode_check(value: &Value) -> Result<CheckRegistration, ApiError> {
     let fields = CHECK.take(value)?;
     let common = Common::read(&fields)?;
@@ -220,7 +220,7 @@ fn count(fields: &Fields<'_>, name: &'static str) -> Result<u32, ApiError> {
         .map_err(|_| ApiError::InvalidCheck(format!("{name} must not be negative or above {}", u32::MAX)))
 }
 
-/// The first kind that is given, in Consul's order.
+/// Returns the first check kind that is set, in Consul's order of precedence.
 fn kind(fields: &Fields<'_>, ttl: Duration) -> Result<CheckKind, DecodeError> {
     let given = |name: &'static str| fields.text(name).map(|text| Some(text).filter(|text| !text.is_empty()));
     if let Some(target) = given("GRPC")? {
@@ -270,7 +270,7 @@ fn http(fields: &Fields<'_>, url: String) -> Result<CheckKind, DecodeError> {
     })
 }
 
-/// How a check uses TLS, if `switch` says that it does; `default` counts when it says nothing.
+/// The check's TLS settings, if the boolean field `switch` is on. `default` applies if that field is absent.
 fn tls(fields: &Fields<'_>, switch: &'static str, default: bool) -> Result<Option<ProbeTls>, DecodeError> {
     let is_on = if fields.get(switch).is_some() { fields.boolean(switch)? } else { default };
     is_on.then(|| probe_tls(fields)).transpose()
@@ -280,7 +280,8 @@ fn probe_tls(fields: &Fields<'_>) -> Result<ProbeTls, DecodeError> {
     Ok(ProbeTls { server_name: fields.text("TLSServerName")?, skip_verify: fields.boolean("TLSSkipVerify")? })
 }
 
-/// The command of a script check. `Script` is a text for a shell, as registrators of Consul's early years send it.
+/// The command of a script check. `Script` is a shell command line, as sent by registrators written for early
+/// Consul releases.
 fn command(fields: &Fields<'_>) -> Result<Vec<String>, DecodeError> {
     let (args, script, shell) = (fields.texts("ScriptArgs")?, fields.text("Script")?, fields.text("Shell")?);
     if !args.is_empty() || script.is_empty() {
@@ -321,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_check_is_read() {
+    fn decodes_every_check_kind() {
         let text = str::to_owned;
         let named = ProbeTls { server_name: text("db"), skip_verify: true };
         for (fields, want) in [
@@ -362,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_checks_are_refused_with_consuls_error_texts() {
+    fn invalid_checks_get_consuls_error_messages() {
         for (body, want) in [
             (json!({"TTL": "1s"}), "Missing check name"),
             (json!({"Name": "a", "Status": "zz", "TTL": "1s"}), "Bad check status"),
@@ -395,10 +396,13 @@ mod tests {
                 json!({"Name": "a", "Args": "true", "Interval": "1s"}),
                 "Request decode failed: json: cannot unmarshal string into Go struct field .ScriptArgs of type []string",
             ),
-            (json!({"Name": "a", "TTL": 30}), "Request decode failed: TTL: 30 is no duration: write \"30s\""),
+            (
+                json!({"Name": "a", "TTL": 30}),
+                "Request decode failed: TTL: 30 is not a duration: write \"30s\"",
+            ),
             (
                 json!({"Name": "a", "TCP": "x", "Interval": "10s", "Timeout": 5}),
-                "Request decode failed: Timeout: 5 is no duration: write \"5s\"",
+                "Request decode failed: Timeout: 5 is not a duration: write \"5s\"",
             ),
             (json!({"Name": "a", "TTL": "foo"}), "Request decode failed: time: invalid duration \"foo\""),
             (json!({"Name": "a", "Foo": 1}), "Request decode failed: json: unknown field \"Foo\""),

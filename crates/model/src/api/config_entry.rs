@@ -1,4 +1,4 @@
-//! Configuration entries as clients send them, and as they are shown.
+//! Decodes and renders configuration entries.
 
 use serde_json::{Map, Value};
 
@@ -9,10 +9,10 @@ use crate::meta_limits::{META_KEY_BYTES_MAX, META_PAIRS_MAX, META_VALUE_BYTES_MA
 
 const SERVICE_DEFAULTS: &str = "service-defaults";
 const PROXY_DEFAULTS: &str = "proxy-defaults";
-/// The only name of `proxy-defaults`.
+/// The only valid name for a `proxy-defaults` entry.
 const GLOBAL: &str = "global";
 
-/// Consul's kinds. The fields of the first two are checked; the others only mean something to a service mesh.
+/// Consul's entry kinds. Fields are validated only for the first two; the others matter only to a service mesh.
 const KINDS: [&str; 17] = [
     SERVICE_DEFAULTS,
     PROXY_DEFAULTS,
@@ -33,8 +33,8 @@ const KINDS: [&str; 17] = [
     "terminating-gateway",
 ];
 
-/// What an entry has beside its own fields, and clients send back with it.
-const OF_THE_CATALOG: [&str; 3] = ["CreateIndex", "ModifyIndex", "Hash"];
+/// Fields that the catalog adds to an entry. Clients may send them back.
+const CATALOG_FIELDS: [&str; 3] = ["CreateIndex", "ModifyIndex", "Hash"];
 
 const SERVICE_FIELDS: Table = Table {
     type_name: "structs.ServiceConfigEntry",
@@ -103,10 +103,10 @@ const OBJECTS: [&str; 8] = [
     "AccessLogs",
 ];
 
-/// Why an entry was refused, in Consul's words.
+/// Why an entry was rejected. The messages are Consul's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigEntryError {
-    /// The body is no entry.
+    /// The body could not be decoded as an entry.
     #[error("Request decoding failed: {0}")]
     Decode(String),
     /// The entry is not valid.
@@ -123,26 +123,24 @@ impl From<DecodeError> for ConfigEntryError {
 /// An entry as it will be stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewConfigEntry {
-    /// Its kind.
     pub kind: String,
-    /// Its name.
     pub name: String,
     /// See [`ConfigEntry::content`].
     pub content: String,
 }
 
-/// Refuses a kind that does not exist, with Consul's text.
+/// Checks that `kind` is a known entry kind.
 ///
 /// # Errors
-/// Names the kind.
+/// Returns Consul's error message, which names the kind.
 pub fn check_kind(kind: &str) -> Result<(), String> {
     if KINDS.contains(&kind) { Ok(()) } else { Err(format!("invalid config entry kind: {kind}")) }
 }
 
-/// Reads an entry. As in Consul, names may be written in any case and numbers stand for texts.
+/// Decodes an entry. As in Consul, field names are case-insensitive and numbers are accepted as strings.
 ///
 /// # Errors
-/// If it is not an entry, has an unknown field, or lacks a name.
+/// Fails if the body is not an entry, has an unknown field, or lacks a name.
 pub fn decode_config_entry(body: &Value) -> Result<NewConfigEntry, ConfigEntryError> {
     let decode = |text: &str| ConfigEntryError::Decode(text.to_owned());
     let empty = Map::new();
@@ -162,10 +160,10 @@ pub fn decode_config_entry(body: &Value) -> Result<NewConfigEntry, ConfigEntryEr
         PROXY_DEFAULTS => (documented(&PROXY_FIELDS, object)?, PROXY_FIELDS.names),
         _ => (object.clone(), &[][..]),
     };
-    fields.retain(|field, _| !OF_THE_CATALOG.contains(&field.as_str()));
+    fields.retain(|field, _| !CATALOG_FIELDS.contains(&field.as_str()));
     let name = match kind.as_str() {
         PROXY_DEFAULTS => GLOBAL.to_owned(),
-        // Its name is the same as its kind.
+        // A `mesh` entry is always named `mesh`.
         "mesh" => kind.clone(),
         _ => fields.get("Name").or_else(|| fields.get("name")).and_then(text_of).unwrap_or_default(),
     };
@@ -179,7 +177,7 @@ pub fn decode_config_entry(body: &Value) -> Result<NewConfigEntry, ConfigEntryEr
     let mut content = Vec::with_capacity(256);
     json::field(&mut content, "{\"Kind\":", &kind);
     json::field(&mut content, ",\"Name\":", &name);
-    // People read entries in the order in which Consul shows them.
+    // Keep Consul's field order, because people read this output.
     let mut fields: Vec<(&String, &Value)> = fields.iter().collect();
     fields.sort_by_key(|(field, _)| order.iter().position(|name| name == field));
     for (field, value) in fields {
@@ -193,7 +191,8 @@ pub fn decode_config_entry(body: &Value) -> Result<NewConfigEntry, ConfigEntryEr
     Ok(NewConfigEntry { kind, name, content })
 }
 
-/// The fields of the two kinds whose fields are known: by their documented names, converted to their types, without empty ones.
+/// Normalizes the fields of `service-defaults` or `proxy-defaults`: uses the documented names, converts the
+/// types, and drops empty fields.
 fn documented(table: &Table, object: &Map<String, Value>) -> Result<Map<String, Value>, ConfigEntryError> {
     let unknown: Vec<&String> = object.keys().filter(|written| table.name_of(written).is_none()).collect();
     if !unknown.is_empty() {
@@ -257,7 +256,7 @@ fn check_meta(meta: Option<&Value>) -> Result<(), ConfigEntryError> {
     if wrong.is_empty() { Ok(()) } else { Err(ConfigEntryError::Invalid(several(wrong))) }
 }
 
-/// Errors as Consul lists them.
+/// Formats a list of errors as Consul does.
 fn several(errors: Vec<String>) -> String {
     let heading = if errors.len() == 1 { "1 error".to_owned() } else { format!("{} errors", errors.len()) };
     let lines: String = errors.iter().map(|error| format!("\t* {error}\n")).collect();
@@ -273,7 +272,7 @@ fn text_of(value: &Value) -> Option<String> {
     }
 }
 
-/// The Go type that a JSON value has.
+/// The Go type name for a JSON value.
 fn go_type(value: &Value) -> &'static str {
     match value {
         Value::Null => "nil",
@@ -300,7 +299,7 @@ mod tests {
     use super::decode_config_entry;
 
     #[test]
-    fn entries_are_stored_with_documented_names_and_what_is_always_shown() {
+    fn entries_are_stored_with_documented_names_and_default_fields() {
         let rest = json!({"TransparentProxy": {}, "MeshGateway": {}, "Expose": {}});
         for (body, wanted) in [
             (
@@ -328,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_entry_is_refused_in_consuls_words() {
+    fn invalid_entries_get_consuls_error_messages() {
         for (body, words) in [
             (json!([]), "Request decoding failed: '' expected a map, got 'slice'"),
             (json!({"Kind": "nope"}), "Request decoding failed: invalid config entry kind: nope"),

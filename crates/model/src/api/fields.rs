@@ -1,6 +1,7 @@
 //! Decodes the fields of a JSON object by a table of names, with the rules of Go's strict decoder.
 //!
-//! Names match in any case, in snake case and through aliases. Unknown names are refused. `null` counts as absent.
+//! Names match case-insensitively, in snake case and through aliases. Unknown names are rejected. `null` is
+//! treated as absent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,25 +10,26 @@ use serde_json::Value;
 
 use crate::duration::{self, DurationError};
 
-/// Numbers are nanoseconds. Below this, which no duration of a check is, they were meant as seconds.
+/// Numeric durations are nanoseconds. No check needs a duration below this value, so smaller numbers were
+/// meant as seconds.
 const NANOSECONDS_MIN: f64 = 1_000_000.0;
 
-/// Why a body could not be decoded, in Go's words.
+/// Why a body could not be decoded. The messages are Go's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// No value at all.
+    /// The body is empty.
     #[error("EOF")]
     Eof,
-    /// The value is cut off.
+    /// The value is truncated.
     #[error("unexpected EOF")]
     UnexpectedEof,
     /// Not JSON.
     #[error("{0}")]
     Syntax(String),
-    /// A field that does not exist.
+    /// An unknown field.
     #[error("json: unknown field {0:?}")]
     UnknownField(String),
-    /// A field of another type.
+    /// A field has the wrong type.
     #[error("json: cannot unmarshal {found} into Go struct field .{field} of type {wanted}")]
     FieldType {
         /// The JSON type, with the value when it is a number.
@@ -48,7 +50,7 @@ pub enum DecodeError {
     /// An invalid duration.
     #[error(transparent)]
     Duration(#[from] DurationError),
-    /// A number that was meant as seconds, but means nanoseconds.
+    /// A bare number that was probably meant as seconds but would be read as nanoseconds.
     #[error("{field}: {}", duration::without_unit(number))]
     NoUnit {
         /// The field.
@@ -61,11 +63,11 @@ pub enum DecodeError {
 /// The fields that an object may have.
 #[derive(Debug, Clone, Copy)]
 pub struct Table {
-    /// Go's name of the type, for error texts.
+    /// The Go type name, for error messages.
     pub type_name: &'static str,
     /// Field names as documented.
     pub names: &'static [&'static str],
-    /// Other names of fields: (alias, name).
+    /// Alternative field names, as (alias, name).
     pub aliases: &'static [(&'static str, &'static str)],
 }
 
@@ -89,10 +91,10 @@ impl Table {
         self.names.iter().find(same).map(|name| (*name, false))
     }
 
-    /// Takes the fields of `value`; none for `null`.
+    /// Extracts the fields of `value`. `null` has no fields.
     ///
     /// # Errors
-    /// When it is not an object, or has a field that is not in the table.
+    /// Fails if `value` is not an object, or has a field that is not in the table.
     pub fn take<'a>(&self, value: &'a Value) -> Result<Fields<'a>, DecodeError> {
         let mut values: Vec<(&'static str, bool, &'a Value)> = Vec::new();
         let object = match value {
@@ -108,7 +110,7 @@ impl Table {
                 continue;
             }
             match values.iter_mut().find(|(known, ..)| *known == name) {
-                // The documented name wins over an alias.
+                // The documented name takes precedence over an alias.
                 Some(entry) if own || !entry.1 => *entry = (name, own, value),
                 Some(_) => {}
                 None => values.push((name, own, value)),
@@ -140,7 +142,7 @@ impl<'a> Fields<'a> {
         self.get(name).is_some_and(|value| !is_zero(value))
     }
 
-    /// A text, empty when absent.
+    /// A string, empty when absent.
     pub fn text(&self, name: &'static str) -> Result<String, DecodeError> {
         match self.get(name) {
             None => Ok(String::new()),
@@ -166,7 +168,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A duration in nanoseconds, from Go's text or a number of nanoseconds; 0 when absent.
+    /// A duration in nanoseconds, from a Go duration string or a number of nanoseconds; 0 when absent.
     pub fn nanoseconds(&self, name: &'static str) -> Result<i64, DecodeError> {
         match self.get(name) {
             None => Ok(0),
@@ -179,7 +181,7 @@ impl<'a> Fields<'a> {
             }
             Some(value @ Value::Number(number)) => match number.as_i64() {
                 Some(nanoseconds) => Ok(nanoseconds),
-                #[allow(clippy::cast_possible_truncation, reason = "Go converts a float to nanoseconds so")]
+                #[allow(clippy::cast_possible_truncation, reason = "matches Go's float conversion")]
                 None => number
                     .as_f64()
                     .map(|value| value as i64)
@@ -189,27 +191,27 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// As [`Fields::nanoseconds`], with negative durations as zero.
+    /// Like [`Fields::nanoseconds`], but clamps negative durations to zero.
     pub fn duration(&self, name: &'static str) -> Result<Duration, DecodeError> {
         Ok(Duration::from_nanos(u64::try_from(self.nanoseconds(name)?).unwrap_or(0)))
     }
 
-    /// A list of texts, empty when absent.
+    /// A list of strings, empty when absent.
     pub fn texts(&self, name: &'static str) -> Result<Vec<String>, DecodeError> {
         self.get(name).map_or(Ok(Vec::new()), |value| texts_of(name, value))
     }
 
-    /// A map of texts; `None` when absent.
+    /// A map of strings; `None` when absent.
     pub fn text_map(&self, name: &'static str) -> Result<Option<BTreeMap<String, String>>, DecodeError> {
         self.map(name, "map[string]string", |value| text_of(name, value))
     }
 
-    /// A map of lists of texts (HTTP header fields), empty when absent.
+    /// A map of string lists (HTTP headers), empty when absent.
     pub fn lists(&self, name: &'static str) -> Result<BTreeMap<String, Vec<String>>, DecodeError> {
         Ok(self.map(name, "map[string][]string", |value| texts_of(name, value))?.unwrap_or_default())
     }
 
-    /// A map whose values `one` decodes; `None` when absent.
+    /// A map whose values are decoded by `one`; `None` when absent.
     pub fn map<T>(
         &self,
         name: &'static str,
@@ -242,7 +244,7 @@ fn texts_of(name: &'static str, value: &Value) -> Result<Vec<String>, DecodeErro
     values.iter().map(|value| text_of(name, value)).collect()
 }
 
-/// A text in a list or map. As in Go, `null` is the empty one.
+/// Decodes a string inside a list or map. As in Go, `null` becomes the empty string.
 fn text_of(name: &'static str, value: &Value) -> Result<String, DecodeError> {
     match value {
         Value::String(text) => Ok(text.clone()),
@@ -302,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_fields_and_types_get_gos_error_texts() {
+    fn unknown_fields_and_wrong_types_get_gos_error_messages() {
         for (value, want) in [
             (json!({"Foo": null}), r#"json: unknown field "Foo""#),
             (json!({"Name": 1}), "json: cannot unmarshal number into Go struct field .Name of type string"),

@@ -1,8 +1,8 @@
-//! The rules of Go's `encoding/json` for writing: escapes, numbers, byte slices and indentation.
+//! Writes JSON as Go's `encoding/json` does: escapes, numbers, byte slices and indentation.
 //!
-//! Every new JSON shape is a type with `#[derive(Serialize)]` that [`compact`] writes. Its fields are written in the order of
-//! the type, as Go does it. Go sorts maps by their keys, so a map has to be a `BTreeMap`. A byte slice needs
-//! `#[serde(serialize_with = "go::bytes")]`.
+//! Define each new JSON shape as a `#[derive(Serialize)]` type and write it with [`compact`]. As in Go,
+//! fields are written in declaration order. Go sorts maps by key, so a map must be a `BTreeMap`. A byte slice
+//! needs `#[serde(serialize_with = "go::bytes")]`.
 //!
 //! The `append_` functions apply the same rules for writers that do not use serde: [`json`](super::json) and templates.
 
@@ -23,7 +23,7 @@ const CANNOT_FAIL: &str = "writing to a Vec cannot fail";
 /// Writes a value without any white space.
 ///
 /// # Errors
-/// When the key of a map is neither a text nor a number, or a type's own serialization fails.
+/// Fails if a map key is neither a string nor a number, or if a type's own serialization fails.
 pub fn compact(value: &(impl Serialize + ?Sized)) -> serde_json::Result<Vec<u8>> {
     let mut out = Vec::with_capacity(256);
     value.serialize(&mut serde_json::Serializer::with_formatter(&mut out, Go))?;
@@ -81,7 +81,7 @@ pub(super) fn append_u64(out: &mut Vec<u8>, value: u64) {
     Go.write_u64(out, value).expect(CANNOT_FAIL);
 }
 
-/// What Go writes differently from `serde_json`.
+/// A `serde_json` formatter for the cases in which Go's output differs.
 struct Go;
 
 impl Formatter for Go {
@@ -155,7 +155,7 @@ const PLAIN: [bool; 256] = {
     table
 };
 
-/// The shortest digits that mean the same number; with an exponent, which has its sign, if it is tiny or huge.
+/// Writes the shortest representation that round-trips. Tiny and huge values get a signed exponent.
 fn write_float(
     writer: &mut (impl Write + ?Sized),
     value: impl Display + LowerExp,
@@ -171,17 +171,18 @@ fn write_float(
     }
 }
 
-/// Indents JSON by four spaces a level, without a newline at its end. White space that it has is left out.
+/// Indents JSON by four spaces per level, without a trailing newline. Existing whitespace is dropped.
 pub fn indent(json: &[u8]) -> Vec<u8> {
     indent_with(json, INDENT)
 }
 
-/// As [`indent`], but gives up when the result grows beyond `max` bytes. Deep nesting can make it a hundred times larger.
+/// Like [`indent`], but returns `None` if the result exceeds `max` bytes. Deep nesting can make it a hundred
+/// times larger.
 pub fn indent_within(json: &[u8], max: usize) -> Option<Vec<u8>> {
     lay_out(json, INDENT, max)
 }
 
-/// As [`indent`], but with `unit` for each level.
+/// Like [`indent`], but indents each level with `unit`.
 pub fn indent_with(json: &[u8], unit: &[u8]) -> Vec<u8> {
     lay_out(json, unit, usize::MAX).unwrap_or_default()
 }
@@ -235,7 +236,7 @@ fn new_line(out: &mut Vec<u8>, unit: &[u8], depth: usize) {
     }
 }
 
-/// Length up to and with the closing quote of a string whose opening quote is behind us.
+/// The length of the rest of a string, including the closing quote. `bytes` starts after the opening quote.
 fn string_length(bytes: &[u8]) -> usize {
     let mut escaped = false;
     for (position, byte) in bytes.iter().enumerate() {
@@ -289,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_and_keys_are_escaped_as_in_hand_written_rows() {
+    fn strings_and_keys_are_escaped_like_hand_written_rows() {
         // serde_json escapes quotes and control characters itself, so this compares every one of them.
         let text: String = ('\0'..='\u{7f}').chain("é–\u{2028}\u{2029}x".chars()).collect();
         let mut written = Vec::new();
@@ -340,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn pretty_is_four_spaces_and_empty_containers_stay_short() {
+    fn pretty_indents_four_spaces_and_keeps_empty_containers_inline() {
         let indented = super::indent(br#"{"a":[1,{"b":"x,\"{"}],"c":{},"d":[]}"#);
         assert_eq!(super::indent(&indented), indented);
         assert_eq!(

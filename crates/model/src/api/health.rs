@@ -1,9 +1,9 @@
-//! JSON of `/v1/health`: rows of checks, and of service instances with their checks.
+//! JSON for `/v1/health`: checks, and service instances with their checks.
 
 use super::{catalog, json};
 use crate::catalog::{Check, Instance};
 
-/// Writes the fields with which a check begins wherever it is shown, up to the name of its service.
+/// Writes the leading fields that all check formats share, up to `ServiceName`.
 pub(super) fn begin_check(out: &mut Vec<u8>, check: &Check) {
     json::field(out, "{\"Node\":", &check.node);
     json::field(out, ",\"CheckID\":", &check.check_id);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::go;
 
-/// Appends a text with its quotes.
+/// Appends a quoted string.
 pub fn text(out: &mut Vec<u8>, text: &str) {
     go::append_str(out, text);
 }
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_escaped_as_go_escapes_them() {
+    fn strings_are_escaped_like_go() {
         assert_eq!(
             written(|out| super::text(out, "<a>&\"\\\n\r\t\u{1}\u{7f}é–\u{2028}\u{2029}x")),
             "\"\\u003ca\\u003e\\u0026\\\"\\\\\\n\\r\\t\\u0001\u{7f}é–\\u2028\\u2029x\""

@@ -1,4 +1,4 @@
-//! `/v1/kv`: entries, with their values in base64.
+//! JSON for `/v1/kv`: entries, with their values in base64.
 
 use super::{catalog, json};
 use crate::catalog::{KvEntry, KvRows};
@@ -16,7 +16,7 @@ pub fn entry(out: &mut Vec<u8>, entry: &KvEntry) {
     catalog::indexes(out, entry.create_index, entry.modify_index);
 }
 
-/// Writes the result of reading keys.
+/// Writes the result of a KV read.
 pub fn rows(out: &mut Vec<u8>, rows: &KvRows) {
     match rows {
         KvRows::Entries(entries) => json::list(out, entries, |out, one| entry(out, one)),

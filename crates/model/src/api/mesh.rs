@@ -1,5 +1,5 @@
-//! What registrations say about a service mesh. There is none here: proxies are registered, found and shown like other
-//! services, and their settings are only kept.
+//! Decodes the service mesh fields of registrations. No mesh is implemented: proxies are registered,
+//! discovered and listed like other services, and their settings are only stored.
 
 use serde_json::{Map, Value};
 
@@ -7,7 +7,7 @@ use super::fields::{DecodeError, Fields, Table, is_zero};
 use super::{ApiError, json};
 use crate::catalog::Mesh;
 
-/// The kind of a proxy that stands in front of one service.
+/// The service kind of a sidecar proxy.
 const CONNECT_PROXY: &str = "connect-proxy";
 
 /// The settings of a proxy.
@@ -56,19 +56,21 @@ pub const UPSTREAM: Table = Table {
 /// Where a service runs.
 pub const LOCALITY: Table = Table { type_name: "api.Locality", names: &["Region", "Zone"], aliases: &[] };
 
-/// Whether the field `Connect` of a service asks for anything: an empty `SidecarService` already asks for a proxy.
+/// Whether a service's `Connect` field requests any mesh feature. Even an empty `SidecarService` requests a
+/// proxy.
 pub fn asks_for_mesh(connect: &Value) -> bool {
     let members = connect.as_object().into_iter().flat_map(|object| object.values());
     members.into_iter().any(|member| member.is_object() || !is_zero(member))
 }
 
-/// Reads the fields of a registration in the catalog, as they are.
+/// Decodes the mesh fields of a catalog registration without validating them.
 pub(super) fn decode_mesh(fields: &Fields<'_>) -> Mesh {
     let given = |name| fields.get(name).filter(|_| fields.is_set(name));
     mesh(given("Proxy").cloned(), given("Connect"), given("Locality"))
 }
 
-/// Reads the fields of a registration at an agent, which checks a proxy's. `has_place`: it has a port or a socket.
+/// Decodes the mesh fields of an agent registration and validates the proxy settings. `has_place` is true if
+/// the service has a port or a socket path.
 pub(super) fn decode_agent_mesh(fields: &Fields<'_>, kind: &str, has_place: bool) -> Result<Mesh, ApiError> {
     if fields.is_set("Connect") || fields.get("Connect").is_some_and(asks_for_mesh) {
         let text = "Invalid service: Connect is not supported, this agent has no service mesh";
@@ -101,7 +103,7 @@ fn check_proxy(proxy: Option<&Map<String, Value>>, has_place: bool) -> Result<()
     if has_place { Ok(()) } else { Err("Port or SocketPath must be set for a Connect proxy") }
 }
 
-/// The object with the documented names of its fields.
+/// Returns the object with its fields renamed to their documented names.
 fn documented(table: &Table, value: &Value) -> Result<Map<String, Value>, DecodeError> {
     let fields = table.take(value)?;
     let given = table.names.iter().filter_map(|name| Some(((*name).to_owned(), fields.get(name)?.clone())));
@@ -136,7 +138,7 @@ mod tests {
     use crate::catalog::Mesh;
 
     #[test]
-    fn empty_fields_of_a_mesh_ask_for_nothing() {
+    fn empty_mesh_fields_are_ignored() {
         for body in [
             json!({"Name": "a", "Kind": "", "Proxy": {}, "Connect": {}}),
             json!({"Name": "a", "Kind": null, "Proxy": null, "Connect": null, "Locality": null}),
@@ -149,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_is_kept_with_documented_names() {
+    fn proxy_settings_are_stored_with_documented_names() {
         let service = decode_service(&json!({
             "name": "web-proxy", "kind": "connect-proxy", "port": 20000,
             "proxy": {"destination_service_name": "web", "local_service_port": 80,
@@ -172,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_needs_a_destination_and_a_port_and_no_sidecar_is_made() {
+    fn rejects_incomplete_proxies_and_connect_settings() {
         for (body, want) in [
             (
                 json!({"Name": "p", "Kind": "connect-proxy", "Port": 1}),

@@ -1,8 +1,8 @@
-//! Reads and writes Consul's JSON. One file per family of API paths.
+//! Decodes and encodes Consul's JSON, with one file per group of API paths.
 //!
-//! In: bytes become a [`serde_json::Value`] ([`syntax`]), a field table turns it into a value that cannot be wrong
-//! ([`fields`] and the families). Out: a serde type, written by [`go`], or a row that appends its own bytes ([`json`]).
-//! Nothing here knows a socket or a status code.
+//! Requests are parsed into a [`serde_json::Value`] ([`syntax`]), which a field table turns into a validated
+//! type ([`fields`] and the per-path modules). Responses are either serde types written by [`go`], or rows
+//! that append their own bytes ([`json`]). This module does not deal with sockets or status codes.
 
 pub mod acl;
 pub mod agent;
@@ -30,7 +30,7 @@ pub use self::check_definition::decode_check;
 pub use self::fields::DecodeError;
 pub use self::service_definition::decode_service;
 
-/// Why a request body was refused. The texts are Consul's.
+/// Why a request body was rejected. The messages are Consul's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ApiError {
     /// Invalid JSON, or a field of the wrong type.
@@ -42,7 +42,7 @@ pub enum ApiError {
     /// The check is invalid.
     #[error("Invalid check: {0}")]
     InvalidCheck(String),
-    /// A check in the registration of another node. Consul's servers refuse it.
+    /// A check names a different node than the registration does. Consul's servers reject this.
     #[error("check node {check:?} does not match node {node:?}")]
     ForeignCheck {
         /// The node that the check names.
@@ -50,7 +50,7 @@ pub enum ApiError {
         /// The node that is registered.
         node: String,
     },
-    /// A refusal that comes from Consul's servers, not from its agents.
+    /// An error that Consul reports from its servers, not from its agents.
     #[error("{0}")]
     Server(&'static str),
 }

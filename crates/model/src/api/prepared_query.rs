@@ -1,5 +1,5 @@
-//! Reads the definition of a prepared query, and checks it by Consul's rules. It is written as the type that the catalog
-//! keeps.
+//! Decodes prepared query definitions and validates them by Consul's rules. Responses serialize the catalog's
+//! type directly.
 
 use serde_json::Value;
 
@@ -11,7 +11,7 @@ use crate::catalog::tables::prepared_queries::{
 };
 use crate::duration;
 
-// An answer may be sent back as it is, so its indexes are fields too.
+// Clients may send a response back unchanged, so the indexes are accepted too.
 const QUERY: Table = Table {
     type_name: "structs.PreparedQuery",
     names: &["ID", "Name", "Session", "Token", "Template", "Service", "DNS", "CreateIndex", "ModifyIndex"],
@@ -58,10 +58,10 @@ const TARGET: Table = Table {
 
 const DNS: Table = Table { type_name: "structs.QueryDNSOptions", names: &["TTL"], aliases: &[] };
 
-/// Reads a definition.
+/// Decodes a query definition.
 ///
 /// # Errors
-/// If a field is unknown, of another type, or asks for what does not exist here.
+/// Fails if a field is unknown, has the wrong type, or requests an unsupported feature.
 pub fn decode(body: &Value) -> Result<PreparedQuery, ApiError> {
     let fields = QUERY.take(body)?;
     let template = TEMPLATE.take(part(&fields, "Template"))?;
@@ -124,10 +124,10 @@ fn targets(failover: &Fields<'_>) -> Result<Vec<FailoverTarget>, DecodeError> {
     failover.list("Targets", "[]structs.QueryFailoverTarget")?.iter().map(target).collect()
 }
 
-/// Checks a definition, except for its template and for what depends on other queries.
+/// Validates a definition, except for its template and for checks that depend on other queries.
 ///
 /// # Errors
-/// With Consul's text.
+/// Returns Consul's error message.
 pub fn validate(query: &PreparedQuery) -> Result<(), String> {
     problem(query).map_or(Ok(()), |problem| Err(format!("Invalid prepared query: {problem}")))
 }
@@ -181,11 +181,15 @@ mod tests {
         let query = decode(&given).unwrap();
         let written = String::from_utf8(go::compact(&query).unwrap()).unwrap();
         assert_eq!((written.as_str(), validate(&query)), (want, Ok(())));
-        assert_eq!(decode(&serde_json::from_str(&written).unwrap()), Ok(query), "an answer can be sent back");
+        assert_eq!(
+            decode(&serde_json::from_str(&written).unwrap()),
+            Ok(query),
+            "a response can be sent back"
+        );
     }
 
     #[test]
-    fn wrong_definitions_get_consuls_error_texts() {
+    fn invalid_definitions_get_consuls_error_messages() {
         for (body, want) in [
             (json!(null), "Must be bound to a session"),
             (json!({"Service": {"Service": "w"}}), "Must be bound to a session"),

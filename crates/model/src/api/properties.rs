@@ -1,4 +1,4 @@
-//! Property tests of the readers and writers, with random input.
+//! Property tests for the JSON decoders and encoders.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ fn any_json() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn written_json_can_be_read_by_us_and_by_serde(value in any_json()) {
+    fn written_json_round_trips_through_both_parsers(value in any_json()) {
         let mut compact = Vec::new();
         write::value(&mut compact, &value);
         prop_assert_eq!(&syntax::parse_first(&compact).unwrap(), &value);
@@ -73,7 +73,7 @@ proptest! {
     }
 
     #[test]
-    fn durations_survive_writing_and_reading(nanoseconds in 0..i64::MAX) {
+    fn durations_round_trip(nanoseconds in 0..i64::MAX) {
         let written = duration::format(std::time::Duration::from_nanos(nanoseconds.unsigned_abs()));
         prop_assert_eq!(duration::parse(&written), Ok(nanoseconds));
     }

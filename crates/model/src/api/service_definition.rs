@@ -51,7 +51,7 @@ pub const WEIGHTS: Table =
 /// Decodes a service with its checks. `replace_existing_checks` is false; the caller may set it.
 ///
 /// # Errors
-/// With Consul's texts, in the order of Consul's checks.
+/// Returns Consul's error messages, validating in the same order as Consul.
 pub fn decode_service(value: &Value) -> Result<ServiceRegistration, ApiError> {
     let fields = SERVICE.take(value)?;
     let name = fields.text("Name")?;
@@ -97,7 +97,7 @@ pub fn decode_service(value: &Value) -> Result<ServiceRegistration, ApiError> {
     Ok(ServiceRegistration { service, checks, replace_existing_checks: false, token })
 }
 
-/// Whether it is where servers listen, at which no client finds them.
+/// Whether `address` is a wildcard listen address, which clients cannot connect to.
 pub(super) fn is_any_address(address: &str) -> bool {
     ["0.0.0.0", "::", "[::]"].contains(&address)
 }
@@ -157,15 +157,15 @@ fn tag_own_address(tagged: &mut BTreeMap<String, ServiceAddress>, address: &str,
 /// Checks metadata by Consul's rules.
 ///
 /// # Errors
-/// With Consul's text.
+/// Returns Consul's error message.
 pub fn validate_meta(meta: &BTreeMap<String, String>) -> Result<(), String> {
     check_pairs(meta, true)
 }
 
-/// Checks metadata that is searched for, so that reserved keys are allowed.
+/// Validates a metadata filter, in which reserved keys are allowed.
 ///
 /// # Errors
-/// With Consul's text.
+/// Returns Consul's error message.
 pub fn validate_meta_filter(meta: &BTreeMap<String, String>) -> Result<(), String> {
     check_pairs(meta, false)
 }
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_services_are_refused_with_consuls_messages() {
+    fn invalid_services_get_consuls_error_messages() {
         for (body, want) in [
             (json!({}), "Missing service name"),
             (json!(null), "Missing service name"),

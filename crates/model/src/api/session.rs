@@ -1,4 +1,4 @@
-//! JSON of `/v1/session`.
+//! JSON for `/v1/session`.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -30,7 +30,7 @@ const SERVICE_CHECK: Table =
     Table { type_name: "structs.ServiceCheck", names: &["ID", "Namespace"], aliases: &[] };
 
 const SECOND: i64 = 1_000_000_000;
-/// Delay when a client does not say (Consul's).
+/// Consul's default lock delay.
 const LOCK_DELAY_DEFAULT: i64 = 15 * SECOND;
 /// Smaller numbers are seconds, larger ones nanoseconds (Consul's rule).
 const LOCK_DELAY_SECONDS_BELOW: f64 = 1000.0;
@@ -40,19 +40,19 @@ const TTL_MAX: i64 = 86_400 * SECOND;
 /// Why a session cannot be created.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
-    /// The body has the wrong form.
+    /// The body could not be decoded.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// A value that Consul's servers refuse.
+    /// A value that Consul's servers reject.
     #[error("{0}")]
     Refused(String),
 }
 
-/// Decodes the body of `PUT /v1/session/create`; `node` is the node if the body names none. As in Consul, unknown fields
-/// have no effect, and the session always gets the new `id`.
+/// Decodes the body of `PUT /v1/session/create`. `node` is the default node. As in Consul, unknown fields are
+/// ignored, and the session always gets the new `id`.
 ///
 /// # Errors
-/// With Consul's texts.
+/// Returns Consul's error messages.
 pub fn decode_session(value: &Value, id: String, node: &str) -> Result<Session, SessionError> {
     let known = match value {
         Value::Object(fields) => {
@@ -92,7 +92,7 @@ pub fn decode_session(value: &Value, id: String, node: &str) -> Result<Session, 
     Ok(Session { behavior, ..session })
 }
 
-/// In nanoseconds. A negative delay is none.
+/// The lock delay in nanoseconds. Negative values become 0.
 fn lock_delay(fields: &Fields<'_>) -> Result<u64, DecodeError> {
     let nanoseconds = match fields.get("LockDelay") {
         None => LOCK_DELAY_DEFAULT,
@@ -100,7 +100,7 @@ fn lock_delay(fields: &Fields<'_>) -> Result<u64, DecodeError> {
         Some(Value::Number(number)) => {
             let number = number.as_f64().unwrap_or_default();
             let unit = if number < LOCK_DELAY_SECONDS_BELOW { 1e9 } else { 1.0 };
-            #[allow(clippy::cast_possible_truncation, reason = "an absurd delay becomes the longest one")]
+            #[allow(clippy::cast_possible_truncation, reason = "a huge delay saturates at the maximum")]
             let nanoseconds = (number * unit) as i64;
             nanoseconds
         }
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_are_consuls() {
+    fn defaults_match_consul() {
         let want = r#"{"ID":"u","Name":"","Node":"n1","LockDelay":15000000000,"Behavior":"release","TTL":"","NodeChecks":["serfHealth"],"ServiceChecks":null,"CreateIndex":0,"ModifyIndex":0}"#;
         for body in [Value::Null, json!({}), json!({"Foo": 1, "ID": "x"})] {
             assert_eq!(answer(&body), want, "{body}");
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_have_consuls_texts() {
+    fn invalid_sessions_get_consuls_error_messages() {
         for (body, want) in [
             (json!({"TTL": "5s"}), "Invalid Session TTL '5000000000', must be between [10s=24h0m0s]"),
             (json!({"TTL": "-10s"}), "Invalid Session TTL '-10000000000', must be between [10s=24h0m0s]"),

@@ -1,4 +1,4 @@
-//! JSON of `/v1/internal/ui/services`: Consul's summary of each service, and how many of its instances are healthy.
+//! JSON for `/v1/internal/ui/services`: Consul's summary of each service, plus instance counts by health.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::catalog::{Catalog, ServiceRow, Status};
 
-/// A service in a few numbers.
+/// Instance and check counts for one service.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ServiceSummary<'a> {
@@ -18,14 +18,14 @@ pub struct ServiceSummary<'a> {
     checks_passing: usize,
     checks_warning: usize,
     checks_critical: usize,
-    // Consul has no such fields: its numbers of checks do not tell how many instances are healthy.
+    // Not in Consul, whose check counts do not show how many instances are healthy.
     instances_passing: usize,
     instances_warning: usize,
     instances_critical: usize,
 }
 
 impl<'a> ServiceSummary<'a> {
-    /// The summary of a row of this catalog.
+    /// Summarizes the service in `row`.
     pub fn of(catalog: &'a Catalog, row: &'a ServiceRow, datacenter: &'a str) -> Self {
         let (mut tags, mut nodes) = (BTreeSet::new(), BTreeSet::new());
         let (mut checks, mut instances) = ([0; 3], [0; 3]);

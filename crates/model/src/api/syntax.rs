@@ -1,4 +1,4 @@
-//! Parses JSON. Errors have the texts of Go's decoder.
+//! A JSON parser with the error messages of Go's decoder.
 //!
 //! Like Consul, it ignores everything after the first complete value of a body.
 
@@ -6,13 +6,14 @@ use serde_json::{Map, Number, Value};
 
 use super::fields::DecodeError;
 
-/// Deepest nesting of arrays and objects. Registrations need four levels, and each level uses stack.
+/// Maximum nesting depth of arrays and objects. Registrations need four levels, and each level uses stack
+/// space.
 const DEPTH_MAX: usize = 64;
 
 /// Reads the first JSON value in `bytes`.
 ///
 /// # Errors
-/// With Go's text: `EOF`, `unexpected EOF`, `invalid character 'b' looking for …`.
+/// Returns Go's error message: `EOF`, `unexpected EOF`, `invalid character 'b' looking for …`.
 pub fn parse_first(bytes: &[u8]) -> Result<Value, DecodeError> {
     let mut parser = Parser { bytes, position: 0 };
     parser.skip_blanks();
@@ -22,10 +23,10 @@ pub fn parse_first(bytes: &[u8]) -> Result<Value, DecodeError> {
     parser.value(0)
 }
 
-/// Reads `bytes` as one JSON value with nothing behind it.
+/// Parses `bytes` as exactly one JSON value, without trailing data.
 ///
 /// # Errors
-/// With the texts of Go's `json.Unmarshal`.
+/// Returns the error messages of Go's `json.Unmarshal`.
 pub fn parse_whole(bytes: &[u8]) -> Result<Value, DecodeError> {
     let mut parser = Parser { bytes, position: 0 };
     let value = parser.value(0).and_then(|value| {
@@ -238,7 +239,7 @@ fn unexpected(byte: u8, context: &str) -> DecodeError {
     DecodeError::Syntax(format!("invalid character {} {context}", quoted(byte)))
 }
 
-/// Quotes a byte as Go does in its error texts.
+/// Quotes a byte as Go does in its error messages.
 fn quoted(byte: u8) -> String {
     match byte {
         b'\'' => r"'\''".to_owned(),
@@ -270,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_may_follow_a_whole_value() {
+    fn parse_whole_rejects_trailing_and_truncated_input() {
         assert_eq!(parse_whole(b" {} \n").unwrap(), json!({}));
         for (text, want) in [
             ("{} x", "invalid character 'x' after top-level value"),
@@ -282,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_gos_texts() {
+    fn error_messages_match_go() {
         for (body, want) in [
             ("", "EOF"),
             ("  \n", "EOF"),

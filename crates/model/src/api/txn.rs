@@ -1,4 +1,4 @@
-//! JSON of `/v1/txn`.
+//! JSON for `/v1/txn`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,7 +11,7 @@ use crate::catalog::{
     Condition, KvDelete, KvRead, KvWrite, NodeRegistration, RowVerb, TxnAnswer, TxnOp, TxnRow,
 };
 
-/// Most operations of one transaction (Consul's).
+/// Consul's limit on the number of operations in a transaction.
 pub const OPERATIONS_MAX: usize = 128;
 
 const OPERATION: Table =
@@ -41,20 +41,20 @@ const NODE: Table = Table {
 };
 const SERVICE_OPERATION: Table =
     Table { type_name: "api.ServiceTxnOp", names: &["Verb", "Node", "Service"], aliases: &[] };
-/// Fields of a service that only agents show. As in Consul, a client may send back what an agent answered.
+/// Service fields that appear only in agent responses. As in Consul, a client may send such a response back.
 const SHOWN_BY_AGENTS: [&str; 2] = ["ContentHash", "Datacenter"];
 const CHECK_OPERATION: Table = Table { type_name: "api.CheckTxnOp", names: &["Verb", "Check"], aliases: &[] };
 
-/// What Consul says of a check without an id.
+/// Consul's error message for a check without an id.
 const NO_CHECK_ID: &str = "failed health check lookup: index error: object is missing a value for this index";
 
-/// Why the body of a transaction is refused as a whole.
+/// Why a whole transaction body is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TxnBodyError {
-    /// It has the wrong form.
+    /// The body could not be decoded.
     #[error("Failed to parse body: {0}")]
     Decode(#[from] DecodeError),
-    /// It has too many operations.
+    /// The transaction has too many operations.
     #[error("Transaction contains too many operations ({0} > {OPERATIONS_MAX})")]
     TooMany(usize),
 }
@@ -62,9 +62,9 @@ pub enum TxnBodyError {
 /// A decoded transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
-    /// Its operations. One that cannot be carried out is there as [`TxnOp::Invalid`].
+    /// The operations. Invalid ones are included as [`TxnOp::Invalid`].
     pub ops: Vec<TxnOp>,
-    /// Whether it asks for no change. Consul's answer to such a transaction has further fields.
+    /// Whether the transaction is read-only. Consul's response then has extra fields.
     pub is_read: bool,
 }
 
@@ -93,7 +93,7 @@ pub fn decode_txn(value: &Value, datacenter: &str) -> Result<Transaction, TxnBod
     Ok(transaction)
 }
 
-/// An operation, and whether it asks for no change.
+/// An operation, and whether it is read-only.
 type Decoded = Result<(TxnOp, bool), DecodeError>;
 
 fn decode_operation(operation: &Fields<'_>, datacenter: &str) -> Decoded {
@@ -159,7 +159,8 @@ fn decode_operation(operation: &Fields<'_>, datacenter: &str) -> Decoded {
     Ok((TxnOp::Invalid("unknown operation type".to_owned()), true))
 }
 
-/// A value that is of the right form, but not valid, fails its operation, and not the whole body.
+/// Separates decode errors, which fail the whole request, from validation errors, which fail only their
+/// operation.
 fn invalid_or<T>(decoded: Result<T, ApiError>) -> Result<Result<T, String>, DecodeError> {
     match decoded {
         Ok(value) => Ok(Ok(value)),
@@ -168,7 +169,7 @@ fn invalid_or<T>(decoded: Result<T, ApiError>) -> Result<Result<T, String>, Deco
     }
 }
 
-/// An operation on a row of the catalog. `given` are the fields of the row, among them the index for `cas`.
+/// Decodes an operation on a catalog row. `given` holds the row's fields, including the index for `cas`.
 fn row(
     kind: &str,
     fields: &Fields<'_>,
@@ -241,8 +242,7 @@ fn value(fields: &Fields<'_>) -> Result<Bytes, DecodeError> {
     decoded.map(Bytes::from)
 }
 
-/// Writes the result. For a transaction that only reads, `read` is the rest of the object: Consul adds the fields of its
-/// reads.
+/// Writes the response. For a read-only transaction, `read` supplies the query metadata that Consul adds.
 pub fn answer(out: &mut Vec<u8>, answer: &TxnAnswer, read: Option<ReadFields>) {
     json::raw(out, "{\"Results\":");
     if answer.errors.is_empty() {
@@ -269,7 +269,7 @@ pub fn answer(out: &mut Vec<u8>, answer: &TxnAnswer, read: Option<ReadFields>) {
     out.push(b'}');
 }
 
-/// How old the answer to a read is.
+/// Staleness metadata for a read-only transaction.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadFields {
     /// Nanoseconds since the last contact with the leader.
@@ -306,7 +306,7 @@ fn result(out: &mut Vec<u8>, row: &TxnRow) {
 fn with_null(out: &mut Vec<u8>, field: &str, is_empty: bool, write: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     write(out);
-    // Quotes in texts are escaped, so the first match is the field itself.
+    // Quotes inside strings are escaped, so the first match is the field itself.
     let found = out[start..].windows(field.len()).position(|part| part == field.as_bytes());
     if let Some(position) = found.filter(|_| is_empty) {
         let end = start + position + field.len();

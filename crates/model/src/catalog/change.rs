@@ -1,4 +1,4 @@
-//! What an applied command changed, so that only the queries that wait for it are woken.
+//! Describes what an applied command changed, so that only the affected blocking queries are woken.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use super::tables::TableName;
 /// The result of applying one log entry.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Outcome {
-    /// The entry's raft index.
+    /// The entry's Raft index.
     pub index: u64,
-    /// The answer to the request that proposed the entry.
+    /// The response to the request that proposed the entry.
     pub result: Result<Reply, CatalogError>,
-    /// What the entry changed.
+    /// The changes that the entry made.
     pub changes: Changes,
 }
 
-/// The resources whose index rose.
+/// The resources whose index increased.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Changes {
     /// Whether the table of nodes changed.
@@ -35,14 +35,14 @@ pub struct Changes {
     pub keys: BTreeSet<Arc<str>>,
     /// Whether the table of servers changed.
     pub servers: bool,
-    /// Changed tables among those that are modules of their own.
+    /// The changed tables among those in [`super::tables`].
     pub tables: BTreeSet<TableName>,
     /// Whether the catalog was restored from a snapshot, so that any row may differ and indexes may be lower.
     pub everything: bool,
 }
 
 impl Changes {
-    /// Whether nothing changed, so that no query is woken (I7).
+    /// Whether nothing changed, in which case no query is woken (invariant I7).
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -1,4 +1,4 @@
-//! The checks of one node, found by their id and by the service they belong to.
+//! Stores the checks of one node, indexed by check id and by service.
 
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ use super::rows::{Check, Service, Status};
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct CheckRows {
     by_id: OrdMap<Arc<str>, Arc<Check>>,
-    /// Those of each service instance, sorted by id; node-level checks have the empty service id.
+    /// The checks of each service instance, sorted by id. Node-level checks have the empty service id.
     by_service: OrdMap<Arc<str>, Vec<Arc<Check>>>,
     /// The number of node-level checks with each status. Every instance on the node needs them for its own status.
     node_statuses: [usize; 3],
 }
 
 impl CheckRows {
-    /// All checks by id.
+    /// All checks, sorted by id.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Check>> {
         self.by_id.values()
     }
@@ -28,12 +28,11 @@ impl CheckRows {
         self.by_id.len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
-    /// The check of this id.
+    /// The check with this id.
     pub fn get(&self, check_id: &str) -> Option<&Arc<Check>> {
         self.by_id.get(check_id)
     }
@@ -104,7 +103,7 @@ mod tests {
     use crate::catalog::Check;
 
     #[test]
-    fn a_service_has_its_present_checks_in_the_order_of_their_ids() {
+    fn checks_of_a_service_are_current_and_sorted_by_id() {
         let mut rows = CheckRows::default();
         for (id, service) in [("c", "web"), ("a", "web"), ("b", ""), ("d", "db"), ("c", "db"), ("b", "")] {
             let (check_id, service_id) = (id.to_owned(), service.to_owned());
@@ -117,6 +116,10 @@ mod tests {
         assert_eq!(ids(&rows, "db"), ["c", "d"]);
         rows.remove("a");
         assert!(ids(&rows, "web").is_empty());
-        assert_eq!(rows, rows.iter().cloned().collect::<CheckRows>(), "nothing is left of what was removed");
+        assert_eq!(
+            rows,
+            rows.iter().cloned().collect::<CheckRows>(),
+            "removed checks leave no index entries behind"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! The commands that the log can hold, and their answers.
+//! The commands in the Raft log, and their replies.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,12 +16,12 @@ use super::txn::{self, TxnAnswer, TxnOp};
 use crate::names::ClusterId;
 use crate::protocol;
 
-/// One change of the catalog. The only input of [`super::Catalog::apply`].
+/// One change to the catalog. The only input of [`super::Catalog::apply`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     /// The first leader of a new cluster records the cluster's id.
     ClusterBorn {
-        /// The id, which stays the same for the cluster's whole life.
+        /// The id, which never changes.
         cluster_id: ClusterId,
     },
     /// Creates or changes a node, a service on it, checks on it.
@@ -32,23 +32,23 @@ pub enum Command {
     KvWrite(KvWrite),
     /// Deletes a key or all keys under a prefix.
     KvDelete(KvDelete),
-    /// Removes the tombstones of keys that were deleted before a raft index.
+    /// Removes the tombstones of keys that were deleted before a Raft index.
     KvReap {
         /// Tombstones with a lower index are removed.
         before: u64,
     },
-    /// Several registrations, deregistrations and changes of tables as one entry.
+    /// Several registrations, deregistrations and table commands in one entry.
     Batch(Vec<Command>),
     /// Changes the table of servers.
     Servers(ServersCommand),
-    /// Raises the protocol number that the cluster uses.
+    /// Raises the cluster's protocol version.
     Protocol {
         /// See [`crate::protocol`].
         number: u32,
     },
-    /// Changes a table that is a module of its own.
+    /// Changes one of the tables in [`super::tables`].
     Table(TableCommand),
-    /// Several operations, of which all take effect or none.
+    /// Several operations that are applied atomically.
     Txn(Vec<TxnOp>),
 }
 
@@ -62,7 +62,7 @@ impl Command {
         }
     }
 
-    /// What the other agents apply in place of a command that only servers can apply, after it had this result.
+    /// The command that client replicas apply in place of a server-only command, given that command's result.
     pub fn for_every_agent(&self, result: &Result<Reply, CatalogError>) -> Option<Self> {
         match (self, result) {
             (Self::Txn(ops), Ok(Reply::Txn(answer))) if answer.has_succeeded() => txn::for_every_agent(ops),
@@ -70,7 +70,7 @@ impl Command {
         }
     }
 
-    /// The protocol number that an agent must speak to apply the command.
+    /// The protocol version that an agent must support to apply the command.
     pub fn protocol(&self) -> u32 {
         match self {
             Self::Protocol { number } => *number,
@@ -90,7 +90,7 @@ impl Command {
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::ClusterBorn { cluster_id } => write!(f, "cluster born {cluster_id}"),
+            Self::ClusterBorn { cluster_id } => write!(f, "bootstrap cluster {cluster_id}"),
             Self::Register(registration) => write!(f, "register {}", registration.node.node),
             Self::Deregister(deregistration) => write!(f, "deregister {}", deregistration.node),
             Self::KvWrite(write) => write!(f, "kv write {}", write.key),
@@ -127,11 +127,11 @@ pub struct NodeRegistration {
 pub struct Registration {
     /// The node.
     pub node: NodeRegistration,
-    /// Whether an existing node is left as it is.
+    /// Whether to leave an existing node unchanged.
     pub skip_node_update: bool,
-    /// A service on it; its indexes are ignored.
+    /// A service on the node. Its indexes are ignored.
     pub service: Option<Service>,
-    /// Checks on it. The catalog fills in their indexes, node, service name and service tags.
+    /// Checks on the node. The catalog fills in their indexes, node, service name and service tags.
     pub checks: Vec<Check>,
 }
 
@@ -146,12 +146,12 @@ pub struct Deregistration {
     pub check_id: Option<String>,
 }
 
-/// The answer to a command.
+/// The reply to a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// Done.
+    /// The command succeeded.
     Done,
-    /// Whether the command was carried out; false if its condition did not hold.
+    /// Whether the command took effect; false if its condition did not hold.
     Bool(bool),
     /// The result of a transaction.
     Txn(Box<TxnAnswer>),
@@ -159,7 +159,8 @@ pub enum Reply {
     Acl(Box<AclRow>),
 }
 
-/// Why a command was refused. It has changed nothing, but other commands of the same batch may have.
+/// Why a command was rejected. A rejected command changes nothing, but other commands in the same batch may
+/// have.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum CatalogError {
     /// The node name belongs to another agent that is alive.
@@ -167,7 +168,7 @@ pub enum CatalogError {
         "failed inserting node: Error while renaming Node ID: \"{id}\": Node name {name} is reserved by node {holder} with name {name} ({address})"
     )]
     NodeNameReserved {
-        /// Id of the agent that asked for the name.
+        /// Id of the agent that requested the name.
         id: String,
         /// The node name.
         name: String,
@@ -185,31 +186,31 @@ pub enum CatalogError {
     /// The service or check is for a node that does not exist.
     #[error("failed inserting service: Missing node registration")]
     MissingNode,
-    /// The batch has a command of another kind.
-    #[error("a batch holds registrations, deregistrations and changes of tables only")]
+    /// The batch contains a kind of command that batches do not allow.
+    #[error("a batch may contain only registrations, deregistrations and table commands")]
     NotInBatch,
-    /// A session is to belong to a node that does not exist.
+    /// The session's node does not exist.
     #[error("Missing node registration")]
     NoNode,
-    /// A session is to depend on a check that does not exist.
+    /// A check that the session depends on does not exist.
     #[error("Missing check '{0}' registration")]
     NoCheck(String),
-    /// A session is to depend on a check that is critical.
+    /// A check that the session depends on is critical.
     #[error("Check '{0}' is in critical state")]
     CriticalCheck(String),
     /// The id of a session is not a UUID.
     #[error("failed session lookup: index error: {0}")]
     SessionId(String),
-    /// A key is to be locked by a session that does not exist.
+    /// The session that tries to lock a key does not exist.
     #[error("invalid session {0:?}")]
     NoSuchSession(String),
-    /// The command needs a higher protocol number than the cluster uses.
+    /// The command needs a higher protocol version than the cluster uses.
     #[error("the cluster does not use this feature yet")]
     TooEarly,
-    /// The change of a prepared query was refused.
+    /// A prepared query command was rejected.
     #[error(transparent)]
     PreparedQuery(#[from] PreparedQueryError),
-    /// The change of a token, policy or role was refused.
+    /// A token, policy or role command was rejected.
     #[error(transparent)]
     Acl(#[from] AclError),
 }

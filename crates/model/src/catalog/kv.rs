@@ -1,4 +1,4 @@
-//! Keys: conditional writes, locks, deletes that leave tombstones, and the reads of `/v1/kv`.
+//! The KV store: conditional writes, locks, deletes with tombstones, and the reads behind `/v1/kv`.
 
 use std::sync::Arc;
 
@@ -21,11 +21,11 @@ pub struct KvEntry {
     pub key: String,
     /// The value.
     pub value: Bytes,
-    /// A number that clients may use as they like.
+    /// An opaque number for use by clients.
     pub flags: u64,
     /// The session that holds the key's lock.
     pub session: Option<String>,
-    /// How often the lock was taken since the last write without a lock.
+    /// The number of lock acquisitions since the last non-locking write.
     pub lock_index: u64,
     /// Raft index of its creation.
     pub create_index: u64,
@@ -40,14 +40,14 @@ pub enum Condition {
     None,
     /// The key is written only if this is its `ModifyIndex`; 0 means that the key must not exist.
     ModifyIndex(u64),
-    /// This session takes the key's lock, or has it already.
+    /// Acquires the key's lock for this session. Also succeeds if the session already holds it.
     Acquire(String),
-    /// This session releases the key's lock.
+    /// Releases the key's lock, which this session must hold.
     Release(String),
 }
 
 impl Condition {
-    /// Whether it concerns the key's lock.
+    /// Whether the write acquires or releases a lock.
     pub fn is_lock(&self) -> bool {
         matches!(self, Self::Acquire(_) | Self::Release(_))
     }
@@ -60,7 +60,7 @@ pub struct KvWrite {
     pub key: String,
     /// The value.
     pub value: Bytes,
-    /// A number that clients may use as they like.
+    /// An opaque number for use by clients.
     pub flags: u64,
     /// The condition of the write.
     pub condition: Condition,
@@ -77,7 +77,7 @@ pub struct KvDelete {
     pub modify_index: Option<u64>,
 }
 
-/// A read of keys.
+/// A KV read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KvQuery {
     /// One key.
@@ -90,16 +90,16 @@ pub enum KvQuery {
         /// The prefix, empty for all.
         prefix: String,
     },
-    /// The keys that start with `prefix`, each cut after the first `separator` that follows the prefix.
+    /// The keys that start with `prefix`, each truncated after the first `separator` that follows the prefix.
     Keys {
         /// The prefix, empty for all.
         prefix: String,
-        /// If empty, keys are not cut.
+        /// If empty, keys are not truncated.
         separator: String,
     },
 }
 
-/// The result of a read of keys.
+/// The result of a KV read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KvRows {
     /// Entries, sorted by key.
@@ -123,7 +123,7 @@ impl KvRows {
 pub struct KvAnswer {
     /// Never 0.
     pub index: u64,
-    /// What was found.
+    /// The matching rows.
     pub rows: KvRows,
 }
 
@@ -184,7 +184,8 @@ impl Catalog {
                     None => (!sessions.is_delayed(&write.key)).then_some((Some(session), times + 1)),
                 }
             }
-            // As in Consul, any text may be the id: who holds no lock has none to release.
+            // As in Consul, the id is not validated: a session that does not hold the lock simply fails to
+            // release it.
             Condition::Release(session) => {
                 (holder == Some(session.to_ascii_lowercase())).then_some((None, times))
             }
@@ -246,7 +247,7 @@ impl Catalog {
         self.kv.range(Arc::from(prefix)..).take_while(move |(key, _)| key.starts_with(prefix))
     }
 
-    /// Number of tombstones: deleted keys whose index still counts for the prefixes above them.
+    /// The number of tombstones: deleted keys that still contribute to the index of their prefixes.
     pub fn tombstone_count(&self) -> usize {
         self.tombstones.len()
     }
@@ -267,8 +268,8 @@ impl Catalog {
         KvAnswer { index, rows: KvRows::Entries(entries.collect()) }
     }
 
-    /// This catalog with only those keys under a prefix that may be read, as if nobody had ever written others. Also returns whether
-    /// there are others.
+    /// Returns a copy of the catalog with only the readable keys under `prefix`, as if no other keys had ever
+    /// been written. Also returns whether any keys were hidden.
     pub(super) fn with_readable_keys(&self, prefix: &str, may: &Permissions) -> (Self, bool) {
         let is_readable = |key: &str| may.allows(Resource::Key(key), Access::Read);
         let readable = self.kv_range(prefix).filter(|(key, _)| is_readable(key));
@@ -287,7 +288,7 @@ impl Catalog {
         (Self { kv, tombstones, indexes, ..self.clone() }, hides)
     }
 
-    /// Answers a read of keys.
+    /// Executes a KV read.
     pub fn kv_query(&self, query: &KvQuery) -> KvAnswer {
         let table = self.indexes.kv.max(self.indexes.tombstones).max(1);
         match query {

@@ -1,4 +1,4 @@
-//! The replicated catalog: nodes, services, checks and keys. Only [`Catalog::apply`] changes them.
+//! The replicated catalog: nodes, services, checks and KV entries. Only [`Catalog::apply`] changes them.
 //!
 //! `apply` is deterministic: the same commands in the same order give the same catalog on every machine. A catalog is
 //! cheap to clone, so readers keep a copy that does not change while later commands are applied.
@@ -53,14 +53,14 @@ pub const CONSUL_SERVICE: &str = "consul";
 /// Lower-case name of a node or service. As in Consul, names that differ only in case are the same.
 pub type Key = Arc<str>;
 
-/// A node with everything on it.
+/// A node with its services and checks.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NodeRow {
     /// The node itself.
     pub node: Arc<Node>,
     /// Its service instances by service id.
     pub services: OrdMap<Arc<str>, Arc<Service>>,
-    /// Its checks, node-level and of services.
+    /// Its node-level and service checks.
     pub checks: CheckRows,
     /// Raft index of the last change to the node or its services.
     pub index: u64,
@@ -94,19 +94,20 @@ pub struct TableIndexes {
     pub tombstones: u64,
 }
 
-/// One state of the catalog.
+/// The catalog's state at one log index.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Catalog {
     index: u64,
-    /// Which commands and rules this cluster uses; it never decreases.
+    /// The cluster's protocol version, which selects the available commands and rules. It never decreases.
     protocol: u32,
     cluster: Option<ClusterId>,
     nodes: OrdMap<Key, Arc<NodeRow>>,
-    /// The node with each id. Every agent applies the registration of every other one, so none of them may go through all nodes.
+    /// Index of nodes by id. Every agent applies every other agent's registration, so a registration must not
+    /// scan all nodes.
     nodes_by_id: OrdMap<Arc<str>, Key>,
     services: OrdMap<Key, Arc<ServiceRow>>,
     kv: OrdMap<Arc<str>, Arc<KvEntry>>,
-    /// Deleted keys with the raft index of the delete, so that the index of a prefix never decreases.
+    /// Deleted keys with the Raft index of the delete, so that the index of a prefix never decreases.
     tombstones: OrdMap<Arc<str>, u64>,
     indexes: TableIndexes,
     servers: Arc<ServerTable>,
@@ -132,7 +133,8 @@ impl Default for Catalog {
 }
 
 impl Catalog {
-    /// Applies the log entry at `index`. If the command changes nothing, no row or table gets a higher index (I7).
+    /// Applies the log entry at `index`. If the command changes nothing, no row or table gets a higher index
+    /// (invariant I7).
     ///
     /// # Panics
     /// If the entry at `index` was applied before: log entries are applied once and in order.
@@ -141,8 +143,8 @@ impl Catalog {
         self.index = index;
         let mut changes = Changes::default();
         let result = match command {
-            // The leader raises the number before it proposes such a command. This check makes sure that a defect
-            // there cannot give the servers different catalogs.
+            // The leader raises the protocol version before it proposes such a command. This check ensures
+            // that a bug there cannot make the servers' catalogs diverge.
             command if command.protocol() > self.protocol && !command.raises_protocol() => {
                 Err(CatalogError::TooEarly)
             }
@@ -173,8 +175,7 @@ impl Catalog {
         Outcome { index, result, changes }
     }
 
-    /// Applies commands as one entry. The answer is the first error, if there is one; the other commands are still
-    /// applied.
+    /// Applies commands as one entry. Returns the first error, if any; the other commands are still applied.
     fn batch(&mut self, commands: &[Command], changes: &mut Changes) -> Result<Reply, CatalogError> {
         let mut first = Ok(Reply::Done);
         for command in commands {
@@ -194,25 +195,25 @@ impl Catalog {
         first
     }
 
-    /// Records the index of an entry that does not concern this catalog: a membership change, a blank entry, or a key
-    /// when this replica holds no keys.
+    /// Advances the index past an entry that does not affect this catalog: a membership change, a blank
+    /// entry, or a KV command on a replica without KV data.
     pub fn skip_to(&mut self, index: u64) {
         self.index = self.index.max(index);
     }
 
-    /// This catalog as every agent has it: without the data that only servers hold.
+    /// Returns the part of the catalog that is replicated to every agent, without server-only data.
     #[must_use]
     pub fn of_every_agent(&self) -> Self {
         let tables = self.tables.of_every_agent();
         Self { kv: OrdMap::new(), tombstones: OrdMap::new(), tables, ..self.clone() }
     }
 
-    /// The raft index of the last entry applied.
+    /// The Raft index of the last applied entry.
     pub fn index(&self) -> u64 {
         self.index
     }
 
-    /// The protocol number that the cluster uses.
+    /// The cluster's protocol version.
     pub fn protocol(&self) -> u32 {
         self.protocol
     }
@@ -223,7 +224,7 @@ impl Catalog {
     }
 }
 
-/// The key of a name: the name in lower case.
+/// The lookup key for a name: the name in lower case.
 pub fn key_of(name: &str) -> Key {
     if name.bytes().any(|byte| byte.is_ascii_uppercase()) || !name.is_ascii() {
         Key::from(name.to_lowercase())

@@ -1,4 +1,4 @@
-//! Reads of nodes, services and checks, and the index that a blocking query of each of them waits on.
+//! Reads nodes, services and checks, and provides the index that each blocking query waits on.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use imbl::ordmap::DiffItem;
 use super::rows::{Check, Node, Service, Status};
 use super::{Catalog, NodeRow, ServiceRow, TableIndexes, key_of};
 
-/// A service instance with the node that carries it.
+/// A service instance with its node.
 #[derive(Debug, Clone, Copy)]
 pub struct Instance<'a> {
     /// The node, with its checks.
@@ -41,14 +41,14 @@ impl<'a> Instance<'a> {
         if self.service.address.is_empty() { &self.row.node.address } else { &self.service.address }
     }
 
-    /// Whether the instance has `tag`. As in Consul, upper and lower case are the same.
+    /// Whether the instance has `tag`. As in Consul, tags are case-insensitive.
     pub fn has_tag(&self, tag: &str) -> bool {
         self.service.tags.iter().any(|own| own.eq_ignore_ascii_case(tag))
     }
 }
 
 impl Catalog {
-    /// All nodes by name.
+    /// All nodes, sorted by name.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeRow> {
         self.nodes.values().map(Arc::as_ref)
     }
@@ -58,7 +58,7 @@ impl Catalog {
         self.nodes.len()
     }
 
-    /// The node of this name, in upper or lower case.
+    /// Looks up a node by name, case-insensitively.
     pub fn node(&self, name: &str) -> Option<&NodeRow> {
         self.nodes.get(&key_of(name)).map(Arc::as_ref)
     }
@@ -68,12 +68,12 @@ impl Catalog {
         self.nodes.get(self.nodes_by_id.get(id)?).map(Arc::as_ref)
     }
 
-    /// Whether the name of a node ends with `.name`. `name` is in lower case.
+    /// Whether any node's name ends with `.name`. `name` must be in lower case.
     pub fn has_node_below(&self, name: &str) -> bool {
         self.nodes.keys().any(|key| key.strip_suffix(name).is_some_and(|first| first.ends_with('.')))
     }
 
-    /// All services by name.
+    /// All services, sorted by name.
     pub fn services(&self) -> impl Iterator<Item = &ServiceRow> {
         self.services.values().map(Arc::as_ref)
     }
@@ -83,7 +83,7 @@ impl Catalog {
         self.services.len()
     }
 
-    /// The service of this name, in upper or lower case.
+    /// Looks up a service by name, case-insensitively.
     pub fn service(&self, name: &str) -> Option<&ServiceRow> {
         self.services.get(&key_of(name)).map(Arc::as_ref)
     }
@@ -102,12 +102,12 @@ impl Catalog {
         })
     }
 
-    /// All checks, by node and check id.
+    /// All checks, sorted by node and check id.
     pub fn checks(&self) -> impl Iterator<Item = &Arc<Check>> {
         self.nodes().flat_map(|row| row.checks.iter())
     }
 
-    /// The raft index at which each table last changed.
+    /// The Raft index at which each table last changed.
     pub fn table_indexes(&self) -> TableIndexes {
         self.indexes
     }
@@ -132,12 +132,12 @@ impl Catalog {
         self.service(name).map_or(self.indexes.service_extinction, |row| row.index).max(1)
     }
 
-    /// Index of all that is registered: nodes, services and checks.
+    /// The highest index of the node, service and check tables.
     pub fn discovery_index(&self) -> u64 {
         self.nodes_index().max(self.services_index()).max(self.checks_index())
     }
 
-    /// The nodes that are not as in `old`: their rows there and here. What both states share is skipped.
+    /// The nodes that differ from `old`, as pairs of old and new rows. Data that both states share is skipped.
     pub fn nodes_changed_since<'a>(
         &'a self,
         old: &'a Self,

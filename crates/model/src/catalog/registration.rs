@@ -1,6 +1,7 @@
-//! How registrations and deregistrations change nodes, services and checks.
+//! Applies registrations and deregistrations to nodes, services and checks.
 //!
-//! Rules and error texts are Consul's (`PUT /v1/catalog/register` and `…/deregister`, measured on 1.10 and 1.21).
+//! Rules and error messages are Consul's (`PUT /v1/catalog/register` and `…/deregister`, measured on 1.10 and
+//! 1.21).
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ impl Catalog {
         changes: &mut Changes,
     ) -> Result<Reply, CatalogError> {
         let key = key_of(&registration.node.node);
-        // Everything that can be refused is checked before the first change.
+        // Validate everything before making the first change.
         let exists = self.nodes.contains_key(&key);
         if !(registration.skip_node_update && exists) {
             self.check_node_name(&key, &registration.node)?;
@@ -31,7 +32,8 @@ impl Catalog {
         if let Some(service) = &registration.service {
             self.put_service(&key, service, changes)?;
         }
-        // Both effects go through all services or sessions of the node, so they happen once and not for each check.
+        // Both follow-up steps scan all of the node's services or sessions, so they run once instead of once
+        // per check.
         let (mut node_check_changed, mut critical) = (false, Vec::new());
         let written = registration.checks.iter().try_for_each(|check| {
             if self.put_check(&key, check, changes)? {
@@ -58,7 +60,7 @@ impl Catalog {
         }
     }
 
-    /// Refuses a name that belongs to another id, unless that agent's `serfHealth` is critical or missing.
+    /// Rejects a name that belongs to another node id, unless that agent's `serfHealth` is critical or missing.
     fn check_node_name(&self, key: &Key, wanted: &NodeRegistration) -> Result<(), CatalogError> {
         let Some(row) = self.nodes.get(key) else { return Ok(()) };
         let holder = &row.node;
@@ -164,7 +166,7 @@ impl Catalog {
         let (name, tags) = (service.name.clone(), SharedTags::from(service.tags.clone()));
         row.services.insert(id.clone(), Arc::new(service));
         row.index = index;
-        // All checks of a service have the same name and tags, so the first one stands for all.
+        // All checks of a service have the same service name and tags, so comparing the first one is enough.
         let first = row.checks.of_service(&id).next();
         let are_stale = first.is_some_and(|check| check.service_name != name || check.service_tags != tags);
         let stale = row.checks.of_service(&id).take_while(|_| are_stale);

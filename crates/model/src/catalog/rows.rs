@@ -1,4 +1,4 @@
-//! The rows of the catalog's tables, as the log and snapshots store them. Their JSON for clients is in `model::api`.
+//! The rows of the catalog's tables, as stored in the log and in snapshots. `model::api` renders them as JSON.
 
 use std::collections::BTreeMap;
 
@@ -84,7 +84,8 @@ impl Default for Weights {
     }
 }
 
-/// Fields for a service mesh, as JSON texts; empty when not given. There is no mesh here, so they are only kept and returned.
+/// Service mesh fields as JSON strings; empty when not set. No mesh is implemented, so they are only stored
+/// and returned.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Mesh {
@@ -97,7 +98,7 @@ pub struct Mesh {
 }
 
 impl Mesh {
-    /// Whether nothing was given.
+    /// Whether no field is set.
     pub fn is_empty(&self) -> bool {
         self.proxy.is_empty() && self.connect.is_empty() && self.locality.is_empty()
     }
@@ -116,10 +117,10 @@ pub struct Service {
     pub address: String,
     /// Addresses by network name.
     pub tagged_addresses: BTreeMap<String, ServiceAddress>,
-    /// Metadata: names and values that users choose.
+    /// User-defined metadata.
     pub meta: BTreeMap<String, String>,
-    /// Whether metadata was given to the catalog with nothing in it. Consul shows `{}` then, and `null` if none was given.
-    /// Release 0.1 leaves it out.
+    /// Whether the catalog registration had an empty `Meta` object. Consul then shows `{}`, but `null` if
+    /// `Meta` was absent. Release 0.1 omits this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_empty_meta: bool,
     /// Port, 0 for none.
@@ -128,11 +129,11 @@ pub struct Service {
     pub socket_path: String,
     /// DNS weights.
     pub weights: Weights,
-    /// Whether tags that were written to the catalog win over the agent's.
+    /// Whether tags written to the catalog take precedence over the agent's.
     pub enable_tag_override: bool,
     /// Consul's kind of service; empty for an ordinary one.
     pub kind: String,
-    /// What the registration says about a service mesh. Release 0.1 leaves it out.
+    /// The service mesh fields. Release 0.1 omits them.
     #[serde(default, skip_serializing_if = "Mesh::is_empty")]
     pub mesh: Mesh,
     /// Raft index of its creation.
@@ -150,9 +151,9 @@ pub struct Check {
     pub check_id: String,
     /// The check's name.
     pub name: String,
-    /// Its state.
+    /// The current status.
     pub status: Status,
-    /// Notes for people.
+    /// Human-readable notes.
     pub notes: String,
     /// The last output of the check.
     pub output: String,
@@ -164,9 +165,9 @@ pub struct Check {
     pub service_tags: SharedTags,
     /// `ttl`, `http`, …; empty when unknown.
     pub kind: String,
-    /// Go duration text, empty when unknown.
+    /// A Go duration string, empty when unknown.
     pub interval: String,
-    /// Go duration text, empty when unknown.
+    /// A Go duration string, empty when unknown.
     pub timeout: String,
     /// Consul's `Definition` object as JSON text, `{}` when there is none.
     pub definition: String,
@@ -205,7 +206,7 @@ impl Check {
         Self { service_tags: SharedTags::default(), ..self.clone() }
     }
 
-    /// Whether it belongs to the node itself, and so counts for every service on it.
+    /// Whether the check belongs to the node itself, and so affects every service on the node.
     pub fn is_node_level(&self) -> bool {
         self.service_id.is_empty()
     }

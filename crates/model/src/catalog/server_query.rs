@@ -1,5 +1,5 @@
-//! Reads of data that only servers hold. Clients send them to a server, all in the same kind of request, so a new
-//! table of this kind only needs a variant here: the RPC and the agent do not change.
+//! Reads of server-only data. Clients send all of them to a server in the same kind of request, so a new
+//! server-only table needs only a variant here, and no change to the RPC or the agent.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,30 +12,30 @@ use super::tables::{Listed as _, TableName};
 use super::txn::{TxnAnswer, TxnOp};
 use crate::acl::{Identity, Permissions, WhoIs};
 
-/// Bytes of values after which the answer to [`ServerQuery::Together`] takes no more.
+/// The response to [`ServerQuery::Together`] takes no further results once its values reach this many bytes.
 const BYTES_TOGETHER_MAX: usize = 4 << 20;
 
-/// A read that only servers can answer.
+/// A read that only servers can serve.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerQuery {
-    /// Keys.
+    /// A KV read.
     Keys(KvQuery),
-    /// A transaction that changes nothing.
+    /// A read-only transaction.
     Txn(Vec<TxnOp>),
     /// The whole catalog.
     Snapshot,
-    /// Several reads of keys, from an agent that has many to do at once.
+    /// A batch of KV reads, from an agent that has many pending at once.
     Together(Vec<KvQuery>),
     /// The keys that sessions have locked, without their values.
     Locks,
-    /// A read of keys, as if there were only those that may be read.
+    /// A KV read that sees only the keys that the client may read.
     Readable {
         /// [`ServerQuery::Keys`] or [`ServerQuery::Locks`].
         query: Box<ServerQuery>,
-        /// What the client may read.
+        /// The client's permissions.
         may: Permissions,
     },
-    /// Who has a secret.
+    /// Resolves a token secret.
     WhoIs(WhoIs),
     /// Tokens, policies or roles.
     Acl(AclQuery),
@@ -55,24 +55,25 @@ pub enum Awaited<'a> {
 /// The rows that a read found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerRows {
-    /// Answer to [`ServerQuery::Keys`] and [`ServerQuery::Locks`].
+    /// Response to [`ServerQuery::Keys`] and [`ServerQuery::Locks`].
     Keys(KvRows),
-    /// Answer to [`ServerQuery::Txn`].
+    /// Response to [`ServerQuery::Txn`].
     Txn(Box<TxnAnswer>),
-    /// Answer to [`ServerQuery::Snapshot`]: the encoded catalog.
+    /// Response to [`ServerQuery::Snapshot`]: the encoded catalog.
     Snapshot(Bytes),
-    /// Answer to [`ServerQuery::Together`], in the same order: at least the first, and the others as far as they fit.
+    /// Response to [`ServerQuery::Together`], in request order. Contains the first result and as many more as
+    /// fit.
     Together(Vec<KvAnswer>),
-    /// Answer to [`ServerQuery::Readable`].
+    /// Response to [`ServerQuery::Readable`].
     Readable {
-        /// What was found.
+        /// The readable rows.
         rows: KvRows,
-        /// Whether there are others.
+        /// Whether unreadable keys were filtered out.
         hides: bool,
     },
-    /// Answer to [`ServerQuery::WhoIs`]; `None` if nobody has the secret.
+    /// Response to [`ServerQuery::WhoIs`]; `None` if no valid token has the secret.
     Identity(Option<Box<Identity>>),
-    /// Answer to [`ServerQuery::Acl`].
+    /// Response to [`ServerQuery::Acl`].
     Acl(Vec<AclRow>),
 }
 
@@ -81,19 +82,18 @@ pub enum ServerRows {
 pub struct ServerAnswer {
     /// Never 0.
     pub index: u64,
-    /// The rows.
     pub rows: ServerRows,
 }
 
 impl ServerQuery {
-    /// The data whose change can change the answer.
+    /// The data that the result depends on.
     pub fn awaited(&self) -> Awaited<'_> {
         match self {
             Self::Keys(KvQuery::Get { key }) => Awaited::Key(key),
             Self::Keys(KvQuery::List { prefix } | KvQuery::Keys { prefix, .. }) => Awaited::KeyPrefix(prefix),
             Self::Readable { query, .. } => query.awaited(),
             Self::Acl(query) => Awaited::Table(query.table()),
-            // Nobody waits for a change of the others.
+            // These queries never block.
             Self::WhoIs(_) => Awaited::Table(AclTokens::NAME),
             Self::Locks | Self::Txn(_) | Self::Snapshot | Self::Together(_) => Awaited::KeyPrefix(""),
         }
@@ -101,7 +101,7 @@ impl ServerQuery {
 }
 
 impl ServerRows {
-    /// The keys that were found; none in the answer to another query.
+    /// The KV rows; empty if this is the response to another kind of query.
     pub fn into_keys(self) -> KvRows {
         match self {
             Self::Keys(rows) | Self::Readable { rows, .. } => rows,
@@ -109,33 +109,33 @@ impl ServerRows {
         }
     }
 
-    /// Whether there are keys that the client may not read.
+    /// Whether keys that the client may not read were filtered out.
     pub fn hides_keys(&self) -> bool {
         matches!(self, Self::Readable { hides: true, .. })
     }
 
-    /// The result of a transaction; an empty one in the answer to another query.
+    /// The transaction result; empty if this is the response to another kind of query.
     pub fn into_txn(self) -> TxnAnswer {
         if let Self::Txn(answer) = self { *answer } else { TxnAnswer::default() }
     }
 
-    /// The answers to several reads; none in the answer to another query.
+    /// The results of a batch of reads; empty if this is the response to another kind of query.
     pub fn into_together(self) -> Vec<KvAnswer> {
         if let Self::Together(answers) = self { answers } else { Vec::new() }
     }
 
-    /// Who has the secret; `None` in the answer to another query.
+    /// The resolved identity; `None` if this is the response to another kind of query.
     pub fn into_identity(self) -> Option<Identity> {
         if let Self::Identity(Some(identity)) = self { Some(*identity) } else { None }
     }
 
-    /// Tokens, policies or roles; none in the answer to another query.
+    /// The tokens, policies or roles; empty if this is the response to another kind of query.
     pub fn into_acl(self) -> Vec<AclRow> {
         if let Self::Acl(rows) = self { rows } else { Vec::new() }
     }
 }
 
-/// The length of what was found.
+/// The total size in bytes of the values or keys.
 fn bytes_of(rows: &KvRows) -> usize {
     match rows {
         KvRows::Entries(entries) => entries.iter().map(|entry| entry.value.len()).sum(),
@@ -144,7 +144,7 @@ fn bytes_of(rows: &KvRows) -> usize {
 }
 
 impl Catalog {
-    /// Answers a read. Only servers have the data for it.
+    /// Executes a read. Only servers have the data for it.
     pub fn server_query(&self, query: &ServerQuery) -> ServerAnswer {
         match query {
             ServerQuery::Keys(query) => {
@@ -160,7 +160,7 @@ impl Catalog {
                 ServerAnswer { index: self.index().max(1), rows: ServerRows::Txn(answer) }
             }
             ServerQuery::Snapshot => {
-                // Encoding into memory fails only by a defect; the empty answer is refused by whoever reads it.
+                // Encoding into memory can fail only through a bug. The reader then rejects the empty snapshot.
                 let bytes = self.without_restore().to_bytes(Depth::Full).unwrap_or_default();
                 ServerAnswer { index: self.index().max(1), rows: ServerRows::Snapshot(bytes.into()) }
             }

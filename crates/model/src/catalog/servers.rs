@@ -1,6 +1,6 @@
-//! What the log records about servers, besides raft's own configuration: how many are wanted, which machine is to
-//! become one, and which were replaced. A new leader continues from this record, and every agent reads its own role
-//! in it.
+//! The replicated state about servers, apart from Raft's own configuration: the target count, the machine
+//! nominated as the next server, and past replacements. A new leader resumes from this state, and every agent
+//! derives its own role from it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,74 +10,76 @@ use serde::{Deserialize, Serialize};
 use super::{Catalog, Changes};
 use crate::names::ClusterId;
 
-/// Most raft ids of former servers that are kept. They take 8 bytes each and last for years of replacements.
+/// Maximum number of retired Raft ids to keep. They take 8 bytes each, and this many cover years of
+/// replacements.
 pub(super) const RETIRED_MAX: usize = 256;
-/// Most predecessors that are kept. They take 36 bytes each, and no cluster is recovered that often.
+/// Maximum number of predecessors to keep. They take 36 bytes each, and no cluster is recovered that often.
 const PREDECESSORS_MAX: usize = 64;
-/// Most changes that are kept, for people and for the limit on replacements: more than that limit allows in an hour.
+/// Maximum number of server changes to keep, for display and for the replacement rate limit. Exceeds the
+/// number that the limit allows in an hour.
 pub(super) const HISTORY_MAX: usize = 16;
 
-/// The log's record about the servers.
+/// The replicated state about servers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServerTable {
-    /// How many servers the cluster was born with; 0 until its leader has recorded it.
+    /// The number of servers at bootstrap; 0 until the leader has recorded it.
     pub born: u32,
-    /// How many servers an operator wants, if one has set a number.
+    /// The target number of servers, if an operator has set one.
     pub wanted: Option<u32>,
-    /// The machine that is to become a server now; one at a time.
+    /// The machine currently nominated to become a server. Only one nomination is open at a time.
     pub nomination: Option<Nomination>,
-    /// Raft ids of former servers, the latest last.
+    /// Raft ids of former servers, oldest first.
     pub retired: Vec<u64>,
-    /// Nominations that succeeded, the latest last.
+    /// Successful nominations, oldest first.
     pub history: Vec<Swap>,
     /// Why the last nomination failed; cleared when one succeeds.
     pub failure: Option<String>,
     /// Consul's autopilot settings.
     pub autopilot: Autopilot,
-    /// How often the cluster was recovered after it had lost its quorum for good.
+    /// The number of times the cluster was recovered from a permanent loss of quorum.
     pub epoch: u64,
-    /// The clusters that this one is the successor of, the latest last.
+    /// The ids of the clusters that this one was recovered from, oldest first.
     pub predecessors: Vec<ClusterId>,
 }
 
-/// The request that a machine becomes a server.
+/// A request for a machine to become a server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Nomination {
-    /// The log index of the nomination, which identifies it for ever.
+    /// The log index of the nomination, which serves as its unique id.
     pub serial: u64,
     /// The machine's node name.
     pub node: String,
     /// The incarnation of its disk.
     pub incarnation: String,
-    /// Why it is to become a server.
+    /// The reason for the nomination.
     pub purpose: Purpose,
 }
 
-/// Why a machine is to become a server.
+/// The reason for a nomination.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Purpose {
     /// The cluster needs one more server.
     Grow,
-    /// It takes the place of another server.
+    /// The machine replaces another server.
     Replace {
         /// Raft id of that server.
         id: u64,
         /// Its node name.
         node: String,
-        /// Why that server goes.
+        /// Why that server is being replaced.
         why: Departure,
     },
 }
 
-/// Why a server goes.
+/// Why a server is being replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Departure {
-    /// It died and stayed dead.
+    /// It failed and did not come back.
     Dead,
     /// It announced that it is about to leave.
     Leaving,
-    /// An operator ordered it.
+    /// An operator requested the replacement.
     Ordered,
 }
 
@@ -85,8 +87,8 @@ impl fmt::Display for Departure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Dead => "it is dead",
-            Self::Leaving => "it leaves",
-            Self::Ordered => "an operator ordered it",
+            Self::Leaving => "it is leaving",
+            Self::Ordered => "an operator requested it",
         })
     }
 }
@@ -95,7 +97,7 @@ impl fmt::Display for Purpose {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Grow => f.write_str("one more server"),
-            Self::Replace { node, why, .. } => write!(f, "in the place of {node}: {why}"),
+            Self::Replace { node, why, .. } => write!(f, "in place of {node}: {why}"),
         }
     }
 }
@@ -107,7 +109,7 @@ pub struct Swap {
     pub node: String,
     /// Why it became a server.
     pub purpose: Purpose,
-    /// When, in seconds since 1970, by the clock of the leader at that time.
+    /// The time of the change on the leader's clock, in seconds since 1970.
     pub at: u64,
 }
 
@@ -117,9 +119,9 @@ pub struct Swap {
 pub struct Autopilot {
     /// Whether dead servers are replaced. Otherwise replacements are only proposed.
     pub cleanup_dead_servers: bool,
-    /// A server that has not answered the leader for longer than this counts as unhealthy; in milliseconds.
+    /// A server that has not responded to the leader for longer than this many milliseconds is unhealthy.
     pub last_contact_threshold_ms: u64,
-    /// A server that lacks more log entries than this counts as unhealthy.
+    /// A server that trails the leader by more log entries than this is unhealthy.
     pub max_trailing_logs: u64,
     /// Surplus servers are not removed below this number.
     pub min_quorum: u64,
@@ -155,47 +157,40 @@ impl Default for Autopilot {
     }
 }
 
-/// A change of the [`ServerTable`].
+/// A change to the [`ServerTable`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ServersCommand {
-    /// Records how many servers the cluster was born with; only the first record counts.
-    Born {
-        /// The number.
-        servers: u32,
-    },
-    /// Sets how many servers an operator wants.
-    Want {
-        /// The number.
-        servers: u32,
-    },
+    /// Records the number of servers at bootstrap. Only the first such command takes effect.
+    Born { servers: u32 },
+    /// Sets the operator's target number of servers.
+    Want { servers: u32 },
     /// Nominates a machine to become a server; ignored while another nomination is open.
     Nominate {
         /// Its node name.
         node: String,
         /// The incarnation of its disk.
         incarnation: String,
-        /// Why it is to become a server.
+        /// The reason for the nomination.
         purpose: Purpose,
     },
-    /// Ends a nomination; ignored if it is not the open one.
+    /// Closes a nomination; ignored if it is not the open one.
     Settle {
         /// Serial of the nomination.
         serial: u64,
-        /// Raft ids that are no longer servers.
+        /// Raft ids of the servers to retire.
         retire: Vec<u64>,
         /// How the nomination ended.
         outcome: Settlement,
     },
-    /// Records that a server is to be removed and not added again.
+    /// Marks a server for removal and prevents it from being added again.
     Retire {
         /// Its raft id.
         id: u64,
     },
     /// Changes the autopilot settings; their indexes are filled in.
     Configure {
-        /// The settings.
         autopilot: Autopilot,
-        /// If set, the change is made only if this is the index of the settings.
+        /// If set, the change applies only if the settings have this modify index.
         if_index: Option<u64>,
     },
 }
@@ -205,12 +200,12 @@ pub enum ServersCommand {
 pub enum Settlement {
     /// The machine is a voter.
     Fulfilled {
-        /// When, in seconds since 1970.
+        /// The time of the promotion, in seconds since 1970.
         at: u64,
     },
     /// The machine did not become a server, or is no longer needed as one.
     Withdrawn {
-        /// Why.
+        /// The reason.
         why: String,
     },
 }
@@ -218,7 +213,7 @@ pub enum Settlement {
 impl fmt::Display for ServersCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Born { servers } => write!(f, "born with {servers} servers"),
+            Self::Born { servers } => write!(f, "bootstrapped with {servers} servers"),
             Self::Want { servers } => write!(f, "want {servers} servers"),
             Self::Nominate { node, purpose, .. } => write!(f, "nominate {node}, {purpose}"),
             Self::Settle { serial, .. } => write!(f, "settle nomination {serial}"),
@@ -229,20 +224,21 @@ impl fmt::Display for ServersCommand {
 }
 
 impl Catalog {
-    /// The log's record about the servers.
+    /// The replicated state about servers.
     pub fn servers(&self) -> &ServerTable {
         &self.servers
     }
 
-    /// The same state as the first one of a successor: another cluster, which goes on after this one has lost its
-    /// quorum for good. `voters` is the number of voters at the end. The successor shall have that many servers if
-    /// the quorum was lost before the leader had recorded the number at birth. All sessions end, because their holders may
-    /// have lost their locks in what the successor does not have.
+    /// Returns this state as the initial state of a successor: a new cluster that takes over after this one
+    /// has permanently lost its quorum. `voters` is the last number of voters. It becomes the successor's
+    /// server count if quorum was lost before the leader recorded the count at bootstrap. All sessions are
+    /// invalidated, because their holders may have lost their locks in log entries that the successor does
+    /// not have.
     #[must_use]
     pub fn succeeded_by(&self, cluster: ClusterId, voters: u32) -> Self {
         let mut table = ServerTable::clone(&self.servers);
         if table.born <= 1 {
-            // The same holds if the cluster was born with one server and grew as others joined it.
+            // This also covers a cluster that was bootstrapped with one server and grew as others joined.
             table.born = table.born.max(voters);
         }
         table.epoch += 1;
@@ -371,19 +367,19 @@ mod tests {
             retire: vec![7],
             outcome: Settlement::Fulfilled { at: 100 },
         };
-        assert!(!table.apply(7, &settle(4)), "that was another nomination");
+        assert!(!table.apply(7, &settle(4)), "serial 4 is not the open nomination");
         assert!(table.apply(8, &settle(5)));
         assert_eq!((table.nomination, table.retired, table.history.len()), (None, vec![7], 1));
     }
 
     #[test]
-    fn a_successor_has_as_many_servers_as_its_predecessor_at_birth_or_else_as_voted_last() {
+    fn successor_uses_the_bootstrap_server_count_or_else_the_last_voter_count() {
         let successor = |catalog: &Catalog| catalog.succeeded_by(ClusterId::from_random(2), 3).servers().born;
         let mut catalog = Catalog::default();
-        assert_eq!(successor(&catalog), 3, "the quorum was lost before the leader had said it");
+        assert_eq!(successor(&catalog), 3, "quorum was lost before the count was recorded");
         let mut alone = Catalog::default();
         drop(alone.apply(1, &Command::Servers(ServersCommand::Born { servers: 1 })));
-        assert_eq!(successor(&alone), 3, "it was begun alone and had grown");
+        assert_eq!(successor(&alone), 3, "bootstrapped with one server, then grew");
         drop(catalog.apply(1, &Command::Servers(ServersCommand::Born { servers: 5 })));
         assert_eq!(successor(&catalog), 5);
     }
@@ -415,7 +411,7 @@ mod tests {
         };
         assert!(!catalog.apply(1, &set(Some(9))).changes.servers);
         assert!(catalog.apply(2, &set(Some(0))).changes.servers);
-        assert!(catalog.apply(3, &set(None)).changes.is_empty(), "I7");
+        assert!(catalog.apply(3, &set(None)).changes.is_empty(), "equal settings change nothing (I7)");
         assert_eq!(catalog.servers().autopilot.modify_index, 2);
     }
 

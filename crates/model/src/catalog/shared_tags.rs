@@ -1,4 +1,4 @@
-//! The tags of a service as its checks hold them: one list that all of them share.
+//! A service's tags, shared by all of its checks instead of copied into each.
 
 use std::fmt;
 use std::ops::Deref;

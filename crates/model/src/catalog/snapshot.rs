@@ -1,4 +1,4 @@
-//! Encodes a catalog as bytes and reads it back: for raft snapshots, and for the start of a replica's stream.
+//! Encodes and decodes catalog snapshots, used by Raft and as the first message of a replica's stream.
 
 use std::sync::Arc;
 
@@ -13,24 +13,27 @@ use super::{Catalog, CheckRows, NodeRow, ServiceRow, TableIndexes, key_of};
 use crate::names::ClusterId;
 use crate::protocol;
 
-/// The format number of snapshots for every agent. It never changes, because clients of earlier releases read these
-/// snapshots, too, and skip the fields that they do not know.
+/// The format version of snapshots for client replicas. It never changes, because clients of earlier releases
+/// also read these snapshots and skip unknown fields.
 const FORMAT_OF_EVERY_AGENT: u32 = 1;
 
-/// How deep values may nest; ours have eight levels. Decoding deeper ones could overflow the stack.
+/// Maximum nesting depth. Real snapshots have eight levels; decoding much deeper values could overflow the
+/// stack.
 const DEPTH_MAX: usize = 64;
 
-/// A service with at most this many checks has its tags in each of them in a snapshot, because release 0.2 reads them there.
+/// If a service has at most this many checks, a snapshot repeats its tags in each check, because release 0.2
+/// reads them there.
 const CHECKS_WITH_TAGS_MAX: usize = 16;
-/// The same holds for a service with more checks while all copies of its tags together cost no more than this.
+/// Tags are also repeated for a service with more checks, as long as the total cost of the copies stays
+/// within this limit.
 const TAG_COPIES_COST_MAX: usize = 256 << 10;
 
 /// How much of the catalog a snapshot holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Depth {
-    /// Everything: what servers need.
+    /// Everything, for servers.
     Full,
-    /// Nodes, services and checks: what every other agent holds.
+    /// Nodes, services and checks, for clients.
     Discovery,
 }
 
@@ -42,11 +45,12 @@ pub enum SnapshotError {
     Unreadable(#[source] rmp_serde::decode::Error),
     /// A newer version wrote the snapshot.
     #[error(
-        "the catalog snapshot has format {found}, this version reads up to {}: install the version that wrote it",
+        "the catalog snapshot has format {found}, but this version only reads formats up to {}; \
+         install the version that wrote it",
         protocol::CURRENT
     )]
     TooNew {
-        /// The format number of the snapshot.
+        /// The snapshot's format version.
         found: u32,
     },
     /// The catalog could not be encoded.
@@ -56,8 +60,8 @@ pub enum SnapshotError {
 
 #[derive(Serialize, Deserialize)]
 struct Snapshot {
-    /// In a full snapshot the catalog's protocol number, so that a server that does not speak it refuses the
-    /// snapshot.
+    /// In a full snapshot, the catalog's protocol version, so that a server without support for it rejects
+    /// the snapshot.
     format: u32,
     index: u64,
     cluster: Option<ClusterId>,
@@ -74,8 +78,8 @@ struct Snapshot {
     protocol: u32,
     #[serde(default, skip_serializing_if = "Tables::is_unused")]
     tables: Tables,
-    /// The protocol number of the program that wrote the snapshot. An earlier program has dropped the data that it
-    /// did not know.
+    /// The protocol version of the binary that wrote the snapshot. An older binary drops data that it does
+    /// not support.
     #[serde(default = "first")]
     written_with: u32,
 }
@@ -104,7 +108,8 @@ struct NodeTable {
     index: u64,
 }
 
-/// A check in a snapshot. Its copy of the tags is dropped as soon as it is decoded, so the copies never add up in memory.
+/// A check in a snapshot. Its copy of the tags is dropped during decoding, so the copies never accumulate in
+/// memory.
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]
 struct StoredCheck(#[serde(deserialize_with = "without_tags")] Arc<Check>);
@@ -115,7 +120,8 @@ fn without_tags<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Arc
 }
 
 impl NodeRow {
-    /// The checks as a snapshot stores them: without tags where tags times checks would make the snapshot very large.
+    /// The checks as stored in a snapshot. Tags are omitted if repeating them in every check would make the
+    /// snapshot very large.
     pub fn stored_checks(&self) -> impl Iterator<Item = Arc<Check>> {
         self.checks.iter().map(|check| {
             let count = self.checks.count_of_service(&check.service_id);
@@ -147,15 +153,16 @@ impl From<NodeTable> for NodeRow {
 }
 
 impl Catalog {
-    /// Whether the program that wrote this snapshot knew everything that this one knows. If not, rows may be missing.
+    /// Whether the binary that wrote this snapshot supports at least this binary's protocol version. If not,
+    /// rows may be missing.
     pub fn is_complete_snapshot(bytes: &[u8]) -> bool {
         rmp_serde::from_slice::<WrittenWith>(bytes).is_ok_and(|found| found.written_with >= protocol::CURRENT)
     }
 
-    /// The catalog as bytes (`MessagePack` with named fields).
+    /// Encodes the catalog as `MessagePack` with named fields.
     ///
     /// # Errors
-    /// If encoding fails, which means a defect in this program.
+    /// Fails only if there is a bug in the encoding.
     pub fn to_bytes(&self, depth: Depth) -> Result<Vec<u8>, SnapshotError> {
         let full = depth == Depth::Full;
         let snapshot = Snapshot {

@@ -11,9 +11,9 @@ use super::{
 
 /// A catalog that gives each command the next index, so that tests need no numbers.
 #[derive(Default)]
-struct Story(Catalog);
+struct TestCatalog(Catalog);
 
-impl Story {
+impl TestCatalog {
     fn apply(&mut self, command: Command) -> Outcome {
         self.0.apply(self.0.index() + 1, &command)
     }
@@ -35,7 +35,7 @@ impl Story {
         let query = KvQuery::Keys { prefix: prefix.into(), separator: separator.into() };
         match self.0.kv_query(&query).rows {
             KvRows::Keys(keys) => keys,
-            KvRows::Entries(_) => panic!("keys were asked"),
+            KvRows::Entries(_) => panic!("expected keys, got entries"),
         }
     }
 
@@ -84,7 +84,7 @@ fn deregister(node: &str, service_id: Option<&str>, check_id: Option<&str>) -> C
 
 #[test]
 fn a_write_that_changes_nothing_raises_no_index_and_wakes_no_query() {
-    let mut story = Story::default();
+    let mut story = TestCatalog::default();
     story.register("n1", Some(("web1", "web")), &[("c1", "web1", Status::Passing)]);
     story.put("a", "1");
     let before = (story.0.table_indexes(), story.0.service_index("web"), story.prefix_index("a"));
@@ -96,7 +96,7 @@ fn a_write_that_changes_nothing_raises_no_index_and_wakes_no_query() {
 
 #[test]
 fn a_node_level_check_raises_the_index_of_every_service_on_the_node() {
-    let mut story = Story::default();
+    let mut story = TestCatalog::default();
     story.register("n1", Some(("web1", "web")), &[]);
     story.register("n2", Some(("db1", "db")), &[]);
     let db = story.0.service_index("db");
@@ -109,7 +109,7 @@ fn a_node_level_check_raises_the_index_of_every_service_on_the_node() {
 
 #[test]
 fn the_index_of_a_removed_service_does_not_decrease() {
-    let mut story = Story::default();
+    let mut story = TestCatalog::default();
     story.register("n1", Some(("web1", "web")), &[]);
     let there = story.0.service_index("web");
     let gone = story.apply(deregister("n1", Some("web1"), None));
@@ -121,7 +121,7 @@ fn the_index_of_a_removed_service_does_not_decrease() {
 
 #[test]
 fn removing_a_node_removes_everything_on_it() {
-    let mut story = Story::default();
+    let mut story = TestCatalog::default();
     story.register(
         "N1",
         Some(("web1", "web")),
@@ -132,8 +132,8 @@ fn removing_a_node_removes_everything_on_it() {
 }
 
 #[test]
-fn a_check_needs_its_service_and_a_refused_registration_changes_nothing() {
-    let mut story = Story::default();
+fn check_without_its_service_is_rejected_and_changes_nothing() {
+    let mut story = TestCatalog::default();
     let outcome = story.register("ext", None, &[("c1", "nope", Status::Passing)]);
     assert_eq!(outcome.result, Err(CatalogError::MissingService { node: "ext".into() }));
     assert_eq!(
@@ -144,8 +144,8 @@ fn a_check_needs_its_service_and_a_refused_registration_changes_nothing() {
 }
 
 #[test]
-fn the_name_of_a_living_node_is_reserved_and_that_of_a_dead_node_is_free() {
-    let mut story = Story::default();
+fn node_name_is_reserved_only_while_the_node_is_alive() {
+    let mut story = TestCatalog::default();
     let with_id = |id: &str, status| {
         let mut wanted = registration("n1", None, &[("serfHealth", "", status)]);
         wanted.node.id = id.into();
@@ -164,7 +164,7 @@ fn the_name_of_a_living_node_is_reserved_and_that_of_a_dead_node_is_free() {
 
 #[test]
 fn the_old_node_is_removed_when_an_agent_changes_its_name() {
-    let mut story = Story::default();
+    let mut story = TestCatalog::default();
     for name in ["old", "new"] {
         let mut wanted = registration(name, Some(("web1", "web")), &[]);
         wanted.node.id = "id-1".into();
@@ -176,7 +176,7 @@ fn the_old_node_is_removed_when_an_agent_changes_its_name() {
 
 #[test]
 fn an_instance_that_changes_its_service_name_leaves_the_old_service() {
-    let mut story = Story::default();
+    let mut story = TestCatalog::default();
     story.register("n1", Some(("id", "web")), &[("c", "id", Status::Passing)]);
     let outcome = story.register("n1", Some(("id", "api")), &[]);
     assert!(story.0.service("web").is_none());
@@ -186,7 +186,7 @@ fn an_instance_that_changes_its_service_name_leaves_the_old_service() {
 
 #[test]
 fn conditional_writes_and_deletes_follow_consul() {
-    let mut story = Story::default();
+    let mut story = TestCatalog::default();
     let cas = |value, index| write("k", value, Condition::ModifyIndex(index));
     let delete =
         |index| Command::KvDelete(KvDelete { key: "k".into(), recurse: false, modify_index: Some(index) });
@@ -205,7 +205,7 @@ fn conditional_writes_and_deletes_follow_consul() {
 
 #[test]
 fn keys_are_cut_after_the_first_separator_beyond_the_prefix() {
-    let mut story = Story::default();
+    let mut story = TestCatalog::default();
     for key in ["a/b", "a/c/d", "a/c/e", "ab", "b"] {
         story.put(key, "");
     }
@@ -217,7 +217,7 @@ fn keys_are_cut_after_the_first_separator_beyond_the_prefix() {
 
 #[test]
 fn the_index_of_a_prefix_rises_with_its_deletes_and_not_with_other_keys() {
-    let mut story = Story::default();
+    let mut story = TestCatalog::default();
     story.put("a/1", "x");
     let second = story.put("a/2", "x").index;
     story.put("b", "x");
@@ -236,7 +236,7 @@ fn the_index_of_a_prefix_rises_with_its_deletes_and_not_with_other_keys() {
 
 #[test]
 fn a_snapshot_restores_the_same_catalog() {
-    let mut story = Story::default();
+    let mut story = TestCatalog::default();
     story.register(
         "n1",
         Some(("web1", "Web")),
@@ -255,8 +255,8 @@ fn a_snapshot_restores_the_same_catalog() {
 }
 
 #[test]
-fn a_node_id_has_one_name_at_a_time_also_after_a_snapshot() {
-    let mut story = Story::default();
+fn node_id_maps_to_one_name_even_across_snapshots() {
+    let mut story = TestCatalog::default();
     let mut put = |name: &str, id: &str| {
         let mut wanted = registration(name, None, &[]);
         id.clone_into(&mut wanted.node.id);
@@ -267,7 +267,7 @@ fn a_node_id_has_one_name_at_a_time_also_after_a_snapshot() {
     assert_eq!(put("a", "1"), ["a=1"]);
     assert_eq!(put("b", ""), ["a=1", "b="]);
     assert_eq!(put("c", "1"), ["b=", "c=1"], "the agent was renamed");
-    assert_eq!(put("c", ""), ["b=", "c=1"], "a program that knows no id");
+    assert_eq!(put("c", ""), ["b=", "c=1"], "a registration without an id keeps the id");
     assert_eq!(put("b", "2"), ["b=2", "c=1"]);
     assert_eq!(put("b", "3"), ["b=3", "c=1"], "another machine has taken the name");
     assert_eq!(put("d", "2"), ["b=3", "c=1", "d=2"], "the id of a machine that was replaced is free");

@@ -1,4 +1,4 @@
-//! Transactions: operations on keys, nodes, services, checks and sessions, of which all take effect or none.
+//! Transactions: atomic groups of operations on KV entries, nodes, services, checks and sessions.
 
 use std::sync::Arc;
 
@@ -30,11 +30,11 @@ pub enum TxnOp {
     Service(RowVerb, String, Box<Service>),
     /// An operation on a check of a node.
     Check(RowVerb, Box<Check>),
-    /// Ends a session. Logs may have it; the API refuses it, as Consul's does.
+    /// Destroys a session. May appear in existing logs; the API rejects it, as Consul's does.
     SessionDelete(String),
 }
 
-/// A read or a condition of a key.
+/// A read of a key, or a condition on it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KvRead {
     /// The entry, which must exist.
@@ -51,25 +51,25 @@ pub enum KvRead {
     CheckNotExists(String),
 }
 
-/// What is done with a node, a service or a check.
+/// The operation on a node, service or check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RowVerb {
     /// Reads it.
     Get,
     /// Creates or changes it.
     Set,
-    /// As `Set`, if this is its `ModifyIndex`; 0 means that it must not exist.
+    /// Like `Set`, if this is its `ModifyIndex`; 0 means that it must not exist.
     Cas(u64),
     /// Removes it.
     Delete,
-    /// As `Delete`, if this is its `ModifyIndex`.
+    /// Like `Delete`, if this is its `ModifyIndex`.
     DeleteCas(u64),
 }
 
 /// A row that an operation returns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnRow {
-    /// A key, with its value only where an operation reads it.
+    /// A KV entry. The value is included only for read operations.
     Kv(Arc<KvEntry>),
     /// A node.
     Node(Arc<Node>),
@@ -84,7 +84,7 @@ pub enum TxnRow {
 pub struct TxnError {
     /// Its position in the transaction, from 0.
     pub op: usize,
-    /// Consul's text.
+    /// Consul's error message.
     pub what: String,
 }
 
@@ -93,12 +93,12 @@ pub struct TxnError {
 pub struct TxnAnswer {
     /// The rows, in the order of the operations.
     pub rows: Vec<TxnRow>,
-    /// If there is one, nothing was changed, except if [`TxnAnswer::is_too_large`].
+    /// Any error means that nothing was changed, unless [`TxnAnswer::is_too_large`].
     pub errors: Vec<TxnError>,
 }
 
 impl TxnOp {
-    /// The same change of a table that every agent has, as a command of its own.
+    /// The equivalent standalone command, if the operation changes a table that every agent holds.
     fn as_command(&self) -> Option<Command> {
         let on = |node: &str| NodeRegistration { node: node.to_owned(), ..NodeRegistration::default() };
         let (verb, registration, deregistration) = match self {
@@ -145,18 +145,18 @@ impl TxnOp {
     }
 }
 
-/// What a successful transaction changes in the tables that every agent holds, for agents that cannot check its
-/// conditions.
+/// The changes that a successful transaction makes to the tables that every agent holds, as a command for
+/// clients, which cannot check the transaction's conditions.
 pub(super) fn for_every_agent(ops: &[TxnOp]) -> Option<Command> {
     let commands: Vec<Command> = ops.iter().filter_map(TxnOp::as_command).collect();
     if commands.is_empty() { None } else { Some(Command::Batch(commands)) }
 }
 
-/// The text of a failed operation.
-type What = String;
+/// The error message of a failed operation.
+type OpError = String;
 
 impl Catalog {
-    /// Carries out a transaction. Every operation sees the changes of those before it.
+    /// Executes a transaction. Every operation sees the changes of those before it.
     pub(super) fn txn(&mut self, ops: &[TxnOp], changes: &mut Changes) -> TxnAnswer {
         let mut next = self.clone();
         let mut changed = Changes::default();
@@ -174,12 +174,12 @@ impl Catalog {
         rows.into_answer()
     }
 
-    /// Carries out a transaction that changes nothing.
+    /// Executes a read-only transaction.
     pub(super) fn txn_read(&self, ops: &[TxnOp]) -> TxnAnswer {
         self.clone().txn(ops, &mut Changes::default())
     }
 
-    fn operate(&mut self, op: &TxnOp, changes: &mut Changes, rows: &mut Rows) -> Result<(), What> {
+    fn operate(&mut self, op: &TxnOp, changes: &mut Changes, rows: &mut Rows) -> Result<(), OpError> {
         match op {
             TxnOp::Invalid(what) => return Err(what.clone()),
             TxnOp::KvRead(read) => self.read_keys(read, rows)?,
@@ -223,13 +223,13 @@ impl Catalog {
             }
             TxnOp::SessionDelete(id) => {
                 session_id(id).map_err(|error| error.to_string())?;
-                self.carry_out(op, changes)?;
+                self.apply_op(op, changes)?;
             }
         }
         Ok(())
     }
 
-    fn read_keys(&self, read: &KvRead, rows: &mut Rows) -> Result<(), What> {
+    fn read_keys(&self, read: &KvRead, rows: &mut Rows) -> Result<(), OpError> {
         let get = |key: &String| self.kv.get(key.as_str());
         match read {
             KvRead::Get(key) => {
@@ -271,7 +271,7 @@ impl Catalog {
         Ok(())
     }
 
-    fn write_key(&mut self, write: &KvWrite, changes: &mut Changes) -> Result<(), What> {
+    fn write_key(&mut self, write: &KvWrite, changes: &mut Changes) -> Result<(), OpError> {
         let key = &write.key;
         if self.kv_write(write, changes).map_err(|error| error.to_string())? {
             return Ok(());
@@ -290,7 +290,8 @@ impl Catalog {
         })
     }
 
-    /// Changes a node, service or check. `index` is its present `ModifyIndex`, if it exists; `name` names it in errors.
+    /// Changes a node, service or check. `index` is its current `ModifyIndex`, if it exists; `name`
+    /// identifies it in errors.
     fn change_row(
         &mut self,
         op: &TxnOp,
@@ -298,7 +299,7 @@ impl Catalog {
         index: Option<u64>,
         name: &str,
         changes: &mut Changes,
-    ) -> Result<(), What> {
+    ) -> Result<(), OpError> {
         match verb {
             RowVerb::Get if index.is_none() => return Err(format!("{name} doesn't exist")),
             RowVerb::Cas(wanted) if index.unwrap_or(0) != wanted => {
@@ -309,10 +310,10 @@ impl Catalog {
             }
             _ => {}
         }
-        self.carry_out(op, changes)
+        self.apply_op(op, changes)
     }
 
-    fn carry_out(&mut self, op: &TxnOp, changes: &mut Changes) -> Result<(), What> {
+    fn apply_op(&mut self, op: &TxnOp, changes: &mut Changes) -> Result<(), OpError> {
         match op.as_command() {
             Some(command) => self.batch(&[command], changes).map(drop).map_err(|error| error.to_string()),
             None => Ok(()),

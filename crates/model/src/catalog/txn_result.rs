@@ -4,7 +4,7 @@ use super::txn::{TxnAnswer, TxnError, TxnRow};
 
 /// Largest result in bytes. It fits into one message between agents.
 pub const TXN_RESULT_BYTES_MAX: usize = 48 << 20;
-/// The bytes that a row counts beyond its content.
+/// The fixed overhead in bytes that is counted for each row.
 const ROW_BYTES: usize = 128;
 /// The only error of a transaction whose operations all succeeded, but whose result is too large. Agents of release 0.2 show
 /// it to their callers.
@@ -71,7 +71,7 @@ mod tests {
     };
 
     #[test]
-    fn a_logged_transaction_with_too_large_a_result_still_takes_effect_on_every_agent() {
+    fn transaction_with_oversized_result_still_applies_on_every_agent() {
         let mut catalog = Catalog::default();
         catalog.apply(1, &Command::Protocol { number: 2 });
         let write = KvWrite {

@@ -1,6 +1,8 @@
-//! The part of a catalog that a token may read, as a catalog of its own: whoever answers from that can show nothing else.
+//! ACL-filtered views of the catalog. A view is itself a catalog, so code that serves responses from it
+//! cannot leak anything else.
 //!
-//! Its indexes rise only when something in it changes, so a blocking query does not tell that something else has.
+//! A view's indexes increase only when visible data changes, so blocking queries do not reveal changes to
+//! hidden data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,40 +15,41 @@ use crate::acl::{Access, Permissions, Resource};
 /// The services of a node by their ids.
 type Services = OrdMap<Arc<str>, Arc<Service>>;
 
-/// Which nodes count.
+/// Which nodes a view includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Extent {
-    /// Those that may be read.
+    /// Only the nodes that the token may read.
     ReadableNodes,
-    /// All: as in Consul, the names of services need no permission for the nodes that carry them.
+    /// All nodes. As in Consul, listing service names needs no permission for their nodes.
     AllNodes,
 }
 
-/// A catalog, and the part of it that may be read.
+/// A catalog with an ACL-filtered view of it.
 #[derive(Debug, Clone)]
 pub struct Visible {
     /// The whole catalog.
     pub whole: Arc<Catalog>,
-    /// The part. It has no keys: those are asked for one by one.
+    /// The filtered view. It has no KV entries, which are authorized one by one.
     pub part: Arc<Catalog>,
 }
 
 impl Visible {
-    /// Everything.
+    /// An unfiltered view.
     pub fn all(whole: Arc<Catalog>) -> Self {
         Self { part: whole.clone(), whole }
     }
 
-    /// What these permissions let a token read.
+    /// Builds the view for these permissions.
     pub fn new(whole: Arc<Catalog>, may: &Permissions, extent: Extent) -> Self {
         let mut part = Catalog { indexes: whole.indexes, ..Catalog::default() };
         part.follow(&Catalog::default(), &whole, may, extent);
-        // Another agent may have told a client about rows that are gone now.
+        // Use the unfiltered indexes: a client may have seen rows on another agent that have since been
+        // deleted.
         part.tables.take_indexes(&whole.tables);
         Self { whole, part: Arc::new(part) }
     }
 
-    /// Goes on to a later state of the same catalog. Only what differs is looked at.
+    /// Advances the view to a later state of the same catalog, processing only the differences.
     pub fn go_on(&mut self, whole: Arc<Catalog>, may: &Permissions, extent: Extent) {
         if Arc::ptr_eq(&self.whole, &whole) {
             return;
@@ -59,37 +62,37 @@ impl Visible {
         self.whole = whole;
     }
 
-    /// Whether the part lacks any node, service or check.
+    /// Whether the view hides any node, service or check.
     pub fn hides_discovery(&self) -> bool {
         self.hides_nodes()
             || self.hides_services()
             || self.whole.checks().count() != self.part.checks().count()
     }
 
-    /// Whether the part lacks a node.
+    /// Whether the view hides any node.
     pub fn hides_nodes(&self) -> bool {
         self.whole.node_count() != self.part.node_count()
     }
 
-    /// Whether the part lacks a service name.
+    /// Whether the view hides any service name.
     pub fn hides_services(&self) -> bool {
         self.whole.service_count() != self.part.service_count()
     }
 
-    /// Whether the part lacks this node, or a service on it.
+    /// Whether the view hides this node or any service on it.
     pub fn hides_of_node(&self, node: &str) -> bool {
         let count = |catalog: &Catalog| catalog.node(node).map(|row| row.services.len());
         count(&self.whole) != count(&self.part)
     }
 
-    /// Whether the part lacks an instance of this service.
+    /// Whether the view hides any instance of this service.
     pub fn hides_of_service(&self, service: &str) -> bool {
         self.whole.instances(service).count() != self.part.instances(service).count()
     }
 }
 
 impl Catalog {
-    /// Carries over to this part what has changed between two states of the whole catalog.
+    /// Updates this view with the changes between two states of the unfiltered catalog.
     fn follow(&mut self, before: &Self, now: &Self, may: &Permissions, extent: Extent) {
         self.index = now.index;
         self.protocol = now.protocol;
@@ -103,7 +106,8 @@ impl Catalog {
         self.tables.follow(&before.tables, &now.tables, may);
     }
 
-    /// Replaces a node by what may be read of it now. Indexes come from the whole catalog, where a change has raised them too.
+    /// Replaces a node with its currently readable part. Indexes are copied from the unfiltered catalog,
+    /// where the same change has raised them.
     fn put_part(&mut self, key: Key, new: Option<NodeRow>, now: &Self) {
         let old = self.nodes.get(&key).cloned();
         let (had, has) = (old.as_deref(), new.as_ref());
@@ -127,7 +131,7 @@ impl Catalog {
         self.put_instances(&key, &services(had), &services(has), now);
         match new {
             Some(mut row) => {
-                // A node's index does not tell of its checks.
+                // Check changes do not raise a node's index.
                 if let Some(had) = had.filter(|_| is_same_node && has_same_services) {
                     row.index = had.index;
                 }
@@ -171,7 +175,7 @@ impl Catalog {
     }
 }
 
-/// What may be read of a node; `None` if that is nothing.
+/// The readable part of a node; `None` if the node is hidden.
 fn readable(row: &NodeRow, may: &Permissions, extent: Extent) -> Option<NodeRow> {
     if extent == Extent::ReadableNodes && !may.allows(Resource::Node(&row.node.node), Access::Read) {
         return None;
@@ -199,7 +203,7 @@ mod tests {
         Catalog, Check, Command, Deregistration, NodeRegistration, Registration, Service, Status,
     };
 
-    /// To read the nodes that begin with `a` and the services that begin with `w`.
+    /// Permissions to read nodes that begin with `a` and services that begin with `w`.
     fn reader() -> Permissions {
         let mut rules = Rules::default();
         rules.add_prefix(Kind::Node, "a", Access::Read);
@@ -272,7 +276,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_part_that_follows_shows_the_same_as_a_new_one(
+        fn incrementally_updated_view_equals_a_fresh_one(
             steps in prop::collection::vec((0..3_usize, 0..3_usize, 0..4_usize, any::<bool>()), 1..30),
         ) {
             let mut whole = Catalog::default();

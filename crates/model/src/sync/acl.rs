@@ -1,5 +1,4 @@
-//! What the leader of a cluster with ACLs writes by itself: the policies and tokens that every such cluster has, and the end of
-//! tokens whose time is over.
+//! Plans the leader's ACL housekeeping: creating the built-in policies and tokens, and deleting expired tokens.
 
 use std::time::Duration;
 
@@ -11,12 +10,12 @@ use crate::catalog::tables::acl::{
 use crate::catalog::{Catalog, Command, TableCommand};
 use crate::names::uuid_text;
 
-/// The commands that are missing. `management` is the secret that the configuration gives to a management token, whose accessor
-/// id is made of `random`; `now` is in nanoseconds since 1970.
+/// Returns the commands that are needed now. `management` is the configured secret of the initial management
+/// token, whose accessor id is generated from `random`. `now` is in nanoseconds since 1970.
 pub fn plan_acl(catalog: &Catalog, management: Option<&Secret>, random: u128, now: u64) -> Vec<Command> {
     let mut commands = Vec::new();
     let (tokens, policies) = (catalog.table::<AclTokens>(), catalog.table::<AclPolicies>());
-    // A later release may have written others, which stay.
+    // Leave existing built-in policies alone, because a later release may have written different rules.
     let missing: Vec<_> = builtin().into_iter().filter(|policy| policies.get(&policy.id).is_none()).collect();
     if !missing.is_empty() {
         commands.push(TableCommand::AclPolicies(AclPolicyCommand::Builtin(missing)));
@@ -74,8 +73,8 @@ mod tests {
     use crate::catalog::{Catalog, Command, TableCommand};
     use crate::names::uuid_text;
 
-    /// Carries out what is planned; returns the number of commands.
-    fn carry_out(catalog: &mut Catalog, management: &str, now: u64) -> usize {
+    /// Applies the planned commands and returns how many there were.
+    fn apply_plan(catalog: &mut Catalog, management: &str, now: u64) -> usize {
         let commands = plan_acl(catalog, Some(&Secret::from(management)), u128::from(now), now);
         for command in &commands {
             catalog.apply(catalog.index() + 1, command).result.unwrap();
@@ -87,23 +86,23 @@ mod tests {
     fn a_new_cluster_gets_its_policies_and_tokens_once() {
         let mut catalog = Catalog::default();
         catalog.apply(1, &Command::Protocol { number: 2 });
-        assert_eq!(carry_out(&mut catalog, "m", 1), 3);
-        assert_eq!(carry_out(&mut catalog, "m", 2), 0);
+        assert_eq!(apply_plan(&mut catalog, "m", 1), 3);
+        assert_eq!(apply_plan(&mut catalog, "m", 2), 0);
         let (secret, datacenter) = (Secret::from("m").hash(), "dc1".to_owned());
         let asked = WhoIs { secret, default_policy: DefaultPolicy::Deny, datacenter, now: 0 };
         assert!(catalog.who_is(&asked).unwrap().permissions.allows(Resource::Acl, Access::Write));
         assert!(
             catalog.table::<AclTokens>().bootstrapped() > 0,
-            "nobody else gets the first management token"
+            "a configured management token disables ACL bootstrap"
         );
-        assert_eq!(carry_out(&mut catalog, "another", 3), 1, "a changed configuration adds its token");
+        assert_eq!(apply_plan(&mut catalog, "another", 3), 1, "a changed configuration adds its token");
     }
 
     #[test]
-    fn tokens_whose_time_is_over_are_removed() {
+    fn expired_tokens_are_removed() {
         let mut catalog = Catalog::default();
         catalog.apply(1, &Command::Protocol { number: 2 });
-        carry_out(&mut catalog, "m", 1);
+        apply_plan(&mut catalog, "m", 1);
         assert_eq!(next_expiry(&catalog, 1), None);
         let token = Token {
             accessor_id: uuid_text(9),
@@ -114,7 +113,7 @@ mod tests {
         let create = TableCommand::AclTokens(AclTokenCommand::Create(Box::new(token)));
         catalog.apply(catalog.index() + 1, &Command::Table(create)).result.unwrap();
         assert_eq!(next_expiry(&catalog, 40), Some(Duration::from_nanos(60)));
-        assert_eq!((carry_out(&mut catalog, "m", 99), carry_out(&mut catalog, "m", 100)), (0, 1));
+        assert_eq!((apply_plan(&mut catalog, "m", 99), apply_plan(&mut catalog, "m", 100)), (0, 1));
         assert_eq!(next_expiry(&catalog, 100), None);
     }
 }

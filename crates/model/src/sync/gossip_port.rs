@@ -1,7 +1,7 @@
-//! The check by which a machine reports in the catalog that a firewall keeps it out of gossip.
+//! The check with which a machine reports in the catalog that a firewall blocks its gossip traffic.
 //!
-//! Gossip cannot carry this news, but the log can, because RPC has a port of its own. The check always passes: the
-//! machine's services stay in answers as long as `serfHealth` allows it.
+//! Gossip cannot deliver this report, but the log can, because RPC uses a separate port. The check always
+//! passes, so the machine's services stay discoverable for as long as `serfHealth` allows.
 
 use std::fmt;
 
@@ -12,19 +12,19 @@ use crate::catalog::{Check, Command, NodeRow, Status};
 pub const GOSSIP_PORT_CHECK: &str = "gossipPort";
 const GOSSIP_PORT_CHECK_NAME: &str = "Gossip Port";
 
-/// The packets of a machine that do not pass.
+/// The direction in which a machine's gossip packets are blocked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Blocked {
-    /// Those from other machines to its port.
+    /// Packets from other machines to this machine's port.
     Incoming,
-    /// Those to the port of other machines.
+    /// Packets from this machine to other machines' ports.
     Outgoing,
     /// Both.
     Both,
 }
 
 impl Blocked {
-    /// `None` if all packets pass.
+    /// Returns `None` if neither direction is blocked.
     pub fn of(incoming: bool, outgoing: bool) -> Option<Self> {
         match (incoming, outgoing) {
             (true, true) => Some(Self::Both),
@@ -34,7 +34,7 @@ impl Blocked {
         }
     }
 
-    /// Reads the notes of the check.
+    /// Parses the check's notes.
     pub fn read(notes: &str) -> Option<Self> {
         [Self::Incoming, Self::Outgoing, Self::Both].into_iter().find(|blocked| blocked.to_string() == notes)
     }
@@ -60,12 +60,11 @@ impl fmt::Display for Blocked {
     }
 }
 
-/// What a machine reports about itself.
+/// A machine's report about its blocked gossip port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GossipPort {
-    /// The packets that do not pass.
+    /// The blocked direction.
     pub blocked: Blocked,
-    /// The port.
     pub port: u16,
     /// The only other machine, if there is just one: its firewall may be the cause as well.
     pub only_other: Option<String>,
@@ -81,8 +80,8 @@ impl GossipPort {
     }
 }
 
-/// The command that makes the catalog report `found` for this node, or remove the report when it is `None`. There is no
-/// command when the catalog is already right.
+/// The command that makes the catalog report `found` for this node, or removes the report if `found` is
+/// `None`. Returns `None` if the catalog is already up to date.
 pub fn plan_gossip_port(row: &NodeRow, found: Option<&GossipPort>) -> Option<Command> {
     let present_check = row.checks.get(GOSSIP_PORT_CHECK);
     let Some(found) = found else {

@@ -1,8 +1,8 @@
-//! What the leader writes to the catalog about cluster members: their nodes, the check `serfHealth`, and the service
-//! `consul` of servers.
+//! Reconciles the catalog with gossip membership. The leader maintains each member's node, its `serfHealth`
+//! check, and the `consul` service of servers.
 //!
-//! Gossip decides which members are alive. The leader changes only nodes that carry `serfHealth`, not those that
-//! other programs registered (`catalog/register`). Texts and rules are Consul's (`reconcileMember`).
+//! Gossip decides which members are alive. The leader changes only nodes that have `serfHealth`, not those
+//! that other programs registered (`catalog/register`). Messages and rules are Consul's (`reconcileMember`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,13 +28,13 @@ pub const UNHEARD_GRACE: Duration = Duration::from_secs(10);
 /// failed members).
 const UNHEARD_KEPT: Duration = Duration::from_hours(72);
 
-/// What the leader knows about the cluster.
+/// The leader's view of the cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct LeaderView<'a> {
     /// The members that gossip reports, the leader included.
     pub members: &'a [Member],
-    /// Nodes (catalog keys) that gossip has reported at some time since this agent started. If gossip has forgotten
-    /// one of them, it is gone for good; a node that was never reported may only be late.
+    /// Nodes (catalog keys) that gossip has reported at any time since this agent started. If gossip has
+    /// dropped one of them, it is permanently gone; a node that was never reported may just be late.
     pub heard: &'a BTreeSet<Key>,
     /// The leader's own name.
     pub own_name: &'a str,
@@ -44,7 +44,7 @@ pub struct LeaderView<'a> {
     pub leading_for: Duration,
 }
 
-/// The commands that bring the catalog in line with gossip; none when it already is (I7).
+/// The commands that bring the catalog in line with gossip; none if it already is (invariant I7).
 ///
 /// Members of another datacenter or another cluster are ignored, and the leader never removes its own node.
 pub fn plan_members(view: &LeaderView<'_>, catalog: &Catalog) -> Vec<Command> {
@@ -82,8 +82,8 @@ pub fn plan_members(view: &LeaderView<'_>, catalog: &Catalog) -> Vec<Command> {
     batches(commands)
 }
 
-/// The nodes (catalog keys) of members that gossip reports as failed, without `own_name`, and without those that are alive under
-/// the same name in other letters: gossip tells capitals apart, and the catalog does not.
+/// The nodes (catalog keys) of members that gossip reports as failed. Excludes `own_name`, and members that
+/// are alive under a name that differs only in case: gossip is case-sensitive, but the catalog is not.
 pub fn dead_nodes(members: &MemberList, own_name: &str) -> BTreeSet<Key> {
     let failed = members.failed().filter(|member| member.name != own_name);
     let mut dead: BTreeSet<Key> = failed.map(|member| key_of(&member.name)).collect();
@@ -121,15 +121,17 @@ fn is_id_of(member: &Member, row: &NodeRow) -> bool {
     id.is_empty() || row.node.id.is_empty() || row.node.id == id
 }
 
-/// Whether a member that is no longer there is alive under the same name in other letters, and so has the same node.
+/// Whether a failed or departed member is alive under a name that differs only in case, and so has the same
+/// node.
 fn is_back(member: &Member, view: &LeaderView<'_>) -> bool {
     let mut alive = view.members.iter().filter(|other| other.status == MemberStatus::Alive);
     alive.any(|other| other.name.eq_ignore_ascii_case(&member.name))
 }
 
-/// Whether this machine's node has another name, which gossip reports as alive too. So it is for some seconds after a restart
-/// with a new name. Its agent renames the node: if the leader added one for each name, it would remove the other each time, with
-/// its services and sessions.
+/// Whether this machine's node is registered under another name that gossip also reports as alive. This is
+/// the case for a few seconds after a restart with a new name. The machine's own agent renames the node. If
+/// the leader registered both names, each registration would remove the other node with its services and
+/// sessions.
 fn has_node_elsewhere(member: &Member, view: &LeaderView<'_>, catalog: &Catalog) -> bool {
     let id = tag(member, "id");
     let Some(row) = catalog.node_with_id(id) else { return false };
@@ -138,8 +140,8 @@ fn has_node_elsewhere(member: &Member, view: &LeaderView<'_>, catalog: &Catalog)
     others.any(|other| other.status == MemberStatus::Alive && key_of(&other.name) == holder)
 }
 
-/// The commands for a living member. An existing node keeps its address and metadata, because only its own agent
-/// writes them.
+/// The commands for a live member. An existing node keeps its address and metadata, because only its own
+/// agent writes them.
 fn alive(member: &Member, datacenter: &str, row: Option<&NodeRow>) -> Vec<Command> {
     let mut commands = Vec::new();
     let replaced = row.filter(|row| !is_id_of(member, row));
@@ -185,7 +187,7 @@ fn gone(row: &NodeRow) -> Command {
     Command::Deregister(Deregistration { node: row.node.node.clone(), ..Deregistration::default() })
 }
 
-/// The check to write, or `None` if the node already has it like this.
+/// The check to write, or `None` if the node already has an identical one.
 fn serf_health(row: Option<&NodeRow>, status: Status, output: &str) -> Option<Check> {
     let is_there = row.and_then(|row| row.checks.get(SERF_HEALTH)).is_some_and(|there| {
         there.status == status
@@ -202,7 +204,7 @@ fn serf_health(row: Option<&NodeRow>, status: Status, output: &str) -> Option<Ch
     })
 }
 
-/// The service of a server, with the metadata that Consul's servers have.
+/// The `consul` service of a server, with the same metadata as Consul's servers.
 fn server_service(member: &Member) -> Service {
     let version = tag(member, "build").split(':').next().unwrap_or_default();
     let meta = [
@@ -294,7 +296,7 @@ mod tests {
             for command in &commands {
                 self.catalog.apply(self.catalog.index() + 1, command).result.unwrap();
             }
-            assert_eq!(self.plan(), [], "what was written is enough");
+            assert_eq!(self.plan(), [], "a second plan must be empty");
             !commands.is_empty()
         }
 
@@ -317,7 +319,7 @@ mod tests {
     const DEAD: Option<(Status, &str)> = Some((Status::Critical, "Agent not live or unreachable"));
 
     #[test]
-    fn living_members_have_nodes_and_servers_have_the_service_consul() {
+    fn live_members_get_nodes_and_servers_get_the_consul_service() {
         let cluster = cluster();
         assert_eq!((cluster.health("leader"), cluster.health("web")), (ALIVE, ALIVE));
         let leader = cluster.catalog.node("leader").unwrap();
@@ -330,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_member_is_critical_until_it_returns_and_one_that_left_is_removed() {
+    fn failed_member_turns_critical_and_departed_member_is_removed() {
         let mut cluster = cluster();
         cluster.set("web", MemberStatus::Failed);
         assert!(cluster.reconcile());
@@ -358,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_gossip_forgot_is_removed_and_one_that_it_never_reported_is_critical_first() {
+    fn forgotten_node_is_removed_and_never_seen_node_turns_critical_first() {
         let mut cluster = cluster();
         cluster.members.truncate(1);
         assert!(cluster.reconcile(), "pruned or reaped");
@@ -368,7 +370,7 @@ mod tests {
         cluster.members.truncate(1);
         cluster.heard.clear();
         cluster.leading_for = Duration::from_secs(9);
-        assert!(!cluster.reconcile(), "it may be late");
+        assert!(!cluster.reconcile(), "the member may join late");
         cluster.leading_for = Duration::from_secs(10);
         assert!(cluster.reconcile());
         assert_eq!(cluster.health("web"), DEAD);
@@ -434,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_with_a_new_name_keeps_its_services_while_gossip_has_the_old_name_too() {
+    fn renamed_machine_keeps_its_services_while_gossip_reports_both_names() {
         let mut cluster = cluster();
         cluster.members.push(Member { name: "web-2".to_owned(), ..cluster.members[1].clone() });
         assert!(!cluster.reconcile(), "its own agent renames the node");
@@ -450,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_whose_name_has_got_capitals_keeps_its_node() {
+    fn machine_keeps_its_node_when_its_name_changes_case() {
         let mut cluster = cluster();
         cluster.members.push(Member { name: "Web".to_owned(), ..cluster.members[1].clone() });
         for status in [MemberStatus::Failed, MemberStatus::Left] {

@@ -1,5 +1,5 @@
-//! Which agent owns which rows of the catalog, and the commands that bring the catalog in line with it: every agent
-//! syncs its own node, the leader syncs the members.
+//! Plans the commands that keep the catalog in sync: every agent syncs the rows of its own node, and the
+//! leader syncs the members.
 
 mod acl;
 mod full_sync_interval;

@@ -1,4 +1,4 @@
-//! Commands that change one check of a node, and leave the rest of the node as it is in the catalog.
+//! Builds commands that change one check of a node and leave the rest of the node unchanged.
 
 use crate::catalog::{Check, Command, Deregistration, NodeRegistration, NodeRow, Registration};
 
@@ -23,7 +23,7 @@ pub(super) fn remove(row: &NodeRow, id: &str) -> Option<Command> {
     })
 }
 
-/// The node as it is.
+/// A registration that matches the node's current state in the catalog.
 pub(super) fn present(row: &NodeRow) -> NodeRegistration {
     let node = &row.node;
     NodeRegistration {

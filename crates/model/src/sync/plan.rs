@@ -1,7 +1,8 @@
 //! Anti-entropy as a pure function: compares what is registered at an agent with the catalog's rows of its node, and
 //! returns the commands that remove the differences.
 //!
-//! The agent decides about its own node and looks at no other. When both sides agree, there is no command (I7).
+//! An agent is authoritative for its own node and ignores all others. If both sides agree, there is no
+//! command (invariant I7).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use crate::catalog::{
     Service,
 };
 
-/// Most commands in one batch: a log entry stays far below the size limit of a proposal, even when checks have long
-/// outputs.
+/// Maximum number of commands in one batch. It keeps a log entry far below the size limit of a proposal, even
+/// when checks have long outputs.
 pub const BATCH_COMMANDS_MAX: usize = 128;
 
 /// The services and checks that are registered at an agent, by id.
@@ -42,12 +43,13 @@ pub enum Scope<'a> {
 /// The commands that make the catalog's `row` of the agent's own node agree with `owned`. The node itself comes
 /// first.
 ///
-/// * Missing and different rows are registered; rows that the agent does not own are removed. The leader's rows stay:
-///   the service `consul` and the check `serfHealth`. So does `gossipPort`, which has its own writer.
-/// * Tags are compared as all else: those that the catalog may change were adopted before, see [`overridden_tags`].
-/// * A check in `output_waits` is not written when only its output differs.
-/// * If the catalog has a node of our name with another id, only the node is written: the catalog must accept our id
-///   first.
+/// * Missing and differing rows are registered, and rows that the agent does not own are removed. The
+///   exceptions are the leader's rows (the `consul` service and the `serfHealth` check) and `gossipPort`,
+///   which has its own writer.
+/// * Tags are compared like any other field. Overridable tags must be adopted first; see [`overridden_tags`].
+/// * A check in `output_waits` is not written if only its output differs.
+/// * If the catalog has a node with this name but another id, only the node is written, because the catalog
+///   must accept the new id first.
 pub fn plan(
     owned: &Owned,
     node: &NodeRegistration,
@@ -88,8 +90,9 @@ pub fn plan(
     batches(commands)
 }
 
-/// The catalog's tags of services that leave their tags to it (`enable_tag_override`), where they differ from the
-/// agent's. As in Consul the latest writer wins, so services in `registered` keep the tags of their new registration.
+/// The catalog's tags for services with `enable_tag_override`, where they differ from the agent's. As in
+/// Consul, the last write takes precedence, so services in `registered` keep the tags of their new
+/// registration.
 pub fn overridden_tags(
     owned: &Owned,
     row: &NodeRow,
@@ -105,7 +108,8 @@ pub fn overridden_tags(
         .collect()
 }
 
-/// Groups commands into as few log entries as [`BATCH_COMMANDS_MAX`] allows. Each check counts.
+/// Groups commands into as few log entries as [`BATCH_COMMANDS_MAX`] allows. Each check in a registration
+/// counts as one command.
 pub(super) fn batches(commands: Vec<Command>) -> Vec<Command> {
     if commands.len() <= 1 {
         return commands;
@@ -157,8 +161,9 @@ impl Differences<'_> {
                 checks_to_register.entry(&check.service_id).or_default().push(check.without_tags());
             }
         }
-        // The catalog raises only the index of a check's new service, and agents of all releases must apply a command alike.
-        // The removal raises that of the former one, for its watchers and its cached DNS answers.
+        // When a check moves, the catalog raises only the new service's index, and that cannot change because
+        // all releases must apply a command identically. Removing the check first raises the old service's
+        // index too, which wakes its watchers and invalidates its cached DNS answers.
         for check in checks_to_register.values().flatten().filter(|check| self.has_moved(check)) {
             commands.push(self.deregister(None, Some(&check.check_id)));
         }
@@ -195,7 +200,8 @@ impl Differences<'_> {
         self.row.is_some_and(|row| row.services.contains_key(id))
     }
 
-    /// Whether the catalog has this check for the node itself or for another service that stays.
+    /// Whether the catalog has this check attached elsewhere: to the node itself, or to another service that
+    /// still exists.
     fn has_moved(&self, check: &Check) -> bool {
         self.row.and_then(|row| row.checks.get(&check.check_id)).is_some_and(|there| {
             there.service_id != check.service_id

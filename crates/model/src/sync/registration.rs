@@ -1,4 +1,5 @@
-//! Services and checks as they are registered at an agent: over HTTP, in configuration files, or from its own disk.
+//! Services and checks as registered with an agent: over HTTP, in configuration files, or from its data
+//! directory.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +16,7 @@ pub struct ServiceRegistration {
     pub checks: Vec<CheckRegistration>,
     /// Whether checks of the service that are not listed are removed.
     pub replace_existing_checks: bool,
-    /// The ACL token with which it is written to the catalog; if empty, one of the agent's.
+    /// The ACL token for writing it to the catalog; if empty, one of the agent's tokens is used.
     #[serde(default, skip_serializing_if = "Secret::is_empty")]
     pub token: Secret,
 }
@@ -27,15 +28,16 @@ pub struct CheckRegistration {
     pub check_id: String,
     /// Its name.
     pub name: String,
-    /// Notes for people.
+    /// Human-readable notes.
     pub notes: String,
     /// Id of the service instance that it belongs to, or empty.
     pub service_id: String,
-    /// Status to begin with. With `None`, a new check begins as critical, and a known check keeps its status.
+    /// The initial status. With `None`, a new check starts as critical, and an existing check keeps its status.
     pub status: Option<Status>,
-    /// How it is checked.
+    /// How the check runs.
     pub definition: CheckDefinition,
-    /// The ACL token with which it is written to the catalog; if empty, that of its service, or one of the agent's.
+    /// The ACL token for writing it to the catalog; if empty, the service's token or one of the agent's is
+    /// used.
     #[serde(default, skip_serializing_if = "Secret::is_empty")]
     pub token: Secret,
 }

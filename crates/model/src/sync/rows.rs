@@ -52,7 +52,7 @@ pub fn check_row(
         Some(known) => (known.status, known.output.clone()),
         None => (registration.status.unwrap_or(Status::Critical), String::new()),
     };
-    // As in Consul, a check of the node shows a time that is not set as zero, and one of a service shows nothing.
+    // As in Consul, an unset duration is shown as zero for a node check, and as empty for a service check.
     let is_of_service = !registration.service_id.is_empty();
     let shown = |time: Duration| {
         if time.is_zero() && is_of_service { String::new() } else { duration::format(time) }
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_check_starts_as_registered_and_a_known_one_keeps_its_state() {
+    fn new_check_gets_the_registered_status_and_existing_check_keeps_its_own() {
         let mut registration = CheckRegistration {
             check_id: "service:web".to_owned(),
             name: "web alive".to_owned(),

@@ -1,7 +1,7 @@
-//! Counts the time of sessions and lock delays, on the leader.
+//! Tracks session TTLs and lock delays on the leader.
 //!
-//! It counts in memory: a new leader gives every session its full time again. Time in which the leader did not run, or
-//! had no majority, does not count, because no session could be renewed then.
+//! The timers are in memory only, so a new leader restarts every session's TTL. They pause while the leader
+//! is not running or has no majority, because no session can be renewed then.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,52 +13,54 @@ use histories::mutants::{self, Mutant};
 use crate::catalog::tables::sessions::{Session, SessionCommand, Sessions};
 use crate::duration;
 
-/// Longest time between two looks at the sessions.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// If a look is later than this, the process was stopped meanwhile, and the rest of the time does not count.
+/// Maximum interval between two polls of the sessions.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A longer gap between two polls means that the process was suspended. Time beyond this limit is not counted.
 const LATE_MAX: Duration = Duration::from_secs(2);
-/// A session ends after this many times its TTL, as in Consul, so that one late renewal does no harm.
+/// A session expires after this multiple of its TTL, as in Consul, so that one late renewal does no harm.
 const GRACE: u32 = 2;
-/// Most sessions, and most lock delays, that one log entry ends.
+/// Maximum number of sessions, and of lock delays, that one log entry expires.
 const TOGETHER_MAX: usize = 512;
 
-/// One leader's count, from zero.
+/// One leader's timers for sessions and lock delays.
 #[derive(Debug, Default)]
 pub struct Timekeeper {
     number: u64,
-    /// The time that counts, up to the last look.
+    /// The elapsed time up to the last poll, excluding pauses.
     counted: Duration,
-    /// When that look was.
+    /// The time of the last poll.
     looked: Duration,
-    /// When each session ends, by `counted`.
+    /// When each session expires, on the `counted` clock.
     sessions: BTreeMap<Arc<str>, Duration>,
     /// When each key can be locked again, with the index at which its delay began.
     delays: BTreeMap<Arc<str>, (u64, Duration)>,
-    /// Sessions whose end was ordered. They cannot be renewed any more: the end may be written already.
+    /// Sessions whose expiry has been proposed. They cannot be renewed, because the expiry may already be
+    /// committed.
     ending: BTreeSet<Arc<str>>,
 }
 
-/// Another leader has begun to count, or this one has not begun yet.
+/// This leader does not own the timers: another leader has taken them over, or this one has not started them
+/// yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NotCounting;
 
 impl Timekeeper {
-    /// Begins to count at `now`, after [`SessionCommand::Count`] with this number was applied.
+    /// Starts the timers at `now`, after [`SessionCommand::Count`] with this number was applied.
     pub fn new(number: u64, now: Duration) -> Self {
         Self { number, looked: now, ..Self::default() }
     }
 
-    /// Whether any session or lock delay ends by time.
+    /// Whether any session or lock delay can expire.
     pub fn is_needed(table: &Sessions) -> bool {
         table.delays().next().is_some() || table.iter().any(|session| ttl(session).is_some())
     }
 
-    /// Whether this count is the one that the log knows.
+    /// Whether the log records this leader as the owner of the timers.
     pub fn counts(&self, table: &Sessions) -> bool {
         self.number != 0 && table.is_timed_by(self.number)
     }
 
-    /// Does not count the time since the last look, because no session can be renewed.
+    /// Discards the time since the last poll, because no session could be renewed during it.
     pub fn skip(&mut self, now: Duration) {
         #[cfg(any(test, feature = "testing"))]
         if mutants::is(Mutant::AbsenceCounted) {
@@ -67,7 +69,8 @@ impl Timekeeper {
         self.looked = now;
     }
 
-    /// Returns what is over at `now`, and the time until the next look.
+    /// Polls the timers. Returns the command that expires whatever is due at `now`, and the time until the
+    /// next poll.
     pub fn look(&mut self, now: Duration, table: &Sessions) -> (Option<SessionCommand>, Duration) {
         self.advance(now);
         let counted = self.counted;
@@ -106,14 +109,14 @@ impl Timekeeper {
             return (Some(over), Duration::ZERO);
         }
         let ends = self.sessions.values().chain(self.delays.values().map(|(_, end)| end));
-        let next = ends.min().map_or(LOOK_INTERVAL, |end| end.saturating_sub(counted));
-        (None, next.min(LOOK_INTERVAL))
+        let next = ends.min().map_or(POLL_INTERVAL, |end| end.saturating_sub(counted));
+        (None, next.min(POLL_INTERVAL))
     }
 
-    /// Gives a session its full time again; `None` if there is no such session.
+    /// Restarts a session's TTL; `None` if there is no such session.
     ///
     /// # Errors
-    /// If this count is not the one that the log knows.
+    /// Fails if this leader does not own the timers.
     pub fn renew(
         &mut self,
         now: Duration,
@@ -149,7 +152,7 @@ impl Timekeeper {
     }
 }
 
-/// The time within which a session has to be renewed, if it has to be.
+/// The session's TTL, if it has one.
 fn ttl(session: &Session) -> Option<Duration> {
     if session.ttl.is_empty() {
         return None;
@@ -171,7 +174,7 @@ mod tests {
         catalog.apply(catalog.index() + 1, &Command::Table(TableCommand::Sessions(command))).result.unwrap();
     }
 
-    /// A catalog with one session that has to be renewed within ten seconds, and a leader that counts its time.
+    /// A catalog with one session that has a TTL of ten seconds, and the leader's timers.
     fn with_session() -> (Catalog, Timekeeper) {
         let mut catalog = Catalog::default();
         let node = NodeRegistration { node: "n".to_owned(), ..NodeRegistration::default() };
@@ -184,14 +187,14 @@ mod tests {
         (catalog, Timekeeper::new(7, Duration::ZERO))
     }
 
-    /// Looks every second until the session is over; returns the second.
+    /// Polls every second until the session expires, and returns that second.
     fn ends_at(timekeeper: &mut Timekeeper, table: &Sessions, from: u64) -> u64 {
         let is_over = |second: &u64| timekeeper.look(Duration::from_secs(*second), table).0.is_some();
         (from..from + 100).find(is_over).unwrap()
     }
 
     #[test]
-    fn a_session_ends_after_twice_its_ttl_since_the_last_renewal() {
+    fn session_expires_twice_its_ttl_after_the_last_renewal() {
         let (catalog, mut timekeeper) = with_session();
         let table = catalog.table::<Sessions>();
         assert!(Timekeeper::is_needed(table));
@@ -201,11 +204,15 @@ mod tests {
         }
         assert!(timekeeper.renew(Duration::from_secs(15), table, ID).unwrap().is_some());
         assert_eq!(ends_at(&mut timekeeper, table, 16), 35);
-        assert_eq!(timekeeper.renew(Duration::from_secs(35), table, ID), Ok(None), "its end is ordered");
+        assert_eq!(
+            timekeeper.renew(Duration::from_secs(35), table, ID),
+            Ok(None),
+            "its expiry is already proposed"
+        );
     }
 
     #[test]
-    fn time_in_which_the_leader_did_not_run_does_not_count() {
+    fn timers_pause_while_the_leader_is_suspended() {
         let (catalog, mut timekeeper) = with_session();
         let table = catalog.table::<Sessions>();
         assert_eq!(timekeeper.look(Duration::ZERO, table).0, None);
@@ -214,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn time_in_which_the_leader_has_no_majority_does_not_count() {
+    fn timers_pause_while_the_leader_has_no_majority() {
         let (catalog, mut timekeeper) = with_session();
         let table = catalog.table::<Sessions>();
         assert_eq!(timekeeper.look(Duration::ZERO, table).0, None);
@@ -225,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_former_leader_neither_renews_nor_ends_sessions() {
+    fn former_leader_neither_renews_nor_expires_sessions() {
         let (mut catalog, mut timekeeper) = with_session();
         assert_eq!(timekeeper.look(Duration::ZERO, catalog.table::<Sessions>()).0, None);
         let late = ends_at(&mut timekeeper, catalog.table::<Sessions>(), 1);

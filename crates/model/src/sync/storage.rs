@@ -1,7 +1,7 @@
 //! The check that reports in the catalog that a server's disk is full.
 //!
-//! It belongs to the service `consul` of the server's node, not to the node, so that other services there do not
-//! count as unhealthy.
+//! It is attached to the `consul` service of the server's node, not to the node, so that the node's other
+//! services stay healthy.
 
 use super::one_check;
 use crate::catalog::{CONSUL_SERVICE, Check, Command, NodeRow, Status};
@@ -10,8 +10,8 @@ use crate::catalog::{CONSUL_SERVICE, Check, Command, NodeRow, Status};
 pub const STORAGE_CHECK: &str = "serverStorage";
 const STORAGE_CHECK_NAME: &str = "Server Storage";
 
-/// The command that makes the catalog report `full` for a server's node, or remove the report when `full` is `None`.
-/// There is no command when the catalog is already right, or when the node is not known as a server yet.
+/// The command that makes the catalog report `full` for a server's node, or removes the report if `full` is
+/// `None`. Returns `None` if the catalog is already up to date, or does not list the node as a server yet.
 pub fn plan_storage(row: &NodeRow, full: Option<&str>) -> Option<Command> {
     let present = row.checks.get(STORAGE_CHECK);
     let Some(output) = full else {
@@ -39,7 +39,7 @@ mod tests {
     use crate::sync::{Owned, Scope, plan};
 
     #[test]
-    fn a_full_disk_is_a_warning_of_the_service_consul_until_there_is_space_again() {
+    fn full_disk_puts_a_warning_on_the_consul_service_until_resolved() {
         let mut catalog = Catalog::default();
         let node = NodeRegistration { node: "m1".into(), address: "10.0.0.1".into(), ..Default::default() };
         let mut register = |index, name: &str| {

@@ -1,4 +1,4 @@
-//! Tests of one node's sync: what the agent owns, what the catalog has, and which commands the sync writes.
+//! Tests for syncing one node: which commands result from the agent's registrations and the catalog's rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -126,7 +126,7 @@ fn an_empty_catalog_gets_the_node_first_and_each_service_with_its_checks() {
 }
 
 #[test]
-fn rows_that_the_agent_does_not_own_are_removed_except_the_leaders_and_other_nodes() {
+fn removes_unowned_rows_but_keeps_the_leaders_rows_and_other_nodes() {
     let mut catalog = catalog(
         vec![service("old"), service("web")],
         vec![
@@ -170,7 +170,7 @@ fn a_changed_address_writes_only_the_node() {
 }
 
 #[test]
-fn a_node_name_that_another_id_holds_is_claimed_before_anything_else_is_written() {
+fn node_name_held_by_another_id_is_claimed_before_other_writes() {
     let catalog = catalog(vec![service("theirs")], vec![]);
     let we = NodeRegistration { id: "id-2".to_owned(), ..node() };
     let owned = owned(&[service("web")], &[]);
@@ -179,7 +179,7 @@ fn a_node_name_that_another_id_holds_is_claimed_before_anything_else_is_written(
 }
 
 #[test]
-fn a_change_of_output_alone_can_wait_and_is_written_with_a_change_of_status() {
+fn output_only_change_can_be_deferred_until_the_status_changes() {
     let catalog = catalog(vec![], vec![check("disk", "", Status::Passing)]);
     let said = Check { output: "97 %".to_owned(), ..check("disk", "", Status::Passing) };
     let waits = BTreeSet::from(["disk".to_owned()]);
@@ -211,7 +211,7 @@ fn the_catalog_keeps_its_tags_when_the_service_allows_it() {
 }
 
 #[test]
-fn a_narrow_scope_looks_only_at_what_changed() {
+fn narrow_scope_compares_only_the_changed_rows() {
     let catalog = catalog(vec![service("old")], vec![]);
     let owned = owned(
         &[service("a"), service("b")],
@@ -254,7 +254,7 @@ fn checks_in(command: &Command) -> usize {
 #[test]
 fn a_check_that_moves_raises_the_index_of_the_service_that_it_leaves() {
     let services = [service("db"), service("web")];
-    // The empty id is the node itself, whose checks count for all its services.
+    // The empty id is the node itself, whose checks affect all its services.
     for (from, to) in [("web", "db"), ("", "db")] {
         let mut catalog = catalog(services.to_vec(), vec![check("disk", from, Status::Critical)]);
         let before = catalog.service_index("web");

@@ -1,4 +1,4 @@
-//! Checks tokens, policies and roles. What depends on other rows is checked where they are.
+//! Validates tokens, policies and roles. Checks that depend on other rows are done in the catalog.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::catalog::tables::acl::{Grants, Policy, Role, TemplatedPolicy, Token, 
 use crate::duration;
 use crate::names::is_uuid;
 
-/// Consul's limits on the time that a token has.
+/// Consul's limits on a token's lifetime.
 const EXPIRES_AFTER_MIN: Duration = Duration::from_mins(1);
 const EXPIRES_AFTER_MAX: Duration = Duration::from_hours(24);
 /// Longest name of a policy or role.
@@ -19,10 +19,10 @@ const NAME_BYTES_MAX: usize = 128;
 /// Longest name of a service or node in an identity.
 const IDENTITY_BYTES_MAX: usize = 256;
 
-/// Checks an id by which a row is looked up.
+/// Validates an id that is used to look up a row.
 ///
 /// # Errors
-/// For this and all other checks: Consul's text.
+/// Returns Consul's error message, as do all other checks in this module.
 pub fn check_id(id: &str) -> Result<(), String> {
     if is_uuid(id) {
         return Ok(());
@@ -31,7 +31,8 @@ pub fn check_id(id: &str) -> Result<(), String> {
     Err(format!("index error: {problem}"))
 }
 
-/// The token that a request creates. Its ids may be missing. `now` is in nanoseconds since 1970.
+/// Validates a create request and builds the token, whose ids may still be empty. `now` is in nanoseconds
+/// since 1970.
 pub fn new_token(given: GivenToken, now: u64) -> Result<Token, String> {
     if !given.token.accessor_id.is_empty() {
         check_accessor(&given.token.accessor_id)?;
@@ -44,11 +45,11 @@ pub fn new_token(given: GivenToken, now: u64) -> Result<Token, String> {
     Ok(Token { created_at: now, expires_at, ..given.token })
 }
 
-/// The token with its accessor id as a request changes it.
+/// Validates an update request and builds the updated token.
 pub fn changed_token(given: GivenToken, now: u64) -> Result<Token, String> {
     check_accessor(&given.token.accessor_id)?;
     check_token(&given)?;
-    // The end cannot change, so any other one is refused where the token is.
+    // The expiration time is immutable, so the catalog rejects any value that differs from the stored one.
     let end = given.expires_at.and_then(|end| u64::try_from(end.as_nanosecond()).ok());
     let expires_at = if given.expires_after == 0 { end } else { Some(0) };
     Ok(Token { created_at: now, expires_at, ..given.token })
@@ -78,7 +79,7 @@ fn check_token(given: &GivenToken) -> Result<(), String> {
     check_grants(&given.token.grants, "token")
 }
 
-/// When a new token ends.
+/// The expiration time of a new token.
 fn end(given: &GivenToken, now: u64) -> Result<Option<u64>, String> {
     let after = Duration::from_nanos(given.expires_after.unsigned_abs());
     let left = match given.expires_at {
@@ -109,13 +110,12 @@ fn end(given: &GivenToken, now: u64) -> Result<Option<u64>, String> {
     Ok(Some(now.saturating_add(left)))
 }
 
-/// Checks a role.
 pub fn check_role(role: &Role) -> Result<(), String> {
     check_name("Role", &role.name)?;
     check_grants(&role.grants, "role")
 }
 
-/// Checks a policy with its rules.
+/// Validates a policy, including its rules.
 pub fn check_policy(policy: &Policy) -> Result<(), String> {
     if !builtin().iter().any(|builtin| builtin.name == policy.name) {
         check_name("Policy", &policy.name)?;
@@ -166,7 +166,7 @@ fn check_grants(grants: &Grants, owner: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that a template exists and has what it needs.
+/// Checks that the template exists and that its required variables are set.
 fn check_templated(policy: &TemplatedPolicy) -> Result<Template, String> {
     let name = &policy.template;
     let template =
@@ -177,7 +177,7 @@ fn check_templated(policy: &TemplatedPolicy) -> Result<Template, String> {
     Ok(template)
 }
 
-/// The policy that a name makes of a template.
+/// Renders a template with `name` as a synthetic policy.
 pub fn preview(template: &str, name: &str) -> Result<Policy, String> {
     let (template, name) = (template.to_owned(), name.to_owned());
     let given = TemplatedPolicy { template, name, datacenters: Vec::new() };
@@ -193,7 +193,8 @@ pub fn preview(template: &str, name: &str) -> Result<Policy, String> {
     })
 }
 
-/// Whether an identity can have the name: lower-case letters and digits, with `-` and `_` between them.
+/// Whether `name` is a valid identity name: lower-case letters and digits, with `-` and `_` allowed between
+/// them.
 fn is_identity(name: &str) -> bool {
     let is_inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
     name.len() <= IDENTITY_BYTES_MAX

@@ -1,4 +1,4 @@
-//! Tokens, policies and roles as clients send them, and as they are shown.
+//! Request and response types for ACL tokens, policies and roles.
 
 mod check;
 mod question;

@@ -1,4 +1,4 @@
-//! Questions of what a token may do (`/v1/internal/acl/authorize`), which web interfaces ask before they offer it.
+//! Authorization queries (`/v1/internal/acl/authorize`), which web UIs send to decide which actions to offer.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -12,7 +12,7 @@ const QUESTION: Table = Table {
     aliases: &[],
 };
 
-/// Whether a token may have an access to a resource.
+/// A query whether a token has an access level on a resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Question {
@@ -23,7 +23,7 @@ pub struct Question {
     access: String,
 }
 
-/// A question with its answer.
+/// An authorization query with its result.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AnswerRow {
@@ -32,10 +32,10 @@ pub struct AnswerRow {
     allow: bool,
 }
 
-/// Reads the body of a request with questions.
+/// Decodes a request body that holds a list of authorization queries.
 ///
 /// # Errors
-/// With Go's texts.
+/// Returns Go's error messages.
 pub fn decode_questions(value: &Value) -> Result<Vec<Question>, DecodeError> {
     let questions: &[Value] = match value {
         Value::Null => return Ok(Vec::new()),
@@ -54,16 +54,16 @@ pub fn decode_questions(value: &Value) -> Result<Vec<Question>, DecodeError> {
 }
 
 impl Question {
-    /// Answers by what `allows` says.
+    /// Evaluates the query with `allows`.
     ///
     /// # Errors
-    /// With Consul's text, if there is no such resource or access.
+    /// Returns Consul's error message for an unknown resource or access level.
     pub fn answer(self, allows: impl Fn(Resource<'_>, Access) -> bool) -> Result<AnswerRow, String> {
         let allow = self.wanted()?.is_some_and(|(resource, access)| allows(resource, access));
         Ok(AnswerRow { question: self, allow })
     }
 
-    /// What is asked for; `None` for what nobody may do here.
+    /// The requested resource and access level; `None` if the request is always denied.
     fn wanted(&self) -> Result<Option<(Resource<'_>, Access)>, String> {
         let (kind, name) = (self.resource.as_str(), self.segment.as_str());
         let resource = match kind {
@@ -77,14 +77,14 @@ impl Question {
             "operator" => Resource::Operator,
             "peering" => Resource::Peering,
             "query" => Resource::Query(name),
-            // Whoever may read a service may read who may talk to it.
+            // Read access to a service includes its intentions.
             "intention" | "service" => Resource::Service(name),
             "session" => Resource::Session(name),
             _ => return Err(format!("Invalid ACL resource requested: {kind:?}")),
         };
         Ok(Some(match (kind, self.access.to_ascii_lowercase().as_str()) {
             (_, "read") => (resource, Access::Read),
-            // There is no service mesh, so there are none to write.
+            // There is no service mesh, so intentions cannot be written.
             ("intention", "write") => return Ok(None),
             (_, "write") => (resource, Access::Write),
             ("key", "list") => (Resource::KeyPrefix(name), Access::List),
@@ -102,7 +102,7 @@ mod tests {
     use crate::acl::{DefaultPolicy, Permissions, rules};
 
     #[test]
-    fn each_question_is_answered_by_the_rules() {
+    fn authorization_queries_follow_the_rules() {
         let rules = "key_prefix \"a/\" { policy = \"write\" }\nkey \"a/b\" { policy = \"read\" }\n\
                      operator = \"read\"\nservice \"web\" { policy = \"write\" }";
         let may = Permissions::of([&rules::parse(rules).unwrap()], DefaultPolicy::Deny);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_exist_is_refused() {
+    fn rejects_unknown_resources_access_levels_and_fields() {
         for (asked, told) in [
             (json!([{ "Resource": "x", "Access": "read" }]), "Invalid ACL resource requested: \"x\""),
             (

@@ -1,4 +1,4 @@
-//! Reads tokens, policies and roles from requests.
+//! Decodes tokens, policies and roles from request bodies.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -68,25 +68,25 @@ const VARIABLES: Table =
 const BOOTSTRAP: Table =
     Table { type_name: "api.BootstrapRequest", names: &["BootstrapSecret"], aliases: &[] };
 
-/// A token from a request, with what is not part of its row.
+/// A token from a request, with the request fields that are not stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GivenToken {
-    /// The token, without the time of its creation and of its end.
+    /// The token, without its creation and expiration times.
     pub token: Token,
-    /// Whether it has rules of its own, as before Consul 1.4.
+    /// Whether the request has inline `Rules`, as before Consul 1.4.
     pub(super) has_rules: bool,
-    /// Whether it says to have come from a login.
+    /// Whether the request sets `AuthMethod`, which only a login may do.
     pub(super) has_auth_method: bool,
-    /// The time that it has, in nanoseconds; 0 if the request does not say.
+    /// `ExpirationTTL` in nanoseconds; 0 if unset.
     pub(super) expires_after: i64,
-    /// When it ends.
+    /// `ExpirationTime`, if set.
     pub(super) expires_at: Option<Timestamp>,
 }
 
-/// Reads the body of a request that writes a token.
+/// Decodes the body of a request that writes a token.
 ///
 /// # Errors
-/// With Go's texts.
+/// Returns Go's error messages.
 pub fn decode_token(value: &Value) -> Result<GivenToken, DecodeError> {
     let fields = TOKEN.take(value)?;
     let expires_at = fields.text("ExpirationTime")?;
@@ -109,10 +109,10 @@ pub fn decode_token(value: &Value) -> Result<GivenToken, DecodeError> {
     })
 }
 
-/// Reads the body of a request that writes a role.
+/// Decodes the body of a request that writes a role.
 ///
 /// # Errors
-/// With Go's texts.
+/// Returns Go's error messages.
 pub fn decode_role(value: &Value) -> Result<Role, DecodeError> {
     let fields = ROLE.take(value)?;
     let (id, name) = (fields.text("ID")?, fields.text("Name")?);
@@ -120,10 +120,10 @@ pub fn decode_role(value: &Value) -> Result<Role, DecodeError> {
     Ok(Role { id, name, description, grants, ..Role::default() })
 }
 
-/// Reads the body of a request that writes a policy.
+/// Decodes the body of a request that writes a policy.
 ///
 /// # Errors
-/// With Go's texts.
+/// Returns Go's error messages.
 pub fn decode_policy(value: &Value) -> Result<Policy, DecodeError> {
     let fields = POLICY.take(value)?;
     Ok(Policy {
@@ -136,18 +136,18 @@ pub fn decode_policy(value: &Value) -> Result<Policy, DecodeError> {
     })
 }
 
-/// Reads the secret that the first management token is to have; empty if the request does not say.
+/// Decodes the requested secret for the first management token; empty if unset.
 ///
 /// # Errors
-/// With Go's texts.
+/// Returns Go's error messages.
 pub fn bootstrap_secret(value: &Value) -> Result<Secret, DecodeError> {
     Ok(BOOTSTRAP.take(value)?.text("BootstrapSecret")?.into())
 }
 
-/// Reads what is to stand in a template; empty if the request does not say.
+/// Decodes a template's `Name` variable; empty if unset.
 ///
 /// # Errors
-/// With Go's texts.
+/// Returns Go's error messages.
 pub fn template_variable(value: &Value) -> Result<String, DecodeError> {
     VARIABLES.take(value)?.text("Name")
 }
@@ -190,7 +190,7 @@ fn links(fields: &Fields<'_>, name: &'static str) -> Result<Vec<Link>, DecodeErr
     })
 }
 
-/// A list without what it has twice.
+/// Decodes a list and drops duplicates.
 fn list<T: PartialEq>(
     fields: &Fields<'_>,
     name: &'static str,

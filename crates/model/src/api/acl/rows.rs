@@ -1,4 +1,4 @@
-//! Tokens, policies and roles as Consul shows them.
+//! Tokens, policies and roles in Consul's response format.
 
 use jiff::Timestamp;
 use serde::{Serialize, Serializer};
@@ -6,7 +6,7 @@ use serde::{Serialize, Serializer};
 use crate::acl::templates::Template;
 use crate::catalog::tables::acl::{Grants, Link, Policy, Role, Token};
 
-/// In the place of a secret that the client may not see.
+/// Replaces a secret that the client may not see.
 const HIDDEN: &str = "<hidden>";
 
 /// Nanoseconds since 1970, shown as RFC 3339 text.
@@ -58,11 +58,11 @@ struct Variables<'a> {
     name: &'a str,
 }
 
-/// A token. It may have its secret, so it has no `Debug` form.
+/// A token. Does not implement `Debug`, because it may contain the secret.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TokenRow<'a> {
-    /// The secret once more, in the answer to a bootstrap.
+    /// A copy of the secret, set only in the bootstrap response.
     #[serde(rename = "ID", skip_serializing_if = "Option::is_none")]
     id: Option<&'a str>,
     #[serde(rename = "AccessorID")]
@@ -150,7 +150,7 @@ pub struct TemplateRow {
     description: &'static str,
 }
 
-/// The copying of tokens between datacenters, of which there is none.
+/// The status of ACL replication between datacenters, which is not implemented.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ReplicationRow {
@@ -167,7 +167,7 @@ pub struct ReplicationRow {
 
 impl Default for ReplicationRow {
     fn default() -> Self {
-        /// How Go writes a time that never was.
+        /// Go's zero time.
         const NEVER: &str = "0001-01-01T00:00:00Z";
         Self {
             enabled: false,
@@ -184,7 +184,7 @@ impl Default for ReplicationRow {
 }
 
 impl<'a> TokenRow<'a> {
-    /// The row for a client that may see the secret, or may not.
+    /// Builds the row. The secret is hidden unless `shows_secret` is set.
     pub fn new(token: &'a Token, shows_secret: bool) -> Self {
         let grants = &token.grants;
         Self {
@@ -206,7 +206,7 @@ impl<'a> TokenRow<'a> {
         }
     }
 
-    /// The answer to a bootstrap.
+    /// The response to an ACL bootstrap request.
     pub fn first(token: &'a Token) -> Self {
         Self { id: Some(token.secret_id.expose()), ..Self::new(token, true) }
     }

@@ -1,4 +1,4 @@
-//! Tests of how tokens, policies and roles are read and shown.
+//! Tests for decoding and rendering tokens, policies and roles.
 
 use serde_json::{Value, json};
 
@@ -11,7 +11,7 @@ use crate::api::go;
 /// 2024-01-01 in nanoseconds since 1970.
 const NOW: u64 = 1_704_067_200_000_000_000;
 
-/// The token that a request creates, as it is shown, or why it is refused.
+/// Returns the JSON of the token that `body` creates, or the error message.
 fn created(body: &Value) -> String {
     let given = match decode_token(body) {
         Ok(given) => given,
@@ -24,7 +24,7 @@ fn created(body: &Value) -> String {
 }
 
 #[test]
-fn a_token_is_shown_with_what_it_has() {
+fn token_response_contains_only_the_fields_that_are_set() {
     let empty = r#"{"AccessorID":"","SecretID":"","Description":"","Local":false,"CreateTime":"2024-01-01T00:00:00Z","Hash":"","CreateIndex":0,"ModifyIndex":0}"#;
     for body in [Value::Null, json!({}), json!({"Policies": null, "CreateTime": "0001-01-01T00:00:00Z"})] {
         assert_eq!(created(&body), empty, "{body}");
@@ -53,7 +53,7 @@ fn a_token_is_shown_with_what_it_has() {
 }
 
 #[test]
-fn wrong_tokens_get_consuls_texts() {
+fn invalid_tokens_get_consuls_error_messages() {
     for (body, want) in [
         (
             json!({"AccessorID": "x"}),
@@ -102,11 +102,11 @@ fn wrong_tokens_get_consuls_texts() {
     let id = "11111111-aaaa-4111-8111-111111111111";
     assert_eq!(changed_token(given(json!({"AccessorID": id})), NOW).unwrap().expires_at, None);
     let later = changed_token(given(json!({"AccessorID": id, "ExpirationTTL": "2h"})), NOW).unwrap();
-    assert!(later.expires_at.is_some(), "so that the catalog refuses it");
+    assert!(later.expires_at.is_some(), "the expiration must be set so that the catalog rejects the update");
 }
 
 #[test]
-fn policies_and_roles_are_shown_and_refused_as_consul_does() {
+fn policies_and_roles_are_rendered_and_validated_like_consul() {
     let policy = decode_policy(&json!({"Name": "p", "Rules": "acl = \"read\"", "Datacenters": []})).unwrap();
     assert_eq!(check_policy(&policy), Ok(()));
     assert_eq!(

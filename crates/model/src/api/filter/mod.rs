@@ -11,7 +11,7 @@ pub use self::limits::{LimitError, Work};
 pub use self::rows::{CHECK, HEALTH, MEMBER, NODE, SERVICE, SERVICE_NODE};
 use crate::regexp::Bounded;
 
-/// Why an expression was refused.
+/// Why an expression was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FilterError {
     /// Rows have no such field.
@@ -25,7 +25,7 @@ pub enum FilterError {
         /// The field.
         selector: String,
     },
-    /// The field is a number or a boolean, and the value is none.
+    /// The value cannot be parsed as the field's type (number or boolean).
     #[error(
         "Failed to coerce value {value:?} for selector {selector:?}: strconv.{parser}: parsing {value:?}: invalid syntax"
     )]
@@ -34,20 +34,20 @@ pub enum FilterError {
         value: String,
         /// The field.
         selector: String,
-        /// Go's function that reads such values.
+        /// The name of the Go function that parses this type.
         parser: &'static str,
     },
-    /// Not an expression; the position counts characters from 1.
+    /// A syntax error. The position is in characters, starting at 1.
     #[error("1:{position} ({offset}): no match found, expected: {expected}")]
     Syntax {
         /// Column.
         position: usize,
-        /// Bytes before it.
+        /// Byte offset.
         offset: usize,
-        /// What is allowed there.
+        /// The expected tokens.
         expected: &'static str,
     },
-    /// Not a regular expression.
+    /// An invalid regular expression.
     #[error("Failed to compile regular expression {0:?}")]
     Regex(String),
     /// The filter exceeds a limit.
@@ -58,15 +58,15 @@ pub enum FilterError {
 /// Type of a field.
 #[derive(Debug, Clone, Copy)]
 pub enum Shape {
-    /// Text.
+    /// A string.
     Text,
     /// An integer.
     Number,
     /// A boolean.
     Boolean,
-    /// A list of texts.
+    /// A list of strings.
     Texts,
-    /// A map of texts.
+    /// A map of strings.
     TextMap,
     /// An object with these fields.
     Fields(&'static [(&'static str, Shape)]),
@@ -78,7 +78,7 @@ pub enum Shape {
 
 type Named = &'static [(&'static str, Shape)];
 
-/// How Go's tools write a boolean.
+/// The boolean spellings that Go accepts.
 const TRUE: [&str; 6] = ["1", "t", "T", "TRUE", "true", "True"];
 const FALSE: [&str; 6] = ["0", "f", "F", "FALSE", "false", "False"];
 
@@ -101,7 +101,7 @@ enum Expression {
 enum Absent {
     /// A missing key of a map: equals no value.
     Nothing,
-    /// A field that was omitted because it has Go's zero value: equals this text.
+    /// A field that was omitted because it has Go's zero value: equals this string.
     Zero(&'static str),
 }
 
@@ -117,12 +117,12 @@ impl Filter {
     /// Parses an expression for rows with these fields.
     ///
     /// # Errors
-    /// When it is not an expression, or not valid for these rows.
+    /// Fails if the expression is malformed or not valid for these fields.
     pub fn parse(text: &str, fields: &'static [(&'static str, Shape)]) -> Result<Self, FilterError> {
         Ok(Self { expression: parser::parse(text, fields)? })
     }
 
-    /// Whether a row, given as JSON, matches. A row that alone exceeds the limit on work does not.
+    /// Whether a row, given as JSON, matches. A row that exceeds the work limit on its own does not match.
     pub fn matches(&self, row: &[u8]) -> bool {
         self.matches_within(row, &mut Work::default())
     }
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_is_accepted_up_to_each_limit_and_refused_past_it() {
+    fn filter_is_accepted_at_each_limit_and_rejected_above_it() {
         let chain = |comparison: &str, count: usize| vec![comparison; count].join(" or ");
         let nested = |depth: usize| format!("{}Node == x", "not ".repeat(depth));
         let long = |bytes: usize| format!("Node == {}", "x".repeat(bytes - 8));
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn work_adds_up_over_rows_and_negation_does_not_turn_the_limit_into_a_match() {
+    fn work_accumulates_over_rows_and_negated_filters_stop_matching_at_the_limit() {
         let filter = Filter::parse("Node not matches `^y[ab]{1000}`", SERVICE_NODE).unwrap();
         let row = format!(r#"{{"Node":"{}"}}"#, "x".repeat(100_000));
         let mut work = Work::default();
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_filters_are_refused_with_the_reason() {
+    fn invalid_filters_are_rejected_with_the_reason() {
         for (text, want) in [
             ("Foo == 1", "Selector \"Foo\" is not valid"),
             ("CreateIndex == 1", "Selector \"CreateIndex\" is not valid"),

@@ -29,7 +29,7 @@ struct Parser<'a> {
 }
 
 enum Word {
-    /// A quoted text.
+    /// A quoted string.
     Quoted(String),
     /// A selector, name or number.
     Bare(String, Vec<String>),

@@ -1,4 +1,4 @@
-//! The fields by which each type of row can be filtered.
+//! The filterable fields of each row type.
 
 use super::{Named, Shape};
 
@@ -23,7 +23,7 @@ pub const NODE: Named = &[
     ("Meta", Shape::TextMap),
 ];
 
-/// Fields of a service on its node or at its agent.
+/// Fields of a service, as listed by its node or its agent.
 pub const SERVICE: Named = &[
     ("Kind", Shape::Text),
     ("ID", Shape::Text),

@@ -1,5 +1,5 @@
-//! Configuration entries (`/v1/config`), which tools keep for a service mesh. There is none here: entries are stored and given
-//! back, and nothing follows them.
+//! The table of configuration entries (`/v1/config`), which tools write for a service mesh. No mesh is
+//! implemented, so entries are stored and returned but have no effect.
 
 use std::fmt;
 
@@ -17,7 +17,7 @@ pub struct ConfigEntries {
     rows: OrdMap<(String, String), ConfigEntry>,
 }
 
-/// An entry, whose kind and name are its key.
+/// An entry, keyed by kind and name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigEntry {
     /// Its fields as a JSON object, kind and name included.
@@ -28,27 +28,23 @@ pub struct ConfigEntry {
     pub modify_index: u64,
 }
 
-/// A change of the table. The answer is whether it was made.
+/// A change to the table. The reply says whether it was applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigEntryCommand {
     /// Creates or replaces an entry.
     Set {
-        /// Its kind.
         kind: String,
-        /// Its name.
         name: String,
         /// See [`ConfigEntry::content`].
         content: String,
-        /// Only if the entry has this index; 0 means that there is none.
+        /// If set, applies only if the entry has this modify index; 0 means that it must not exist.
         if_index: Option<u64>,
     },
     /// Removes an entry.
     Delete {
-        /// Its kind.
         kind: String,
-        /// Its name.
         name: String,
-        /// Only if the entry has this index.
+        /// If set, applies only if the entry has this modify index.
         if_index: Option<u64>,
     },
 }
@@ -62,7 +58,7 @@ impl fmt::Display for ConfigEntryCommand {
     }
 }
 
-/// What a token must be allowed to read to see an entry; `None` if everybody may.
+/// The resource on which a token needs read access to see an entry; `None` if the entry is public.
 pub fn needed_to_read<'a>(kind: &str, name: &'a str) -> Option<Resource<'a>> {
     match kind {
         "proxy-defaults" | "mesh" => None,
@@ -72,7 +68,7 @@ pub fn needed_to_read<'a>(kind: &str, name: &'a str) -> Option<Resource<'a>> {
     }
 }
 
-/// What a token must be allowed to write to change an entry.
+/// The resource on which a token needs write access to change an entry.
 pub fn needed_to_write<'a>(kind: &str, name: &'a str) -> Resource<'a> {
     match kind {
         "service-defaults" | "service-intentions" | "service-resolver" | "service-router"
@@ -99,7 +95,6 @@ impl ConfigEntries {
         self.rows.len()
     }
 
-    /// Whether there is no entry.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
@@ -108,7 +103,7 @@ impl ConfigEntries {
 impl Table for ConfigEntries {
     type Command = ConfigEntryCommand;
 
-    // They are few, and every agent lists them without asking a server.
+    // Entries are few, and replicating them lets every agent list them without querying a server.
     const HOLDER: Holder = Holder::EveryAgent;
     const PROTOCOL: u32 = 2;
 
@@ -122,7 +117,7 @@ impl Table for ConfigEntries {
         | ConfigEntryCommand::Delete { kind, name, if_index }) = command;
         let key = (kind.clone(), name.clone());
         let known = self.rows.get(&key);
-        // As in Consul, an entry that is there already counts as written, whatever index is expected.
+        // As in Consul, writing identical content succeeds regardless of the expected index.
         if let (ConfigEntryCommand::Set { content, .. }, Some(entry)) = (command, known)
             && entry.content == *content
         {
@@ -168,7 +163,7 @@ mod tests {
     use super::{ConfigEntries, ConfigEntryCommand};
     use crate::catalog::{Catalog, Command, Depth, Reply, TableCommand};
 
-    /// Whether the command was carried out, and whether it changed anything.
+    /// Returns whether the command succeeded, and whether it changed anything.
     fn apply(catalog: &mut Catalog, command: ConfigEntryCommand) -> (bool, bool) {
         let command = Command::Table(TableCommand::ConfigEntries(command));
         let outcome = catalog.apply(catalog.index() + 1, &command);
@@ -186,13 +181,13 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_changes_only_at_the_expected_index_and_keeps_its_creation() {
+    fn entry_writes_honor_cas_and_keep_the_create_index() {
         let mut catalog = Catalog::default();
         catalog.apply(1, &Command::Protocol { number: 2 });
-        assert_eq!(apply(&mut catalog, set("{}", Some(7))), (false, false), "there is none");
+        assert_eq!(apply(&mut catalog, set("{}", Some(7))), (false, false), "the entry does not exist");
         assert_eq!(apply(&mut catalog, set("{}", Some(0))), (true, true));
-        assert_eq!(apply(&mut catalog, set("{}", Some(7))), (true, false), "nothing is different");
-        assert_eq!(apply(&mut catalog, set("[]", Some(0))), (false, false), "there is one");
+        assert_eq!(apply(&mut catalog, set("{}", Some(7))), (true, false), "nothing changed");
+        assert_eq!(apply(&mut catalog, set("[]", Some(0))), (false, false), "the entry already exists");
         assert_eq!(apply(&mut catalog, set("[]", Some(3))), (true, true));
         let entry = catalog.table::<ConfigEntries>().get("service-defaults", "web").unwrap();
         assert_eq!((entry.content.as_str(), entry.create_index, entry.modify_index), ("[]", 3, 6));

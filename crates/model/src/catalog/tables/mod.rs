@@ -1,8 +1,8 @@
-//! Tables of the catalog that are one module each.
+//! Additional catalog tables, each implemented in its own module.
 //!
-//! Such a module implements [`Table`]: its rows, its log commands, which agents hold it, and the first protocol
-//! number that includes it. Its `mod` line and one line in the list at the end of this file add it to the log, to
-//! snapshots and to blocking queries.
+//! Each module implements [`Table`], which defines its rows, its log commands, which agents hold it, and the
+//! first protocol version that includes it. To add a table to the log, to snapshots and to blocking queries,
+//! add its `mod` line and an entry in the `tables!` list at the end of this file.
 
 pub mod acl;
 pub mod config_entries;
@@ -34,34 +34,34 @@ use crate::acl::Permissions;
 pub enum Holder {
     /// Servers and clients. Every agent reads the table from its own replica, even while no server can be reached.
     EveryAgent,
-    /// Servers only. Other agents ask a server, with a [`super::ServerQuery`].
+    /// Servers only. Clients query a server with a [`super::ServerQuery`].
     Servers,
 }
 
 /// The result of applying a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
-    /// The answer to the request.
+    /// The reply to the request.
     pub reply: Reply,
-    /// Whether a row changed. Only then does the table's index rise, and only then are blocking queries woken.
+    /// Whether a row changed. Only then does the table's index increase and wake blocking queries.
     pub changed: bool,
 }
 
 /// The rows of one table.
 pub trait Table: Clone + Default + PartialEq + fmt::Debug + Serialize + DeserializeOwned {
-    /// A change of the table, as the log holds it.
+    /// A change to the table, as stored in the log.
     type Command: Clone + PartialEq + fmt::Debug + fmt::Display + Serialize + DeserializeOwned;
 
     /// Which agents hold it.
     const HOLDER: Holder;
-    /// The first protocol number with this table ([`crate::protocol`]).
+    /// The first protocol version with this table ([`crate::protocol`]).
     const PROTOCOL: u32;
 
     /// Applies a command. `catalog` is the rest of the catalog, at the command's log index. Any change to it must be
     /// the same on every server.
     ///
     /// # Errors
-    /// If the command is refused; nothing may have changed then.
+    /// Fails if the command is rejected, in which case nothing must have changed.
     fn apply(
         &mut self,
         command: &Self::Command,
@@ -69,13 +69,14 @@ pub trait Table: Clone + Default + PartialEq + fmt::Debug + Serialize + Deserial
         changes: &mut Changes,
     ) -> Result<Applied, CatalogError>;
 
-    /// The table without what only servers can keep up to date, for [`Holder::EveryAgent`].
+    /// For [`Holder::EveryAgent`]: the table without the parts that only servers can keep up to date.
     #[must_use]
     fn of_every_agent(&self) -> Self {
         self.clone()
     }
 
-    /// The part of the table that these permissions let a token read. A table that does not say it shows nothing.
+    /// The part of the table that these permissions allow reading. The default implementation returns an
+    /// empty table.
     #[must_use]
     fn visible(&self, _may: &Permissions) -> Self {
         Self::default()
@@ -86,7 +87,7 @@ pub trait Table: Clone + Default + PartialEq + fmt::Debug + Serialize + Deserial
         false
     }
 
-    /// Sets the log indexes in the rows, if they have any, because the rows come from a snapshot of another cluster.
+    /// Resets the rows' log indexes, if they have any, when restoring a snapshot from another cluster.
     fn written_at(&mut self, _index: u64) {}
 }
 
@@ -94,15 +95,14 @@ pub trait Table: Clone + Default + PartialEq + fmt::Debug + Serialize + Deserial
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, bound = "T: Table")]
 pub struct Indexed<T> {
-    /// The rows.
     pub rows: T,
     /// 0 before the first change.
     pub index: u64,
 }
 
-/// A table in the list at the end of this file.
+/// A table that is registered in the `tables!` list at the end of this file.
 pub trait Listed: Table {
-    /// Its name, by which blocking queries wait for it.
+    /// The name that blocking queries use to wait for this table.
     const NAME: TableName;
 
     /// This table in `catalog`.
@@ -111,23 +111,23 @@ pub trait Listed: Table {
 
 macro_rules! tables {
     ($($field:ident: $table:ident),* $(,)?) => {
-        /// All tables of the list.
+        /// All registered tables.
         #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
         #[serde(default)]
         pub(super) struct Tables {
             $($field: Indexed<$table>,)*
         }
 
-        /// Names a table of the list.
+        /// Identifies a registered table.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum TableName {
             $(#[doc = concat!("`", stringify!($field), "`")] $table,)*
         }
 
-        /// A change of one table of the list.
+        /// A change to one registered table.
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
         pub enum TableCommand {
-            $(#[doc = concat!("A change of `", stringify!($field), "`.")] $table(<$table as Table>::Command),)*
+            $(#[doc = concat!("A change to `", stringify!($field), "`.")] $table(<$table as Table>::Command),)*
         }
 
         impl TableCommand {
@@ -138,7 +138,7 @@ macro_rules! tables {
                 }
             }
 
-            /// The protocol number that it needs.
+            /// The protocol version that the command needs.
             pub fn protocol(&self) -> u32 {
                 match *self {
                     $(Self::$table(_) => <$table as Table>::PROTOCOL,)*
@@ -168,7 +168,7 @@ macro_rules! tables {
                 )*
             }
 
-            /// Carries over to this part of the tables what has changed between two states of the whole.
+            /// Updates this ACL-filtered view with the changes between two states of the unfiltered tables.
             pub(super) fn follow(&mut self, before: &Self, now: &Self, may: &Permissions) {
                 $(if now.$field.index != before.$field.index {
                     let rows = now.$field.rows.visible(may);
@@ -178,7 +178,7 @@ macro_rules! tables {
                 })*
             }
 
-            /// Takes over the indexes of all tables.
+            /// Copies the indexes of all tables from `whole`.
             pub(super) fn take_indexes(&mut self, whole: &Self) {
                 $(self.$field.index = whole.$field.index;)*
             }
@@ -204,7 +204,8 @@ macro_rules! tables {
             ) -> Result<Reply, CatalogError> {
                 match *command {
                     $(TableCommand::$table(ref command) => {
-                        // Taken out, so that the table's code can read and change the rest of the catalog.
+                        // Move the rows out, so that the table's code can read and change the rest of the
+                        // catalog.
                         let mut rows = std::mem::take(&mut self.tables.$field.rows);
                         let applied = rows.apply(command, self, changes);
                         self.tables.$field.rows = rows;
@@ -248,8 +249,8 @@ impl Catalog {
     }
 }
 
-/// Stores rows as a list of pairs, for `#[serde(with = "…")]`, because persistent maps have no stored form of their
-/// own.
+/// Serializes a map as a list of pairs, for `#[serde(with = "…")]`, because the persistent maps have no
+/// serialized form of their own.
 pub(super) mod pairs {
     use imbl::OrdMap;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::{Applied, Holder, Table};
 use crate::catalog::{Catalog, CatalogError, Changes, Reply};
 
-/// The lock, and who has it.
+/// The lock and its holder.
 ///
-/// It stays when the machine's node is removed from the catalog: clients leave the cluster whenever they are stopped, so also while
-/// they reboot.
+/// The lock survives the removal of the holder's node from the catalog, because clients leave the cluster
+/// whenever they stop, including during a reboot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RebootLock {
@@ -22,28 +22,29 @@ pub struct RebootLock {
 /// The permission to reboot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// How the client that asked for it names itself. Only this client gives it back.
+    /// The id that the requesting client gave. Only this client can release the lock.
     pub id: String,
     /// The machine's node name.
     pub node: String,
-    /// When it was granted, in seconds since 1970, by the clock of the agent that was asked.
+    /// The time of the grant on the clock of the agent that received the request, in seconds since 1970.
     pub at: u64,
-    /// Services that the machine takes away for the time of its reboot, and their healthy instances in the whole cluster before.
+    /// The services that lose instances during the reboot, each with its cluster-wide count of healthy
+    /// instances before the reboot.
     pub services: BTreeMap<String, usize>,
 }
 
-/// A change of the lock. The answer is whether it was made.
+/// A change to the lock. The reply says whether it was applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RebootLockCommand {
     /// Takes the lock.
     Take {
-        /// For whom.
+        /// The new holder.
         grant: Grant,
-        /// The table's index when it was decided that the machine may reboot. If another machine had the lock since, the
-        /// decision is out of date.
+        /// The table's index at the time the reboot was approved. If another machine has held the lock since,
+        /// the approval is stale.
         seen: u64,
     },
-    /// Frees the lock, if this client has it.
+    /// Releases the lock, if this client holds it.
     Free {
         /// See [`Grant::id`].
         id: String,
@@ -54,7 +55,7 @@ impl fmt::Display for RebootLockCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Take { grant, .. } => write!(f, "take for {}", grant.node),
-            Self::Free { id } => write!(f, "free from {id}"),
+            Self::Free { id } => write!(f, "release by {id}"),
         }
     }
 }
@@ -62,7 +63,7 @@ impl fmt::Display for RebootLockCommand {
 impl Table for RebootLock {
     type Command = RebootLockCommand;
 
-    // Every agent shows who reboots, also while no server can be reached.
+    // Every agent can show which machine is rebooting, even while no server is reachable.
     const HOLDER: Holder = Holder::EveryAgent;
     const PROTOCOL: u32 = 2;
 
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn one_client_has_the_lock_and_only_it_gives_it_back() {
+    fn lock_is_exclusive_and_only_its_holder_releases_it() {
         let mut catalog = Catalog::default();
         catalog.apply(1, &Command::Protocol { number: 2 });
         let seen = catalog.table_index::<RebootLock>();
@@ -123,7 +124,7 @@ mod tests {
             assert_eq!(read.table::<RebootLock>(), catalog.table::<RebootLock>(), "{depth:?}");
         }
         assert!(apply(&mut catalog, free("a")));
-        assert!(!apply(&mut catalog, take("b", seen)), "b was judged before a had it");
+        assert!(!apply(&mut catalog, take("b", seen)), "b's approval is stale because a held the lock since");
         let seen = catalog.table_index::<RebootLock>();
         assert!(apply(&mut catalog, take("b", seen)));
     }

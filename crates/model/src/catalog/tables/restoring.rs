@@ -1,5 +1,5 @@
-//! Restores a snapshot. Its catalog arrives in several log entries, because a large one would hold up the log; the last
-//! entry replaces the rows of this catalog.
+//! Restores a snapshot through the log. The snapshot is split over several entries, because one large entry
+//! would stall the log. The last entry replaces the catalog's rows.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{Applied, Holder, Indexed, Table};
 use crate::catalog::{Catalog, CatalogError, Changes, CheckRows, NodeRow, Reply, TableIndexes};
 
-/// The parts that have arrived. Those of an abandoned restore stay until the next one.
+/// The parts received so far. Parts of an abandoned restore remain until the next restore starts.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Restoring {
@@ -26,9 +26,8 @@ pub struct RestorePart {
     pub id: u64,
     /// Its position, from 0.
     pub number: usize,
-    /// Whether it is the last one.
+    /// Whether this is the last part.
     pub last: bool,
-    /// The bytes.
     pub bytes: Bytes,
 }
 
@@ -41,19 +40,19 @@ impl fmt::Display for RestorePart {
 impl Table for Restoring {
     type Command = RestorePart;
 
-    // After the last part the other agents get a snapshot of the result.
+    // After the last part, clients receive a snapshot of the result.
     const HOLDER: Holder = Holder::Servers;
     const PROTOCOL: u32 = 2;
 
-    /// The answer is false if another restore has begun since the first part, or if the catalog cannot be read; then
-    /// nothing was restored.
+    /// Replies false, and restores nothing, if another restore has started since the first part or the
+    /// snapshot cannot be decoded.
     fn apply(
         &mut self,
         part: &RestorePart,
         catalog: &mut Catalog,
         changes: &mut Changes,
     ) -> Result<Applied, CatalogError> {
-        // No query reads this table, so its index never rises.
+        // No query reads this table, so its index never increases.
         let answer = |done| Ok(Applied { reply: Reply::Bool(done), changed: false });
         if part.number == 0 {
             *self = Self { id: part.id, parts: Vec::new() };
@@ -67,7 +66,7 @@ impl Table for Restoring {
         }
         let bytes = std::mem::take(&mut self.parts).concat();
         let Ok(saved) = Catalog::from_bytes(&bytes) else { return answer(false) };
-        // A server of an earlier release could not read it.
+        // A server of an earlier release could not read this snapshot.
         if saved.protocol > catalog.protocol {
             return answer(false);
         }
@@ -78,18 +77,18 @@ impl Table for Restoring {
 }
 
 impl Catalog {
-    /// The same without the parts of a restore that was abandoned, which may be larger than all the rest.
+    /// Returns the catalog without the parts of an abandoned restore, which may be larger than everything else.
     pub(in crate::catalog) fn without_restore(&self) -> Self {
         let mut catalog = self.clone();
         catalog.tables.restoring = Indexed::default();
         catalog
     }
 
-    /// Takes all rows from `saved`. The cluster's id, its protocol number, what it knows of its servers, its ACL
-    /// policy, and which machine reboots now stay.
+    /// Replaces all rows with those of `saved`. Keeps the cluster id, the protocol version, the server table,
+    /// the cluster's ACL policy and the reboot lock.
     fn restore(&mut self, mut saved: Self) {
-        // Rows of this cluster keep their indexes. Those of another one have nothing in common with ours, so its rows
-        // count as written now.
+        // Rows from this cluster keep their indexes. Indexes from another cluster are unrelated to this log,
+        // so its rows get the current index.
         if saved.cluster != self.cluster || saved.index > self.index {
             saved.written_at(self.index);
         }
@@ -135,7 +134,7 @@ impl NodeRow {
     }
 }
 
-/// Changes every row.
+/// Applies `change` to every row.
 fn change<K: Ord + Clone, V: Clone>(rows: &mut OrdMap<K, Arc<V>>, change: impl Fn(&mut V)) {
     let changed = std::mem::take(rows).into_iter().map(|(key, mut row)| {
         change(Arc::make_mut(&mut row));
@@ -184,7 +183,7 @@ mod tests {
         catalog
     }
 
-    /// Restores a catalog in parts of 100 bytes; gives the outcome of the last one.
+    /// Restores a catalog in 100-byte parts and returns the outcome of the last part.
     fn restore(catalog: &mut Catalog, saved: &Catalog, id: u64) -> Outcome {
         let bytes = saved.to_bytes(Depth::Full).unwrap();
         let parts: Vec<&[u8]> = bytes.chunks(100).collect();
@@ -197,7 +196,7 @@ mod tests {
         last.unwrap()
     }
 
-    /// Everything but the indexes of the log and of the table itself.
+    /// Encodes the catalog for comparison, ignoring its log index.
     fn rows(catalog: &Catalog) -> Vec<u8> {
         let mut catalog = catalog.clone();
         catalog.index = 0;
@@ -222,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_another_cluster_count_as_written_now_and_the_cluster_keeps_its_id() {
+    fn restore_from_another_cluster_resets_indexes_and_keeps_the_cluster_id() {
         let mut saved = cluster(1);
         saved.skip_to(1_000_000);
         put(&mut saved, "late", "1");
@@ -239,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_are_restored_with_their_full_time_and_a_machine_that_reboots_keeps_the_lock() {
+    fn restore_restarts_session_ttls_and_keeps_the_reboot_lock() {
         let mut catalog = cluster(1);
         let session = Session { id: uuid_text(1), node: "n1".to_owned(), ..Session::default() };
         for command in [SessionCommand::Create(Box::new(session)), SessionCommand::Count { timekeeper: 7 }] {
@@ -267,11 +266,11 @@ mod tests {
             outcome.result.unwrap() == Reply::Bool(true)
         };
         assert!(send(1, 0, false) && send(2, 0, false), "the later restore replaces the earlier one");
-        assert!(!send(1, 1, true) && !send(2, 2, true), "parts of another restore, and parts that skip one");
-        assert!(!send(2, 1, true), "it is no catalog");
+        assert!(!send(1, 1, true) && !send(2, 2, true), "foreign and out-of-order parts are rejected");
+        assert!(!send(2, 1, true), "the bytes are not a catalog");
         assert!(send(3, 0, false));
         let saved = catalog.without_restore();
-        assert!(saved.tables.restoring.rows.parts.is_empty(), "an abandoned restore is in no snapshot");
+        assert!(saved.tables.restoring.rows.parts.is_empty(), "snapshots omit an abandoned restore");
         catalog.tables = cluster(1).tables;
         assert_eq!(rows(&catalog), before);
     }

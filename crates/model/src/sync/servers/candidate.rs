@@ -1,4 +1,4 @@
-//! Chooses the client that becomes a server. The same facts always give the same choice.
+//! Chooses the client to promote to a server. The choice is deterministic.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use crate::membership::{Member, MemberStatus};
 use crate::names::ClusterId;
 use crate::protocol;
 
-/// How long a client must have been alive without a break, unless `replace_after` is even shorter.
+/// How long a client must have been continuously alive, unless `replace_after` is shorter.
 const STABLE_FOR: Duration = Duration::from_secs(10);
-/// How long a client is not chosen again after a nomination of it failed.
+/// How long a client is skipped after its nomination failed.
 const FAILED_REST: Duration = Duration::from_mins(10);
-/// How many clients a message names with the reason why they are unfit; the others are only counted.
+/// How many ineligible clients a message lists with their reasons; the rest are only counted.
 const NAMED_MAX: usize = 3;
 
 /// A client that can become a server.
@@ -23,26 +23,26 @@ pub(super) struct Candidate {
     pub(super) incarnation: String,
 }
 
-/// The facts that the choice depends on.
-pub(super) struct Facts<'a> {
+/// The inputs to the choice.
+pub(super) struct Inputs<'a> {
     pub(super) configured: &'a [ConfiguredServer],
     pub(super) members: &'a [Member],
     pub(super) catalog: &'a Catalog,
     pub(super) cluster: &'a ClusterId,
     pub(super) datacenter: Option<&'a str>,
-    /// Since when each incarnation has been alive without a break.
+    /// Since when each incarnation has been continuously alive.
     pub(super) alive: &'a BTreeMap<String, Duration>,
     /// When the last nomination of each incarnation failed.
     pub(super) failed: &'a BTreeMap<String, Duration>,
     pub(super) replace_after: Duration,
 }
 
-/// What is required of a candidate.
+/// The requirements for a candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Proof {
-    /// It has been alive for a while, and no nomination of it failed lately. For changes that can wait.
+pub(super) enum Requirement {
+    /// The client has been alive for a while and has no recently failed nomination. For changes that can wait.
     Stable,
-    /// It is alive and healthy. For a server that is leaving or an operator, who wait for the change.
+    /// The client is alive and healthy. For changes that a leaving server or an operator is waiting for.
     Alive,
 }
 
@@ -50,9 +50,9 @@ pub(super) enum Proof {
 /// machine that has run for long is likely to keep running. `only` restricts the choice to one node name.
 pub(super) fn choose(
     now: Duration,
-    facts: &Facts<'_>,
+    facts: &Inputs<'_>,
     only: Option<&str>,
-    proof: Proof,
+    proof: Requirement,
 ) -> Result<Candidate, String> {
     let mut unfit = Vec::new();
     let mut best: Option<(u64, Candidate)> = None;
@@ -83,7 +83,7 @@ fn none(only: Option<&str>, unfit: &[String]) -> String {
     if unfit.is_empty() {
         return only.map_or_else(
             || "there is no client that could become a server".to_owned(),
-            |name| format!("{name} is no client of this cluster"),
+            |name| format!("{name} is not a client of this cluster"),
         );
     }
     let more = unfit.len().saturating_sub(NAMED_MAX);
@@ -92,8 +92,8 @@ fn none(only: Option<&str>, unfit: &[String]) -> String {
     format!("no client can become a server now ({named}{rest})")
 }
 
-/// The log index at which the member's node came into the catalog, or why the member cannot become a server.
-fn judge(now: Duration, facts: &Facts<'_>, member: &Member, proof: Proof) -> Result<u64, String> {
+/// The log index at which the member's node was created, or why the member cannot become a server.
+fn judge(now: Duration, facts: &Inputs<'_>, member: &Member, proof: Requirement) -> Result<u64, String> {
     if member.status != MemberStatus::Alive {
         return Err("it is dead".to_owned());
     }
@@ -108,21 +108,21 @@ fn judge(now: Duration, facts: &Facts<'_>, member: &Member, proof: Proof) -> Res
     }
     let incarnation = tag(member, TAG_NODE_ID);
     if tag(member, TAG_SPARE).is_empty() || incarnation.is_empty() {
-        return Err("it keeps nothing on disk, or was told not to become one".to_owned());
+        return Err("it has no data directory, or is configured not to become a server".to_owned());
     }
     // Gossip may still report a machine as a client shortly after it became a server.
     if facts.configured.iter().any(|server| server.incarnation == incarnation) {
         return Err("it is a server already".to_owned());
     }
-    let row = facts.catalog.node(&member.name).ok_or("the catalog does not have it yet")?;
+    let row = facts.catalog.node(&member.name).ok_or("it is not in the catalog yet")?;
     if row.checks.get(SERF_HEALTH).is_none_or(|check| check.status != Status::Passing) {
-        return Err("its serfHealth does not pass".to_owned());
+        return Err("its serfHealth check is not passing".to_owned());
     }
     let ill = row.checks.iter().find(|check| check.is_node_level() && check.status == Status::Critical);
     if let Some(check) = ill {
         return Err(format!("its check {} is critical", check.check_id));
     }
-    if proof == Proof::Alive {
+    if proof == Requirement::Alive {
         return Ok(row.node.create_index);
     }
     let stable = STABLE_FOR.min(facts.replace_after);
@@ -131,7 +131,7 @@ fn judge(now: Duration, facts: &Facts<'_>, member: &Member, proof: Proof) -> Res
         return Err(format!("it has not been seen alive for {}s yet", stable.as_secs()));
     }
     if facts.failed.get(incarnation).is_some_and(|at| now.saturating_sub(*at) < FAILED_REST) {
-        return Err("it was nominated a short while ago and did not become one".to_owned());
+        return Err("it was nominated recently and failed to become a server".to_owned());
     }
     Ok(row.node.create_index)
 }
@@ -145,7 +145,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::Duration;
 
-    use super::{Candidate, Facts, Proof, choose};
+    use super::{Candidate, Inputs, Requirement, choose};
     use crate::catalog::{Catalog, Check, Command, NodeRegistration, Registration, SERF_HEALTH, Status};
     use crate::membership::{Member, MemberStatus};
     use crate::names::ClusterId;
@@ -154,7 +154,7 @@ mod tests {
 
     const NOW: Duration = Duration::from_hours(1);
 
-    /// Three clients that can all become servers. They came into the catalog in the order `b`, `a`, `c`.
+    /// Three clients that can all become servers. They were added to the catalog in the order `b`, `a`, `c`.
     struct World {
         members: Vec<Member>,
         catalog: Catalog,
@@ -213,9 +213,9 @@ mod tests {
             self.members[node].tags.insert(tag.to_owned(), value.to_owned());
         }
 
-        fn choose(&self, only: Option<&str>, proof: Proof) -> Result<String, String> {
+        fn choose(&self, only: Option<&str>, proof: Requirement) -> Result<String, String> {
             let cluster = cluster();
-            let facts = Facts {
+            let facts = Inputs {
                 configured: &self.configured,
                 members: &self.members,
                 catalog: &self.catalog,
@@ -230,21 +230,25 @@ mod tests {
     }
 
     #[test]
-    fn the_client_that_has_been_in_the_catalog_longest_is_the_best() {
+    fn prefers_the_client_that_has_been_in_the_catalog_longest() {
         let mut world = World::new();
-        assert_eq!(world.choose(None, Proof::Stable).as_deref(), Ok("b"));
+        assert_eq!(world.choose(None, Requirement::Stable).as_deref(), Ok("b"));
         world.members.reverse();
         world.members[1].status = MemberStatus::Failed;
         assert_eq!(
-            world.choose(None, Proof::Stable).as_deref(),
+            world.choose(None, Requirement::Stable).as_deref(),
             Ok("a"),
-            "whatever the order of the members is"
+            "the order of the members is irrelevant"
         );
-        assert_eq!(world.choose(Some("c"), Proof::Stable).as_deref(), Ok("c"), "who is named is taken");
+        assert_eq!(
+            world.choose(Some("c"), Requirement::Stable).as_deref(),
+            Ok("c"),
+            "a named client is chosen"
+        );
     }
 
     #[test]
-    fn a_client_that_cannot_become_a_server_is_skipped_and_the_reason_is_given() {
+    fn ineligible_client_is_skipped_with_a_reason() {
         type Shortcoming = fn(&mut World);
         let shortcomings: [(Shortcoming, &str); 12] = [
             (
@@ -259,8 +263,14 @@ mod tests {
             (|world| world.members[1].status = MemberStatus::Failed, "it is dead"),
             (|world| world.tag(1, "cluster", "other"), "it is not in this cluster"),
             (|world| world.tag(1, "dc", "dc2"), "it is in another datacenter"),
-            (|world| world.tag(1, "spare", ""), "it keeps nothing on disk, or was told not to become one"),
-            (|world| world.tag(1, "id", ""), "it keeps nothing on disk, or was told not to become one"),
+            (
+                |world| world.tag(1, "spare", ""),
+                "it has no data directory, or is configured not to become a server",
+            ),
+            (
+                |world| world.tag(1, "id", ""),
+                "it has no data directory, or is configured not to become a server",
+            ),
             (
                 |world| {
                     world.configured.push(ConfiguredServer {
@@ -277,8 +287,11 @@ mod tests {
                 },
                 "it is a server already",
             ),
-            (|world| world.members[1].name = "new".to_owned(), "the catalog does not have it yet"),
-            (|world| world.check(9, "b", SERF_HEALTH, Status::Critical), "its serfHealth does not pass"),
+            (|world| world.members[1].name = "new".to_owned(), "it is not in the catalog yet"),
+            (
+                |world| world.check(9, "b", SERF_HEALTH, Status::Critical),
+                "its serfHealth check is not passing",
+            ),
             (|world| world.check(9, "b", "disk", Status::Critical), "its check disk is critical"),
             (
                 |world| _ = world.alive.insert("b".to_owned(), NOW.saturating_sub(Duration::from_secs(9))),
@@ -286,45 +299,48 @@ mod tests {
             ),
             (
                 |world| _ = world.failed.insert("b".to_owned(), NOW.saturating_sub(Duration::from_secs(599))),
-                "it was nominated a short while ago and did not become one",
+                "it was nominated recently and failed to become a server",
             ),
         ];
         for (change, why) in shortcomings {
             let mut world = World::new();
             change(&mut world);
             let name = world.members[1].name.clone();
-            assert_eq!(world.choose(None, Proof::Stable).as_deref(), Ok("a"), "{why}");
-            let refused = world.choose(Some(&name), Proof::Stable).unwrap_err();
+            assert_eq!(world.choose(None, Requirement::Stable).as_deref(), Ok("a"), "{why}");
+            let refused = world.choose(Some(&name), Requirement::Stable).unwrap_err();
             assert_eq!(refused, format!("no client can become a server now ({name}: {why})"));
         }
     }
 
     #[test]
-    fn a_client_that_has_just_joined_is_chosen_only_if_the_change_cannot_wait_or_replace_after_is_short() {
+    fn new_client_is_chosen_only_if_urgent_or_replace_after_is_short() {
         let mut world = World::new();
         world.alive.insert("b".to_owned(), NOW.saturating_sub(Duration::from_secs(4)));
-        assert_eq!(world.choose(None, Proof::Alive).as_deref(), Ok("b"));
-        assert_eq!(world.choose(None, Proof::Stable).as_deref(), Ok("a"));
+        assert_eq!(world.choose(None, Requirement::Alive).as_deref(), Ok("b"));
+        assert_eq!(world.choose(None, Requirement::Stable).as_deref(), Ok("a"));
         world.replace_after = Duration::from_secs(4);
-        assert_eq!(world.choose(None, Proof::Stable).as_deref(), Ok("b"));
+        assert_eq!(world.choose(None, Requirement::Stable).as_deref(), Ok("b"));
         world.failed.insert("b".to_owned(), NOW.saturating_sub(Duration::from_mins(10)));
-        assert_eq!(world.choose(None, Proof::Stable).as_deref(), Ok("b"), "long ago");
+        assert_eq!(world.choose(None, Requirement::Stable).as_deref(), Ok("b"), "the failure was long ago");
     }
 
     #[test]
-    fn without_a_candidate_the_first_reasons_are_listed_and_servers_and_leaving_members_are_ignored() {
+    fn no_candidate_error_lists_first_reasons_of_remaining_clients() {
         let mut world = World::new();
         for (node, status) in [(0, MemberStatus::Left), (1, MemberStatus::Leaving)] {
             world.members[node].status = status;
         }
         world.tag(2, "role", "consul");
         let none = "there is no client that could become a server";
-        assert_eq!(world.choose(None, Proof::Alive), Err(none.to_owned()));
-        assert_eq!(world.choose(Some("c"), Proof::Alive), Err("c is no client of this cluster".to_owned()));
-        world.members = ["p", "q", "r", "s", "t"].map(member).to_vec();
-        let lacks = "the catalog does not have it yet";
+        assert_eq!(world.choose(None, Requirement::Alive), Err(none.to_owned()));
         assert_eq!(
-            world.choose(None, Proof::Alive),
+            world.choose(Some("c"), Requirement::Alive),
+            Err("c is not a client of this cluster".to_owned())
+        );
+        world.members = ["p", "q", "r", "s", "t"].map(member).to_vec();
+        let lacks = "it is not in the catalog yet";
+        assert_eq!(
+            world.choose(None, Requirement::Alive),
             Err(format!(
                 "no client can become a server now (p: {lacks}; q: {lacks}; r: {lacks}; and 2 more)"
             ))

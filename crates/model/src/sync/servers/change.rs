@@ -1,4 +1,5 @@
-//! The next change of raft's configuration: a server joins, a learner gets a vote, or a server is removed.
+//! Computes the next change to the Raft configuration: adding a server, promoting a learner, or removing a
+//! server.
 
 #[cfg(any(test, feature = "testing"))]
 use histories::mutants::{self, Mutant};
@@ -8,14 +9,14 @@ use crate::catalog::{Nomination, Purpose, ServerTable};
 use crate::membership::{Member, MemberStatus};
 use crate::names::ClusterId;
 
-/// One change of the raft configuration.
+/// One change to the Raft configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ServerChange {
     /// Add the server as a learner, without a vote.
     AddLearner(ServerMember),
-    /// Give this learner a vote.
+    /// Promote this learner to a voter.
     Promote(u64),
-    /// Give a learner the place of a voter, in one joint change.
+    /// Replace a voter with a learner, in one joint change.
     Replace {
         /// Raft id of the voter that is removed.
         old: u64,
@@ -32,7 +33,7 @@ pub enum ServerChange {
     Finish,
 }
 
-/// The next change that gossip and the log's table of servers call for, or `None`.
+/// The next change that gossip and the server table call for, if any.
 pub(super) fn next_change(
     configured: &[ConfiguredServer],
     members: &[Member],
@@ -43,7 +44,7 @@ pub(super) fn next_change(
     let ours = |server: &&ServerMember| server.cluster.as_ref().is_none_or(|theirs| theirs == cluster);
     let alive = || servers.iter().filter(|server| server.is_alive()).filter(ours);
 
-    // One that has come back with a new name is alive under that.
+    // A server that came back under a new name has not left.
     let has_left = |id: u64| {
         servers.iter().any(|server| server.id == id && server.status == MemberStatus::Left)
             && !servers.iter().any(|server| server.id == id && server.is_alive())
@@ -75,7 +76,7 @@ pub(super) fn next_change(
             return Some(promotion(known, server, configured, table));
         }
     }
-    // The leader left, and came back before it was removed: no other rule would ever remove it.
+    // The leader left and came back before it was removed. No other rule would ever remove it.
     let retired = configured.iter().find(|known| known.leader && table.retired.contains(&known.id));
     let heir = |known: &ConfiguredServer| known.voter && known.caught_up && is_up(known, members);
     if let Some(leader) = retired
@@ -84,7 +85,7 @@ pub(super) fn next_change(
     {
         return Some(ServerChange::HandOver);
     }
-    // Learners whose machine has become a client again, or has lost its disk, before they got a vote.
+    // Remove learners whose machine became a client again, or lost its disk, before they were promoted.
     let lives_otherwise = |known: &&ConfiguredServer| {
         let living =
             members.iter().find(|member| member.name == known.name && member.status == MemberStatus::Alive);
@@ -94,8 +95,9 @@ pub(super) fn next_change(
     if let Some(known) = configured.iter().find(lives_otherwise) {
         return Some(ServerChange::Remove(known.id));
     }
-    // The old entry of a machine that lost its disk and votes again under a new id. It is removed only if there are
-    // more voters than wanted. Otherwise it is treated like any dead server, and another machine takes its place.
+    // The old entry of a machine that lost its disk and votes again under a new id. It is removed only if
+    // there are more voters than the target. Otherwise it is treated like any dead server and replaced by
+    // another machine.
     let wanted = table.wanted.unwrap_or(table.born) as usize;
     let too_many = configured.iter().filter(|known| known.voter).count() > wanted;
     configured
@@ -129,9 +131,9 @@ fn may_join(
         && has_place(server, configured, members, table)
 }
 
-/// Whether there is a place for a server that is one by its flags, not by nomination. When there are as many voters
-/// as wanted, a newcomer has no place, even while one of the voters is dead: that voter comes back or is replaced,
-/// and then there would be one too many.
+/// Whether there is room for a server that was started with server flags instead of being nominated. Once the
+/// target number of voters is reached there is no room, even while a voter is dead: that voter will return or
+/// be replaced, and the cluster would then have one too many.
 pub(super) fn has_place(
     server: &ServerMember,
     configured: &[ConfiguredServer],
@@ -139,16 +141,16 @@ pub(super) fn has_place(
     table: &ServerTable,
 ) -> bool {
     let voters = || configured.iter().filter(|known| known.voter);
-    // A machine that lost its disk takes its own previous place.
+    // A machine that lost its disk replaces its own old entry.
     if server.nomination.is_some() || voters().any(|known| known.name == server.name) {
         return true;
     }
     if voters().count() < table.wanted.unwrap_or(table.born) as usize {
         return true;
     }
-    // A cluster that began with one server (`-bootstrap`) does not say how many servers it should have, so it grows
-    // with each server that is started by hand. It does not grow while one of its servers is down, nor by a machine
-    // that was replaced: that machine only wants its old place back.
+    // A cluster that was bootstrapped with one server (`-bootstrap`) has no target size, so it grows with
+    // each manually started server. It does not grow while one of its servers is down. A machine that was
+    // replaced does not grow it either, because it is only trying to rejoin in its old role.
     let grows_by_hand = table.wanted.is_none() && table.born <= 1;
     let replaced = table
         .history
@@ -187,7 +189,7 @@ fn replacement(old: u64, new: u64) -> ServerChange {
     ServerChange::Replace { old, new }
 }
 
-/// The voter whose place a learner takes.
+/// The voter that a learner replaces.
 fn goes_for<'a>(
     known: &ConfiguredServer,
     server: &ServerMember,
@@ -319,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_that_lost_its_disk_takes_its_own_previous_place() {
+    fn machine_that_lost_its_disk_replaces_its_own_old_entry() {
         let members = [member("a", 1, ALIVE), member("b", 3, ALIVE)];
         let old = [server("a", 1, true, true), server("b", 2, true, false), server("b", 3, false, true)];
         check(&old, &members, "replace 2 by 3");
@@ -366,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_machine_that_returns_with_an_empty_disk_joins_only_if_a_server_is_missing() {
+    fn replaced_machine_with_empty_disk_rejoins_only_if_a_server_is_missing() {
         let purpose = Purpose::Replace { id: 7, node: "b".into(), why: Departure::Dead };
         let history = vec![Swap { node: "c".into(), purpose, at: 1 }];
         let table = ServerTable { born: 2, history, ..ServerTable::default() };
@@ -381,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nominated_server_joins_only_for_its_own_nomination_and_takes_the_place_named_there() {
+    fn nominee_joins_only_while_nominated_and_replaces_the_named_server() {
         let mut nominee = member("c", 3, ALIVE);
         nominee.tags.insert("nom".to_owned(), "9".to_owned());
         let members = [member("a", 1, ALIVE), member("b", 2, MemberStatus::Failed), nominee];
@@ -396,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_joins_only_if_there_are_fewer_servers_than_wanted_even_while_one_is_dead() {
+    fn newcomer_joins_only_below_the_target_count_including_dead_servers() {
         let table = ServerTable { born: 3, ..ServerTable::default() };
         let failed = MemberStatus::Failed;
         let members =
@@ -414,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_began_with_one_server_grows_with_each_that_joins_while_all_are_alive() {
+    fn single_server_bootstrap_grows_with_each_joiner_while_all_are_alive() {
         let table = ServerTable { born: 1, ..ServerTable::default() };
         let mut members = [member("a", 1, ALIVE), member("b", 2, ALIVE), member("c", 3, ALIVE)];
         let voters = [server("a", 1, true, true), server("b", 2, true, true)];

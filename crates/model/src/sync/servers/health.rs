@@ -1,14 +1,15 @@
-//! Whether the servers are healthy, by the rules of Consul's autopilot.
+//! Evaluates server health by the rules of Consul's autopilot.
 
 use std::time::Duration;
 
 use super::{Report, ServerReport};
 use crate::catalog::Autopilot;
 
-/// Smallest threshold for the last contact. Heartbeats come up to 256 ms apart; with less, healthy servers seem unhealthy.
+/// Lower bound for the last-contact threshold. Heartbeats are up to 256 ms apart, so a lower value would make
+/// healthy servers look unhealthy.
 const CONTACT_THRESHOLD_MIN: Duration = Duration::from_millis(600);
 
-/// The servers of a report, judged by the thresholds that operators set.
+/// Evaluates the servers in a report against the operator's thresholds.
 #[derive(Debug, Clone, Copy)]
 pub struct Health<'a> {
     servers: &'a [ServerReport],
@@ -18,7 +19,6 @@ pub struct Health<'a> {
 }
 
 impl<'a> Health<'a> {
-    /// Judges the servers of this report.
     pub fn new(report: &'a Report, settings: &Autopilot) -> Self {
         let servers = &report.servers;
         Self {
@@ -29,7 +29,7 @@ impl<'a> Health<'a> {
         }
     }
 
-    /// Whether a server is up, was heard lately and has nearly all of the log.
+    /// Whether a server is up, responded recently, and has nearly all of the log.
     pub fn of(&self, server: &ServerReport) -> bool {
         let near = server.heard_ms.is_some_and(|ms| Duration::from_millis(ms) <= self.threshold);
         let last = server.last_index.unwrap_or(0);

@@ -1,5 +1,5 @@
-//! How much a cluster holds and when it was last written, so that an operator can decide which of two clusters to
-//! keep.
+//! Summarizes how much data a cluster holds and when it was last written, so that an operator can decide
+//! which of two clusters to keep.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,39 +9,39 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::{CONSUL_SERVICE, Catalog};
 use crate::count::{counted, roughly};
 
-/// How much a cluster holds, and how recently it was used.
+/// A cluster's data size and recent activity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holdings {
-    /// Number of keys.
+    /// Number of KV entries.
     pub keys: usize,
-    /// Number of service instances, without the servers' own `consul`.
+    /// Number of service instances, excluding the servers' own `consul` service.
     pub services: usize,
-    /// Seconds since the leader last saw a key or service change.
+    /// Seconds since the leader last saw a KV entry or service change.
     pub quiet_seconds: u64,
     /// Age of the leader's data directory in seconds, if known.
     #[serde(default)]
     pub age_seconds: Option<u64>,
 }
 
-/// For example `12 keys, 3 services, begun 2 days ago, last written 5 minutes ago`.
+/// For example `12 keys, 3 services, created 2 days ago, last written 5 minutes ago`.
 impl fmt::Display for Holdings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}, {}, ", counted(self.keys, "key"), counted(self.services, "service"))?;
         if let Some(age) = self.age_seconds {
-            write!(f, "begun {} ago, ", roughly(Duration::from_secs(age)))?;
+            write!(f, "created {} ago, ", roughly(Duration::from_secs(age)))?;
         }
         write!(f, "last written {} ago", roughly(Duration::from_secs(self.quiet_seconds)))
     }
 }
 
-/// When a leader last saw a write. Writes from before it led count as made when it began to lead.
+/// Tracks when the leader last saw a write. Earlier writes are dated to the start of its leadership.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
     seen: Option<([u64; 3], Duration)>,
 }
 
 impl Activity {
-    /// Looks for new writes. Call it often: a write counts as made at the call that notices it.
+    /// Checks for new writes. Call it often, because a write is dated to the call that notices it.
     pub(super) fn observe(&mut self, now: Duration, catalog: &Catalog) {
         let indexes = catalog.table_indexes();
         let last = [indexes.kv, indexes.tombstones, indexes.services];
@@ -82,6 +82,6 @@ mod tests {
         activity.observe(seconds(101), &catalog);
         let mut holds = activity.holdings(seconds(103), &catalog);
         holds.age_seconds = Some(3 * 86_400);
-        assert_eq!(holds.to_string(), "1 key, 0 services, begun 3 days ago, last written 2 seconds ago");
+        assert_eq!(holds.to_string(), "1 key, 0 services, created 3 days ago, last written 2 seconds ago");
     }
 }

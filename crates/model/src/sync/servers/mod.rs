@@ -1,8 +1,9 @@
-//! Decides which machines are servers: what the leader changes in raft's configuration, and when, so that it follows
-//! the machines that are alive (I4).
+//! Autopilot: decides which machines are servers. The leader changes the Raft configuration so that it
+//! follows the machines that are alive (invariant I4).
 //!
-//! One change happens at a time. [`Steward`] decides from raft's configuration, gossip and the catalog; the time
-//! comes in as a value. A dead server stays a voter until a client that can take its place has caught up.
+//! Only one change happens at a time. [`Steward`] decides based on the Raft configuration, gossip and the
+//! catalog; the time is passed in as a value. A dead server stays a voter until the client that replaces it
+//! has caught up.
 
 mod candidate;
 mod change;
@@ -34,15 +35,16 @@ use crate::membership::{Member, MemberStatus};
 pub use crate::membership::{ROLE_SERVER, TAG_CLUSTER, TAG_EPOCH, TAG_NODE_ID, TAG_ROLE};
 use crate::names::ClusterId;
 
-/// Most servers of one cluster. Each write waits for a majority of them, so more servers make it slower, not safer.
+/// Maximum number of servers in a cluster. Each write waits for a majority, so more servers make the cluster
+/// slower, not safer.
 pub const SERVERS_MAX: u8 = 9;
-/// Value of [`TAG_ROLE`] for every other agent.
+/// The value of [`TAG_ROLE`] for clients.
 pub const ROLE_CLIENT: &str = "node";
-/// Tag with the raft id of a server.
+/// Tag with a server's Raft id.
 pub const TAG_RAFT_ID: &str = "rid";
-/// Tag with the port of a server's RPC.
+/// Tag with a server's RPC port.
 pub const TAG_RPC_PORT: &str = "port";
-/// Tag with the number of servers that a server was told to expect.
+/// Tag with the number of servers that a server is configured to expect.
 pub const TAG_EXPECT: &str = "expect";
 /// Tag with the datacenter.
 pub const TAG_DATACENTER: &str = "dc";
@@ -51,15 +53,15 @@ pub const TAG_SPARE: &str = "spare";
 /// Tag of a server that became one by nomination, not by its flags: the nomination's serial, or 0 after a restart.
 pub const TAG_NOMINATION: &str = "nom";
 
-/// What the leader does about missing servers.
+/// How the leader handles missing servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// It replaces them.
+    /// Replaces them automatically.
     Auto,
-    /// It proposes a replacement, and an operator orders it.
+    /// Proposes a replacement, which an operator must confirm.
     Propose,
-    /// It only reports that they are missing.
+    /// Only reports that they are missing.
     Off,
 }
 
@@ -89,7 +91,7 @@ impl std::fmt::Display for Mode {
 /// The leader's settings for replacing servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Policy {
-    /// What it does about missing servers.
+    /// How the leader handles missing servers.
     pub mode: Mode,
     /// How long a server must have been dead before it is replaced.
     pub replace_after: Duration,
@@ -98,19 +100,19 @@ pub struct Policy {
 /// A server as gossip reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerMember {
-    /// Its raft id.
+    /// Its Raft id.
     pub id: u64,
     /// Its node name.
     pub name: String,
-    /// `ip:port` of its RPC.
+    /// Its RPC address.
     pub address: SocketAddr,
     /// The incarnation of its disk.
     pub incarnation: String,
-    /// Its state.
+    /// Its gossip status.
     pub status: MemberStatus,
     /// The cluster that it belongs to, if its tags name one.
     pub cluster: Option<ClusterId>,
-    /// How many servers it was told to expect.
+    /// The number of servers that it is configured to expect.
     pub expect: Option<usize>,
     /// Serial of the nomination that made it a server; `None` if its flags did.
     pub nomination: Option<u64>,
@@ -140,10 +142,10 @@ impl ServerMember {
     }
 }
 
-/// A server in raft's configuration.
+/// A server in the Raft configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfiguredServer {
-    /// Its raft id.
+    /// Its Raft id.
     pub id: u64,
     /// Its name in the configuration.
     pub name: String,
@@ -159,16 +161,16 @@ pub struct ConfiguredServer {
     pub leader: bool,
     /// The last log entry that it is known to have.
     pub last_index: Option<u64>,
-    /// How long ago it last answered the leader.
+    /// The time since it last responded to the leader.
     pub heard: Option<Duration>,
 }
 
-/// A server that answered the leader within this time is not dead, whatever gossip reports. It allows for four
-/// heartbeats and a slow disk.
+/// A server that responded to the leader within this time is alive, whatever gossip reports. The value allows
+/// for four heartbeats and a slow disk.
 const HEARD_MAX: Duration = Duration::from_secs(2);
 
-/// Whether the cluster can do without this server: a majority of the other voters is up. Otherwise the change that
-/// removes it would never be committed, nor any entry after it, even if the server came back.
+/// Whether this server can be removed safely, because a majority of the other voters is up. Otherwise neither
+/// the removal nor any later entry could be committed, even if the server came back.
 fn can_spare(id: u64, configured: &[ConfiguredServer], members: &[Member]) -> bool {
     #[cfg(any(test, feature = "testing"))]
     if mutants::is(Mutant::AnybodySpared) {
@@ -179,7 +181,7 @@ fn can_spare(id: u64, configured: &[ConfiguredServer], members: &[Member]) -> bo
     up * 2 > left().count()
 }
 
-/// Whether a server is alive: it answered the leader lately, or gossip reports it as alive.
+/// Whether a server is alive: it responded to the leader recently, or gossip reports it as alive.
 fn is_up(server: &ConfiguredServer, members: &[Member]) -> bool {
     server.leader
         || server.heard.is_some_and(|ago| ago <= HEARD_MAX)

@@ -1,8 +1,10 @@
-//! Servers of earlier releases during a rolling upgrade: when the cluster may use features that they do not know.
+//! Decides when a cluster in a rolling upgrade may use features that servers of earlier releases do not
+//! support.
 //!
-//! The first request that needs a higher protocol number raises it, if every server speaks that number. Features that
-//! no request asks for wait until all servers have spoken the number for [`ROLL_BACK_WINDOW`], because an upgrade can
-//! be undone only until the number is raised. A new cluster does not wait: it has no earlier release to go back to.
+//! The first request that needs a higher protocol version raises it, provided that every server supports that
+//! version. Without such a request, the version is raised after all servers have supported it for
+//! [`ROLL_BACK_WINDOW`], because an upgrade can be rolled back only until then. A new cluster does not wait,
+//! since it has no earlier release to roll back to.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +14,12 @@ use super::{ServerMember, TAG_NODE_ID};
 use crate::membership::{Member, MemberStatus};
 use crate::protocol;
 
-/// How long an upgrade can be undone, if no request raises the protocol number before.
+/// How long an upgrade can be rolled back, unless a request raises the protocol version earlier.
 pub(super) const ROLL_BACK_WINDOW: Duration = Duration::from_hours(1);
 
 impl View<'_> {
-    /// Names of the servers that do not speak this protocol number: voters, learners, and the client that is becoming
-    /// a server. A server that gossip does not know counts as one of the first release.
+    /// Names of the servers that do not support this protocol version, among voters, learners and the
+    /// nominated client. A server that is missing from gossip is assumed to run the first release.
     pub fn servers_below(&self, number: u32) -> Vec<String> {
         let speaks = |is_it: &dyn Fn(&Member) -> bool| {
             let found = self.members.iter().filter(|member| is_it(member));
@@ -44,7 +46,7 @@ impl View<'_> {
 }
 
 impl Steward {
-    /// The protocol number to raise the cluster to, if it is time to do so without a request that needs it.
+    /// The protocol version to raise the cluster to, if an automatic raise is due.
     pub(super) fn due_protocol(&mut self, now: Duration, view: &View<'_>) -> Option<u32> {
         if view.catalog.protocol() >= protocol::CURRENT || !view.servers_below(protocol::CURRENT).is_empty() {
             self.all_upgraded = None;
@@ -56,8 +58,8 @@ impl Steward {
     }
 }
 
-/// The members as the leader may rely on them. A server that does not speak the catalog's protocol number cannot
-/// follow the log, so it is marked as failed and gets replaced.
+/// Returns the members, with outdated servers marked as failed. A server that does not support the catalog's
+/// protocol version cannot follow the log, so it must be replaced.
 pub fn usable(mut members: Vec<Member>, number: u32) -> Arc<Vec<Member>> {
     let is_outdated = |member: &Member| {
         member.is_server() && member.status == MemberStatus::Alive && protocol::of_tags(&member.tags) < number
@@ -123,7 +125,7 @@ mod tests {
     }
 
     impl World {
-        /// An established cluster of three servers, with the protocol number that each of them speaks.
+        /// An established cluster of three servers that support the given protocol versions.
         fn new(speak: [u32; 3]) -> Self {
             let cluster = ClusterId::from_random(1);
             let mut catalog = Catalog::default();
@@ -147,12 +149,12 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_is_too_old_is_listed_even_if_gossip_does_not_know_it_or_it_is_only_nominated() {
+    fn outdated_servers_include_nominees_and_those_missing_from_gossip() {
         let mut world = World::new([CURRENT, FIRST, CURRENT]);
         assert_eq!(world.view().servers_below(CURRENT), ["m2"]);
         assert_eq!(world.view().servers_below(FIRST), [""; 0]);
         world.members.remove(1);
-        assert_eq!(world.view().servers_below(CURRENT), ["m2"], "gossip does not know it");
+        assert_eq!(world.view().servers_below(CURRENT), ["m2"], "m2 is missing from gossip");
         world.members.push(member(2, CURRENT));
         let nominate = |node: &str, incarnation: &str| {
             let (node, incarnation) = (node.to_owned(), incarnation.to_owned());
@@ -166,13 +168,13 @@ mod tests {
     }
 
     #[test]
-    fn an_upgrade_can_be_undone_for_an_hour_after_the_last_server_was_upgraded() {
+    fn protocol_is_raised_an_hour_after_the_last_server_is_upgraded() {
         let mut world = World::new([CURRENT, CURRENT, FIRST]);
         let mut steward = Steward::default();
         let step = |steward: &mut Steward, world: &World, now| steward.step(now, &world.view());
         let upgraded = Duration::from_hours(5);
         assert_eq!(step(&mut steward, &world, Duration::ZERO), None);
-        assert_eq!(step(&mut steward, &world, upgraded), None, "one is still old");
+        assert_eq!(step(&mut steward, &world, upgraded), None, "one server is not upgraded yet");
         world.members[2] = member(3, CURRENT);
         assert_eq!(step(&mut steward, &world, upgraded), None);
         let soon = upgraded + ROLL_BACK_WINDOW.mul_f64(0.999);
@@ -184,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_cluster_uses_all_features_of_its_servers_at_once() {
+    fn new_cluster_raises_its_protocol_immediately() {
         for (speak, raised) in [([CURRENT; 3], true), ([CURRENT, FIRST, CURRENT], false)] {
             let mut world = World::new(speak);
             world.catalog = Catalog::default();
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_below_the_protocol_number_of_the_cluster_counts_as_down() {
+    fn server_below_the_cluster_protocol_version_is_marked_failed() {
         let members = [member(1, CURRENT), member(2, FIRST)];
         let status =
             |number| usable(members.to_vec(), number).iter().map(|one| one.status).collect::<Vec<_>>();

@@ -1,5 +1,5 @@
-//! Limits how fast dead servers are replaced: a fault that kills one machine after another must not be fed with new
-//! ones.
+//! Rate-limits the replacement of dead servers, so that a fault that kills one server after another does not
+//! use up the remaining machines.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Departure, Purpose, ServerTable, Swap};
 
-/// Pause after a replacement: long enough to notice that the new server died at once, or that the network comes and
-/// goes (gossip takes three seconds to report a machine as dead).
+/// The delay after a replacement. It is long enough to notice that the new server died immediately, or that
+/// the network is flapping (gossip takes three seconds to report a machine as dead).
 pub const COOL_DOWN: Duration = Duration::from_secs(10);
-/// Most replacements of dead servers in one hour. Even five servers that all die once an hour are no accident:
-/// something kills them, and a person has to find out what.
+/// Maximum number of replacements of dead servers per hour. Even with five servers, losing all of them within
+/// an hour points to a systematic cause that an operator has to investigate.
 pub const REPLACEMENTS_PER_HOUR_MAX: usize = 6;
 /// The period that [`REPLACEMENTS_PER_HOUR_MAX`] applies to.
 const HOUR: Duration = Duration::from_hours(1);
@@ -21,49 +21,48 @@ const HOUR: Duration = Duration::from_hours(1);
 pub struct Replacement {
     /// The replacement as the log records it.
     pub swap: Swap,
-    /// How many milliseconds ago it was, at least.
+    /// A lower bound on its age, in milliseconds.
     pub age_ms: u64,
 }
 
 /// The age of each replacement in the log, measured with monotonic clocks.
 ///
-/// The times in the log come from the wall clocks of several machines and are only shown to people, because any of
-/// these clocks may be hours or years wrong. So the age of a replacement is the time for which this process has known
-/// it, or the age that a leader reported. Every server reads the log and asks the leader while it follows, so that it
-/// knows the ages when it becomes leader itself. If no server has known a replacement for long (all were started a
-/// moment ago), it seems younger than it is: the next replacement then waits for an hour at most, and never comes too
-/// early.
+/// The timestamps in the log come from the wall clocks of several machines, any of which may be off by hours
+/// or years, so they are only used for display. A replacement's age is instead the time since this process
+/// first saw it, or the age that a leader reported. Followers read the log and query the leader, so they have
+/// the ages when they become leader. If all servers were just restarted, a replacement seems younger than it
+/// is. The next replacement is then delayed by at most an hour, and never happens too early.
 #[derive(Debug, Default)]
 pub(super) struct ReplacementLimit {
-    known: Vec<Known>,
+    known: Vec<TrackedReplacement>,
 }
 
 /// A replacement, and its age at the time `at`.
 #[derive(Debug)]
-struct Known {
+struct TrackedReplacement {
     swap: Swap,
     at: Duration,
     age: Duration,
 }
 
-impl Known {
+impl TrackedReplacement {
     fn age(&self, now: Duration) -> Duration {
         self.age.saturating_add(now.saturating_sub(self.at))
     }
 }
 
 impl ReplacementLimit {
-    /// Records new replacements in the log, and forgets those that the log no longer has.
+    /// Records new replacements from the server table, and drops those that have left its history.
     pub(super) fn observe(&mut self, now: Duration, table: &ServerTable) {
         self.known.retain(|known| table.history.contains(&known.swap));
         for swap in table.history.iter().filter(|swap| is_replacement(swap)) {
             if self.known.iter().all(|known| known.swap != *swap) {
-                self.known.push(Known { swap: swap.clone(), at: now, age: Duration::ZERO });
+                self.known.push(TrackedReplacement { swap: swap.clone(), at: now, age: Duration::ZERO });
             }
         }
     }
 
-    /// The ages, for a server that has not known the replacements for as long.
+    /// The ages, to send to a server that saw the replacements later.
     pub(super) fn tell(&self, now: Duration) -> Vec<Replacement> {
         let told = self.known.iter().map(|known| {
             let age_ms = u64::try_from(known.age(now).as_millis()).unwrap_or(u64::MAX);
@@ -72,7 +71,8 @@ impl ReplacementLimit {
         told.collect()
     }
 
-    /// Takes over the ages that a leader has just reported; false while our log lacks some of the replacements.
+    /// Adopts the ages that a leader has just reported. Returns false if the local log lacks some of the
+    /// replacements.
     pub(super) fn learn(&mut self, now: Duration, told: &[Replacement]) -> bool {
         let mut all_known = true;
         for told in told {
@@ -88,7 +88,7 @@ impl ReplacementLimit {
         all_known
     }
 
-    /// The age of each replacement, at least.
+    /// A lower bound on the age of each replacement.
     fn ages(&self, now: Duration) -> impl Iterator<Item = Duration> {
         self.known.iter().map(move |known| known.age(now))
     }
@@ -97,13 +97,15 @@ impl ReplacementLimit {
     pub(super) fn hold(&self, now: Duration) -> Option<String> {
         if let Some(last) = self.ages(now).min().filter(|age| *age < COOL_DOWN) {
             let rest = COOL_DOWN.saturating_sub(last).as_secs() + 1;
-            return Some(format!("the last replacement has just happened: the next in {rest}s"));
+            return Some(format!(
+                "the last replacement has just happened; the next one is allowed in {rest}s"
+            ));
         }
         let recent = self.ages(now).filter(|age| *age < HOUR).count();
         (recent >= REPLACEMENTS_PER_HOUR_MAX).then(|| {
             format!(
-                "{recent} servers were replaced within the last hour, as far as the servers know, which is the limit: see \
-                 what kills them, or order the replacement"
+                "{recent} servers were replaced within the last hour, as far as the servers know, which is the limit: \
+                 find out why they fail, or request the replacement manually"
             )
         })
     }
@@ -130,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_follows_each_replacement_and_a_long_one_follows_many() {
+    fn each_replacement_starts_a_cool_down_and_many_hit_the_hourly_limit() {
         let mut pace = ReplacementLimit::default();
         let mut table = ServerTable::default();
         assert_eq!(pace.hold(seconds(0)), None);
@@ -147,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn an_age_counts_only_time_that_the_server_measured_whatever_the_wall_clocks_say() {
+    fn replacement_ages_ignore_wall_clock_timestamps() {
         // Wall-clock times that earlier leaders wrote: years behind, about right, hours ahead and years ahead.
         for wall in [0, 1000, 1000 + 7200, u64::MAX] {
             let history = (0..REPLACEMENTS_PER_HOUR_MAX as u64).map(|number| swap(number, wall)).collect();
@@ -165,12 +167,12 @@ mod tests {
             assert!(starter.hold(began + seconds(3599)).is_some(), "wall clock {wall}");
             assert_eq!(starter.hold(began + HOUR), None, "wall clock {wall}");
             assert!(follower.hold(began).is_some(), "wall clock {wall}");
-            assert_eq!(follower.hold(HOUR), None, "wall clock {wall}: it has known for an hour");
+            assert_eq!(follower.hold(HOUR), None, "wall clock {wall}: the follower saw them an hour ago");
         }
     }
 
     #[test]
-    fn a_server_that_starts_learns_ages_from_the_leader_and_never_takes_over_a_lower_one() {
+    fn new_server_adopts_ages_from_the_leader_but_never_lower_ones() {
         let history = (0..REPLACEMENTS_PER_HOUR_MAX as u64).map(|number| swap(number, 1000)).collect();
         let table = ServerTable { history, ..ServerTable::default() };
         let (mut leader, mut starter) = (ReplacementLimit::default(), ReplacementLimit::default());
@@ -182,11 +184,11 @@ mod tests {
         assert!(starter.hold(seconds(60)).is_some());
         assert_eq!(starter.hold(seconds(61)), None, "an hour after the last");
         assert!(starter.learn(seconds(61), &leader.tell(seconds(11))));
-        assert_eq!(starter.hold(seconds(61)), None, "who knows less changes nothing");
+        assert_eq!(starter.hold(seconds(61)), None, "a lower reported age is ignored");
     }
 
     #[test]
-    fn a_new_leader_pauses_after_the_last_replacement_of_the_previous_leader() {
+    fn new_leader_honors_the_previous_leaders_cool_down() {
         let mut pace = ReplacementLimit::default();
         let table = ServerTable { history: vec![swap(1, 1000)], ..ServerTable::default() };
         pace.observe(seconds(5), &table);

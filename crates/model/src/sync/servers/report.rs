@@ -1,46 +1,46 @@
-//! The leader's report about the servers, for people and for `/v1/operator`.
+//! The leader's report about the servers, for display and for `/v1/operator`.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::Mode;
-use super::candidate::Proof;
+use super::candidate::Requirement;
 use super::holdings::Holdings;
 use super::replacement_limit::Replacement;
 use super::steward::{Need, Steward, View};
 use crate::catalog::{Nomination, ServerTable, Swap};
 use crate::names::ClusterId;
 
-/// The servers, and what the leader does about missing ones.
+/// The state of the servers, and how the leader is handling missing ones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// What the leader is set to do about missing servers.
+    /// The configured mode for handling missing servers.
     pub mode: Mode,
     /// How many milliseconds a server must have been dead before it is replaced.
     pub replace_after_ms: u64,
-    /// How many servers there should be.
+    /// The target number of servers.
     pub wanted: usize,
     /// Whether an operator set that number.
     pub wanted_by_operator: bool,
-    /// The servers of the raft configuration.
+    /// The servers in the Raft configuration.
     pub servers: Vec<ServerReport>,
     /// The machine that is becoming a server.
     pub pending: Option<Nomination>,
-    /// The change that the leader proposes to an operator instead of carrying it out.
+    /// The change that the leader proposes to an operator instead of applying it.
     pub proposal: Option<Proposal>,
-    /// The last change that was carried out.
+    /// The last completed change.
     pub last: Option<Swap>,
-    /// Why nothing is done about missing servers.
+    /// Why missing servers are not being replaced.
     pub reason: Option<String>,
-    /// How often the cluster was recovered after it had lost its quorum for good.
+    /// The number of times the cluster was recovered from a permanent loss of quorum.
     pub epoch: u64,
-    /// The clusters that this one is the successor of.
+    /// The ids of the clusters that this one was recovered from.
     pub predecessors: Vec<ClusterId>,
-    /// Dead servers that were replaced lately; empty if the leader runs an earlier version.
+    /// Recent replacements of dead servers; empty if the leader runs an earlier version.
     #[serde(default)]
     pub replacements: Vec<Replacement>,
-    /// What the cluster holds; `None` if the leader runs release 0.1.
+    /// A summary of the cluster's data; `None` if the leader runs release 0.1.
     #[serde(default)]
     pub holds: Option<Holdings>,
 }
@@ -48,31 +48,31 @@ pub struct Report {
 /// One server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerReport {
-    /// Its raft id.
+    /// Its Raft id.
     pub id: u64,
     /// Its node name.
     pub name: String,
     /// The incarnation of its disk.
     pub incarnation: String,
-    /// Address of its RPC.
+    /// Its RPC address.
     pub address: String,
     /// Whether it votes.
     pub voter: bool,
-    /// Whether it leads.
+    /// Whether it is the leader.
     pub leader: bool,
-    /// Whether gossip or raft reaches it.
+    /// Whether it is reachable over gossip or Raft.
     pub up: bool,
     /// How many milliseconds it has been dead.
     pub dead_for_ms: Option<u64>,
-    /// How many milliseconds it has been up or down without a change, as far as this leader knows.
+    /// Milliseconds since this leader last saw it go up or down.
     pub stable_for_ms: u64,
     /// The last log entry that it is known to have.
     pub last_index: Option<u64>,
-    /// How many milliseconds ago it last answered the leader.
+    /// Milliseconds since it last responded to the leader.
     pub heard_ms: Option<u64>,
 }
 
-/// A change that waits for an operator's order.
+/// A change that waits for an operator's confirmation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
     /// Node name of the dead server; `None` if a server is added and none replaced.
@@ -82,7 +82,7 @@ pub struct Proposal {
 }
 
 impl Steward {
-    /// Describes the servers as they are now.
+    /// Builds a report on the current state of the servers.
     pub fn report(&self, now: Duration, view: &View<'_>) -> Report {
         let table = view.catalog.servers();
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
@@ -120,7 +120,7 @@ impl Steward {
         }
     }
 
-    /// The change that waits for an operator, and why nothing is done about missing servers.
+    /// The change that waits for an operator, and the reason why missing servers are not being replaced.
     fn outlook(
         &self,
         now: Duration,
@@ -141,10 +141,10 @@ impl Steward {
         };
         let missing = match &old {
             Some(node) => format!("{node} is dead"),
-            None => format!("{} of {} servers are there", view.voters().count(), view.wanted()),
+            None => format!("the cluster has {} of {} servers", view.voters().count(), view.wanted()),
         };
         let failure = table.failure.as_ref().map(|text| format!("; {text}")).unwrap_or_default();
-        match self.candidate(now, view, None, Proof::Stable) {
+        match self.candidate(now, view, None, Requirement::Stable) {
             Err(why) => (None, Some(format!("{missing}, and {why}{failure}"))),
             Ok(_) if ordered => (None, None),
             Ok(candidate) => match view.mode() {

@@ -1,40 +1,40 @@
-//! Requests of operators and servers to the steward: to replace or remove a server, to leave, and to learn a server's
-//! standing.
+//! Handles requests to autopilot from operators and servers: replacing or removing a server, leaving, and
+//! querying a server's membership status.
 
 use std::time::Duration;
 
-use super::candidate::Proof;
+use super::candidate::Requirement;
 use super::change::has_place;
 use super::steward::{Action, Steward, View, nominate};
 use super::{ConfiguredServer, Mode, ROLE_CLIENT, ServerMember, TAG_ROLE, TAG_SPARE, can_spare};
 use crate::catalog::{Departure, Nomination, Purpose, ServersCommand};
 use crate::membership::{Member, MemberStatus};
 
-/// What a server is to the running cluster.
+/// A server's membership status in the running cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Standing {
-    /// It is in raft's configuration.
+    /// It is in the Raft configuration.
     Configured,
-    /// It is not in raft's configuration yet; the leader will add it.
+    /// It is not in the Raft configuration yet, but the leader will add it.
     Expected,
-    /// It is no longer a server.
+    /// It has been retired.
     Retired,
     /// It is neither needed nor nominated as a server.
     Unknown,
 }
 
-/// Why a request cannot be carried out now.
+/// Why a request cannot be executed now.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[error("{0}")]
 pub struct NotNow(pub String);
 
 impl Steward {
-    /// An operator's order to replace the server `old` (by default the one that has been dead longest) by the client
-    /// `new` (by default the best candidate). The limits on the speed of replacements and the configured mode do not
-    /// apply; the safety checks do.
+    /// Handles an operator command to replace the server `old` (by default the one that has been dead
+    /// longest) with the client `new` (by default the best candidate). The rate limits and the configured
+    /// mode do not apply, but the safety checks do.
     ///
     /// # Errors
-    /// The reason why it cannot be done now.
+    /// Returns the reason why the replacement is not possible now.
     pub fn order_replacement(
         &self,
         now: Duration,
@@ -50,27 +50,28 @@ impl Steward {
         let server = match old {
             Some(name) => {
                 let named = |server: &&ConfiguredServer| server.name == name || server.address == name;
-                view.voters().find(named).ok_or_else(|| NotNow(format!("{name} is no voting server")))?
+                view.voters().find(named).ok_or_else(|| NotNow(format!("{name} is not a voting server")))?
             }
             None => match down() {
                 Some(server) => server,
                 None if view.voters().count() < view.wanted() => {
-                    let candidate = self.candidate(now, view, new, Proof::Alive).map_err(NotNow)?;
+                    let candidate = self.candidate(now, view, new, Requirement::Alive).map_err(NotNow)?;
                     return Ok(nominate(candidate, Purpose::Grow));
                 }
                 None => return Err(NotNow("no server is dead; name the one to replace".to_owned())),
             },
         };
         if server.leader {
-            return Err(NotNow(format!("{} leads: transfer the leadership first", server.name)));
+            return Err(NotNow(format!("{} is the leader: transfer the leadership first", server.name)));
         }
         let why = if view.is_up(server) { Departure::Ordered } else { Departure::Dead };
-        let candidate = self.candidate(now, view, new, Proof::Alive).map_err(NotNow)?;
+        let candidate = self.candidate(now, view, new, Requirement::Alive).map_err(NotNow)?;
         Ok(nominate(candidate, Purpose::Replace { id: server.id, node: server.name.clone(), why }))
     }
 
-    /// A server announces that it is about to leave. Returns the nomination of the client that takes its place, or
-    /// `None` if the server may leave at once, for example because no client can take its place.
+    /// Handles a server's announcement that it is about to leave. Returns the nomination of the client that
+    /// replaces it, or `None` if the server may leave immediately, for example because no client can replace
+    /// it.
     ///
     /// # Errors
     /// If the server has to wait.
@@ -84,30 +85,30 @@ impl Steward {
             &view.catalog.servers().nomination
             && *going == id
         {
-            return Err(NotNow("its place is being taken".to_owned()));
+            return Err(NotNow("its replacement is in progress".to_owned()));
         }
         check_free(view)?;
         let purpose = Purpose::Replace { id, node: server.name.clone(), why: Departure::Leaving };
-        match self.candidate(now, view, None, Proof::Alive) {
+        match self.candidate(now, view, None, Requirement::Alive) {
             Ok(candidate) => Ok(Some(nominate(candidate, purpose))),
             Err(_) if is_last(view, server) => Ok(None),
             Err(_) => check_spare(view, server).map(|()| None),
         }
     }
 
-    /// An operator's order to remove a server.
+    /// Handles an operator command to remove a server.
     ///
     /// # Errors
-    /// If the server leads, or if the others cannot go on without it.
+    /// Fails if the server is the leader, or if the others would lose quorum without it.
     pub fn order_retirement(&self, view: &View<'_>, server: &ConfiguredServer) -> Result<Action, NotNow> {
         if server.leader {
-            return Err(NotNow(format!("{} leads: transfer the leadership first", server.name)));
+            return Err(NotNow(format!("{} is the leader: transfer the leadership first", server.name)));
         }
         check_spare(view, server)?;
         Ok(Action::Write(ServersCommand::Retire { id: server.id }))
     }
 
-    /// What the server with this raft id is to the cluster.
+    /// The membership status of the server with this Raft id.
     pub fn standing(&self, view: &View<'_>, id: u64, nomination: Option<u64>) -> Standing {
         let table = view.catalog.servers();
         if view.configured.iter().any(|server| server.id == id) {
@@ -136,7 +137,7 @@ impl Steward {
     }
 }
 
-/// Whether no other machine is, or could become, a server: waiting for a replacement would be in vain.
+/// Whether no other machine is or could become a server, so that waiting for a replacement is pointless.
 fn is_last(view: &View<'_>, server: &ConfiguredServer) -> bool {
     let could_serve = |member: &Member| {
         let is_client = member.tags.get(TAG_ROLE).is_some_and(|role| role == ROLE_CLIENT);
@@ -159,7 +160,7 @@ fn check_spare(view: &View<'_>, server: &ConfiguredServer) -> Result<(), NotNow>
 fn check_free(view: &View<'_>) -> Result<(), NotNow> {
     if let Some(nomination) = &view.catalog.servers().nomination {
         return Err(NotNow(format!(
-            "{} is becoming a server just now ({}); one change at a time",
+            "{} is becoming a server ({}); only one change can run at a time",
             nomination.node, nomination.purpose
         )));
     }
@@ -167,7 +168,7 @@ fn check_free(view: &View<'_>) -> Result<(), NotNow> {
         Ok(())
     } else {
         Err(NotNow(
-            "a majority of the servers is down; if they are lost for good, see `operator recover`".into(),
+            "a majority of the servers is down; if they are permanently lost, see `operator recover`".into(),
         ))
     }
 }

@@ -1,5 +1,5 @@
-//! Tests the steward in a small simulated cluster with random events: machines die and return, leaders change,
-//! operators ask for another number of servers.
+//! Tests autopilot in a small simulated cluster with random events: machines die and return, leaders change,
+//! and operators change the target number of servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,12 +16,12 @@ const TICK: Duration = Duration::from_millis(500);
 const REPLACE_AFTER: Duration = Duration::from_secs(5);
 /// By how many seconds each server's wall clock is ahead of the previous server's.
 const CLOCK_STEP: u64 = 5000;
-/// Number of random histories. The gate is not optimised, and runs fewer than `make simulate`.
+/// Number of simulation runs. Debug builds are slow, so they run fewer than `make simulate` does.
 const SEEDS: u64 = if cfg!(debug_assertions) { 8 } else { 40 };
 
 struct Machine {
     up: bool,
-    /// Raft id and nomination while the machine is a server; no raft id is used twice.
+    /// Raft id and nomination while the machine is a server. Raft ids are never reused.
     server: Option<(u64, Option<u64>)>,
 }
 
@@ -33,7 +33,7 @@ struct World {
     learners: BTreeMap<u64, usize>,
     owner: BTreeMap<u64, usize>,
     leader: Option<u64>,
-    /// The stewards of the running servers, by raft id.
+    /// The autopilot state of each running server, by Raft id.
     stewards: BTreeMap<u64, Steward>,
     catalog: Catalog,
     cluster: ClusterId,
@@ -129,7 +129,7 @@ impl World {
         self.machines.iter().enumerate().map(of).collect()
     }
 
-    /// The only other duty of a leader that matters here: it writes `serfHealth`.
+    /// Writes `serfHealth`, the only other leader duty that matters here.
     fn reconcile(&mut self) {
         for number in 0..self.machines.len() {
             let status = if self.machines[number].up { Status::Passing } else { Status::Critical };
@@ -221,7 +221,7 @@ impl World {
         }
     }
 
-    /// Nominated clients become servers; servers that the cluster does not know become clients.
+    /// Nominated clients become servers, and servers that the cluster does not expect become clients again.
     fn follow_nomination(&mut self) {
         let table = self.catalog.servers().clone();
         for number in 0..self.machines.len() {
@@ -260,7 +260,7 @@ impl World {
             // Every server has a different wall clock.
             wall: self.now.as_secs() + self.leader.unwrap_or_default() * CLOCK_STEP,
         };
-        let steward = self.leader.and_then(|id| self.stewards.get_mut(&id)).expect("a leader runs");
+        let steward = self.leader.and_then(|id| self.stewards.get_mut(&id)).expect("the leader is running");
         let Some(action) = steward.step(self.now, &view) else { return };
         let (up, voters) = (self.up_voters(), self.voters.len());
         assert!(up * 2 > voters, "a leader has a majority");
@@ -268,7 +268,7 @@ impl World {
             Action::Write(command) => {
                 if let ServersCommand::Nominate { node, purpose: Purpose::Replace { id, .. }, .. } = &command
                 {
-                    assert!(!self.is_up(*id), "who lives is not replaced");
+                    assert!(!self.is_up(*id), "a live server must not be replaced");
                     assert!(self.machines.iter().enumerate().any(|(number, machine)| {
                         name(number) == *node && machine.up && machine.server.is_none()
                     }));
@@ -280,7 +280,7 @@ impl World {
             Action::RaiseProtocol(number) => self.write(&Command::Protocol { number }),
         }
         // After every action a majority of the voters must be alive.
-        assert!(self.up_voters() * 2 > self.voters.len(), "the majority lives on");
+        assert!(self.up_voters() * 2 > self.voters.len(), "a majority of the voters must stay alive");
     }
 
     fn change(&mut self, change: &ServerChange) {
@@ -318,7 +318,7 @@ impl World {
 }
 
 #[test]
-fn after_random_failures_there_are_as_many_living_servers_as_wanted() {
+fn cluster_returns_to_the_target_server_count_after_random_failures() {
     for seed in 0..SEEDS {
         let mut world = World::new(seed, 3, 4, Mode::Auto);
         for _ in 0..600 {
@@ -367,7 +367,7 @@ fn no_server_is_replaced_when_replacement_is_only_proposed_or_switched_off() {
 }
 
 #[test]
-fn replacements_keep_the_pause_and_the_hourly_limit() {
+fn replacements_respect_the_cool_down_and_the_hourly_limit() {
     let mut world = World::new(7, 5, 20, Mode::Auto);
     let mut last = Vec::new();
     for _ in 0..20_000 {

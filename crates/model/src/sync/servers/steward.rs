@@ -1,12 +1,12 @@
-//! The steward of the servers: decides what the leader does next about them.
+//! The autopilot state machine, which decides the leader's next action on the set of servers.
 //!
-//! State that must survive a change of leader is in the log ([`ServerTable`]). The steward holds only what this
-//! server has observed.
+//! State that must survive a change of leader is in the log ([`ServerTable`]). [`Steward`] holds only what
+//! this server has observed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::candidate::{self, Candidate, Facts, Proof};
+use super::candidate::{self, Candidate, Inputs, Requirement};
 use super::change::next_change;
 use super::holdings::Activity;
 use super::replacement_limit::{Replacement, ReplacementLimit};
@@ -15,15 +15,16 @@ use crate::catalog::{Catalog, Departure, Nomination, Purpose, ServerTable, Serve
 use crate::membership::{Member, MemberStatus};
 use crate::names::ClusterId;
 
-/// How long a nominated machine may take to appear as a server: it only binds a port and opens an empty log.
+/// How long a nominated machine may take to appear as a server. It only has to bind a port and open an empty
+/// log.
 const APPEAR_WAIT: Duration = Duration::from_secs(15);
-/// How long it may take to catch up: it may have to fetch gigabytes over a slow network.
+/// How long a nominated machine may take to catch up. It may have to fetch gigabytes over a slow network.
 const CATCH_UP_WAIT: Duration = Duration::from_mins(10);
 
-/// What the leader's decisions are based on.
+/// The inputs to the leader's decisions.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
-    /// Raft's configuration.
+    /// The Raft configuration.
     pub configured: &'a [ConfiguredServer],
     /// Whether a joint change is in progress.
     pub joint: bool,
@@ -31,7 +32,7 @@ pub struct View<'a> {
     pub members: &'a [Member],
     /// The id of our cluster.
     pub cluster: &'a ClusterId,
-    /// The catalog, which includes the log's table of servers.
+    /// The catalog, which includes the server table.
     pub catalog: &'a Catalog,
     /// The leader's settings.
     pub policy: Policy,
@@ -42,11 +43,11 @@ pub struct View<'a> {
 /// The leader's next action.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// Change raft's configuration.
+    /// Change the Raft configuration.
     Change(ServerChange),
     /// Write to the log.
     Write(ServersCommand),
-    /// Raise the cluster's protocol number to this one.
+    /// Raise the cluster's protocol version to this one.
     RaiseProtocol(u32),
 }
 
@@ -57,31 +58,33 @@ pub(super) enum Need {
     Shrink(u64),
 }
 
-/// What this server has observed: replacements since it is a server, everything else since it leads.
+/// This server's autopilot state. Replacements are tracked for as long as it is a server, everything else
+/// only while it is the leader.
 #[derive(Debug, Default)]
 pub struct Steward {
-    /// Whether each configured server is up, and since when; by raft id.
+    /// Whether each configured server is up, and since when; by Raft id.
     pub(super) state: BTreeMap<u64, (bool, Duration)>,
     alive: BTreeMap<String, Duration>,
     failed: BTreeMap<String, Duration>,
     nominated: Option<(u64, Duration)>,
-    /// Whether the cluster was born while this server led it.
+    /// Whether the cluster was bootstrapped during this server's leadership.
     pub(super) newborn: bool,
-    /// Since when every server has spoken this program's protocol number.
+    /// Since when every server has supported this release's protocol version.
     pub(super) all_upgraded: Option<Duration>,
     pub(super) replacement_limit: ReplacementLimit,
     pub(super) activity: Activity,
 }
 
 impl Steward {
-    /// Reads the log's table of servers while another server leads. Forgets what this server observed as a leader,
-    /// because too much may have happened since.
+    /// Observes the server table as a follower. Discards what this server observed as leader, because it may
+    /// be stale.
     pub fn follow(&mut self, now: Duration, table: &ServerTable) {
         *self = Self { replacement_limit: std::mem::take(&mut self.replacement_limit), ..Self::default() };
         self.replacement_limit.observe(now, table);
     }
 
-    /// Takes over the ages of replacements that a leader has just reported; false while our log lacks some of them.
+    /// Adopts the replacement ages that a leader has just reported. Returns false if the local log lacks some
+    /// of them.
     pub fn learn(&mut self, now: Duration, told: &[Replacement]) -> bool {
         self.replacement_limit.learn(now, told)
     }
@@ -116,12 +119,12 @@ impl Steward {
         match self.need(now, view)? {
             Need::Shrink(id) => Some(Action::Write(ServersCommand::Retire { id })),
             Need::Replace(id, node) if self.may_replace(now, view) => {
-                let candidate = self.candidate(now, view, None, Proof::Stable).ok()?;
+                let candidate = self.candidate(now, view, None, Requirement::Stable).ok()?;
                 let purpose = Purpose::Replace { id, node, why: Departure::Dead };
                 Some(nominate(candidate, purpose))
             }
             Need::Grow if table.wanted.is_some() || view.mode() == Mode::Auto => {
-                Some(nominate(self.candidate(now, view, None, Proof::Stable).ok()?, Purpose::Grow))
+                Some(nominate(self.candidate(now, view, None, Requirement::Stable).ok()?, Purpose::Grow))
             }
             Need::Replace(..) | Need::Grow => None,
         }
@@ -146,7 +149,7 @@ impl Steward {
             .collect();
         self.alive.retain(|incarnation, _| alive.contains(incarnation.as_str()));
         for incarnation in alive {
-            // Most are known, and this runs several times a second.
+            // Avoid allocating for existing entries, which are the majority: this runs several times a second.
             if !self.alive.contains_key(incarnation) {
                 self.alive.insert(incarnation.to_owned(), now);
             }
@@ -157,7 +160,7 @@ impl Steward {
         }
     }
 
-    /// Ends a nomination that succeeded or failed.
+    /// Closes a nomination that succeeded or failed.
     fn settle(&mut self, now: Duration, view: &View<'_>, nomination: &Nomination) -> Option<ServersCommand> {
         let serial = nomination.serial;
         let nominee = view.nominee(nomination);
@@ -165,8 +168,8 @@ impl Steward {
             .as_ref()
             .and_then(|nominee| view.configured.iter().find(|server| server.id == nominee.id));
         if configured.is_some_and(|server| server.voter) {
-            // The machine may have voted before this nomination. That is so if the server that it should replace
-            // still votes and does not lead.
+            // The machine may have been a voter before this nomination. That is the case if the server that
+            // it should replace is still a voter and not the leader.
             let called = nominee.as_ref().is_some_and(|nominee| nominee.nomination == Some(serial));
             let stays = match &nomination.purpose {
                 Purpose::Replace { why: Departure::Leaving, .. } | Purpose::Grow => false,
@@ -192,8 +195,8 @@ impl Steward {
         Some(ServersCommand::Settle { serial, retire, outcome: Settlement::Withdrawn { why } })
     }
 
-    /// Why a nomination has failed, and whether the machine is to blame; if so, it is not nominated again for a
-    /// while.
+    /// Why a nomination has failed, and whether the nominee is at fault. If it is, it is not nominated again
+    /// for a while.
     fn void(
         &self,
         now: Duration,
@@ -209,7 +212,7 @@ impl Steward {
                 Some(old) if *why == Departure::Dead && view.is_up(old) => {
                     return Some((format!("{node} is back"), false));
                 }
-                None if full => return Some((format!("{node} is no server any more"), false)),
+                None if full => return Some((format!("{node} is no longer a server"), false)),
                 _ => {}
             },
             Purpose::Grow if full => return Some(("there are enough servers".to_owned(), false)),
@@ -220,7 +223,7 @@ impl Steward {
                 && member.tags.get(TAG_NODE_ID) == Some(nomination.incarnation.as_str())
         });
         if nominee.is_some_and(|nominee| view.catalog.servers().retired.contains(&nominee.id)) {
-            return Some(("it was removed before it voted".to_owned(), false));
+            return Some(("it was removed before it became a voter".to_owned(), false));
         }
         let gone = match member.map(|member| member.status) {
             Some(MemberStatus::Alive) => false,
@@ -232,7 +235,7 @@ impl Steward {
             None => since >= APPEAR_WAIT,
         };
         if gone {
-            return Some(("it went away".to_owned(), true));
+            return Some(("it became unreachable".to_owned(), true));
         }
         if nominee.is_none() && since >= APPEAR_WAIT {
             return Some((format!("it did not start as a server within {}s", APPEAR_WAIT.as_secs()), true));
@@ -279,11 +282,11 @@ impl Steward {
         now: Duration,
         view: &View<'_>,
         only: Option<&str>,
-        proof: Proof,
+        proof: Requirement,
     ) -> Result<Candidate, String> {
         let leader = view.configured.iter().find(|server| server.leader);
         let own = leader.and_then(|leader| view.members.iter().find(|member| member.name == leader.name));
-        let facts = Facts {
+        let facts = Inputs {
             configured: view.configured,
             members: view.members,
             catalog: view.catalog,
@@ -297,7 +300,7 @@ impl Steward {
     }
 }
 
-/// The voter to remove when there are too many: a dead one first, then the youngest; never the leader.
+/// The voter to remove when there are too many: a dead one first, then the newest; never the leader.
 fn surplus(view: &View<'_>) -> Option<u64> {
     let voters = view.voters().count();
     let up = view.voters().filter(|server| view.is_up(server)).count();
@@ -327,15 +330,15 @@ impl<'a> View<'a> {
         self.configured.iter().filter(|server| server.voter)
     }
 
-    /// Whether a majority of the voters is up. Without one raft would refuse every change; this check notices it
-    /// earlier.
+    /// Whether a majority of the voters is up. Without a majority, Raft would reject every change; this check
+    /// detects that earlier.
     pub(super) fn has_quorum(&self) -> bool {
         let up = self.voters().filter(|server| self.is_up(server)).count();
         up * 2 > self.voters().count()
     }
 
-    /// How many servers there should be: the number that an operator set, or else the larger of the number at birth
-    /// and the present number.
+    /// The target number of servers: the number that an operator set, or else the larger of the number at
+    /// bootstrap and the current number.
     pub(super) fn wanted(&self) -> usize {
         let table = self.catalog.servers();
         match table.wanted {
@@ -356,8 +359,8 @@ impl<'a> View<'a> {
         super::is_up(server, self.members)
     }
 
-    /// The nominated machine, once gossip reports it as a server. After a restart it no longer knows its nomination,
-    /// but if it votes already, it is the nominated one.
+    /// The nominated machine, once gossip reports it as a server. A restart makes it lose its nomination
+    /// serial, so a voter with the nominated incarnation also matches.
     fn nominee(&self, nomination: &Nomination) -> Option<ServerMember> {
         let ours = |server: &ServerMember| server.incarnation == nomination.incarnation;
         let votes = |server: &ServerMember| self.voters().any(|voter| voter.id == server.id);

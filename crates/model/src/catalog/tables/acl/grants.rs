@@ -1,4 +1,4 @@
-//! Where the permissions of a token or a role come from.
+//! The sources of a token's or role's permissions: policy links, identities and templated policies.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,13 @@ use super::{AclError, AclPolicies};
 use crate::acl::Rules;
 use crate::acl::templates::{NODE, SERVICE, Template};
 
-/// A policy or role that a row refers to. Requests name it by its id or its name. Rows keep the id, because names change, and
-/// answers have both.
+/// A reference to a policy or role. Requests give an id or a name. Stored rows keep only the id, because
+/// names can change. Responses contain both.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Link {
-    /// Its id.
     pub id: String,
-    /// Its name; empty in a stored row.
+    /// The name; empty in a stored row.
     pub name: String,
 }
 
@@ -26,9 +25,8 @@ pub struct Link {
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceIdentity {
-    /// The service.
     pub service_name: String,
-    /// Where it counts; everywhere if empty.
+    /// The datacenters in which it applies; all if empty.
     pub datacenters: Vec<String>,
 }
 
@@ -36,51 +34,46 @@ pub struct ServiceIdentity {
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeIdentity {
-    /// The node.
     pub node_name: String,
-    /// Where it counts.
+    /// The datacenter in which it applies.
     pub datacenter: String,
 }
 
-/// A template with its name.
+/// A policy template with its variable.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TemplatedPolicy {
     /// The template's name, `builtin/…`.
     pub template: String,
-    /// What stands in it; empty if it needs nothing.
+    /// The value of the template's `Name` variable; empty if it has none.
     pub name: String,
-    /// Where it counts; everywhere if empty.
+    /// The datacenters in which it applies; all if empty.
     pub datacenters: Vec<String>,
 }
 
-/// What tokens and roles have in common.
+/// The permission sources that tokens and roles have in common.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Grants {
-    /// Policies.
     pub policies: Vec<Link>,
-    /// Services.
     pub service_identities: Vec<ServiceIdentity>,
-    /// Nodes.
     pub node_identities: Vec<NodeIdentity>,
-    /// Templates.
     pub templated_policies: Vec<TemplatedPolicy>,
 }
 
 impl Grants {
-    /// As rows keep them.
+    /// Converts to the stored form, with policy links resolved to ids.
     pub(super) fn stored(&self, policies: &AclPolicies) -> Result<Self, AclError> {
         Ok(Self { policies: stored(&self.policies, "policy", |link| policies.id_of(link))?, ..self.clone() })
     }
 
-    /// As answers have them.
+    /// Converts to the response form, with policy names filled in.
     pub(super) fn shown(&self, policies: &AclPolicies) -> Self {
         let name_of = |id: &str| policies.get(id).map(|policy| policy.name.clone());
         Self { policies: shown(&self.policies, name_of), ..self.clone() }
     }
 
-    /// The rules of identities and templates that count in a datacenter.
+    /// The rules from the identities and templates that apply in `datacenter`.
     pub(super) fn rules(&self, datacenter: &str) -> Vec<Rules> {
         let counts = |places: &[String]| places.is_empty() || places.iter().any(|place| place == datacenter);
         let services = self.service_identities.iter().filter(|service| counts(&service.datacenters));
@@ -88,7 +81,7 @@ impl Grants {
         let nodes = self.node_identities.iter().filter(|node| node.datacenter == datacenter);
         let nodes = nodes.map(|node| NODE.rules_for(&node.node_name));
         let templates = self.templated_policies.iter().filter(|policy| counts(&policy.datacenters));
-        // A template of a later release may deny something.
+        // An unknown template from a later release might deny something, so deny everything.
         let templates = templates.map(|policy| {
             Template::named(&policy.template)
                 .map_or_else(Rules::closed, |template| template.rules_for(&policy.name))
@@ -96,7 +89,8 @@ impl Grants {
         services.chain(nodes).chain(templates).collect()
     }
 
-    /// Texts for [`hash`]. What stands in the log under one index is hashed by servers of every release, so the order stays.
+    /// The inputs for [`hash`]. Servers of all releases must compute the same hash for a log entry, so the
+    /// order must not change.
     pub(super) fn texts(&self) -> Vec<&str> {
         let mut texts: Vec<&str> = self.policies.iter().map(|link| link.id.as_str()).collect();
         for service in &self.service_identities {
@@ -114,7 +108,8 @@ impl Grants {
     }
 }
 
-/// The links as rows keep them: with the id, and each once. `find` gives the id of the row with an id, or else with a name.
+/// Converts links to the stored form: ids only, without duplicates. `find` resolves a link by id, or else by
+/// name.
 pub(super) fn stored(
     links: &[Link],
     kind: &str,
@@ -134,13 +129,13 @@ pub(super) fn stored(
     Ok(stored)
 }
 
-/// The links as answers have them: with their names, and without what was removed since.
+/// Converts links to the response form: fills in names, and drops links to deleted rows.
 pub(super) fn shown(links: &[Link], name_of: impl Fn(&str) -> Option<String>) -> Vec<Link> {
     let named = links.iter().filter_map(|link| Some(Link { id: link.id.clone(), name: name_of(&link.id)? }));
     named.collect()
 }
 
-/// By which tools see that a row has changed.
+/// Computes the content hash that tools use to detect changes to a row.
 pub(super) fn hash<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
     let mut context = Context::new(&SHA256);
     for text in texts {

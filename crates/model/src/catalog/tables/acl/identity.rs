@@ -1,21 +1,23 @@
-//! What a secret resolves to.
+//! Resolves token secrets to identities.
 
 use super::{AclPolicies, AclRoles, AclTokens};
 use crate::acl::{ANONYMOUS, Identity, Permissions, Secret, WhoIs};
 use crate::catalog::Catalog;
 
 impl Catalog {
-    /// Rises with every change that can change an identity.
+    /// An index that increases with every change that can affect an identity.
     pub fn acl_index(&self) -> u64 {
         let (tokens, roles) = (self.table_index::<AclTokens>(), self.table_index::<AclRoles>());
         tokens.max(roles).max(self.table_index::<AclPolicies>())
     }
 
-    /// Who has a secret; `None` if nobody does, or the token has expired. Only servers know it.
+    /// Resolves a secret; `None` if no token has it or the token has expired. Only servers have the data for
+    /// this.
     pub fn who_is(&self, asked: &WhoIs) -> Option<Identity> {
         let tokens = self.table::<AclTokens>();
         let Some(token) = tokens.with_secret(&asked.secret) else {
-            // Before a leader has created the anonymous token, the default policy counts for requests without a secret.
+            // Until a leader has created the anonymous token, the default policy applies to requests without
+            // a secret.
             return (asked.secret == Secret::default().hash()).then(|| Identity {
                 accessor_id: ANONYMOUS.to_owned(),
                 description: String::new(),

@@ -1,4 +1,4 @@
-//! Tokens, policies and roles: who may do what. Only servers have them; other agents ask with a [`AclQuery`] or a
+//! The tables of ACL tokens, policies and roles. Only servers hold them; clients send an [`AclQuery`] or a
 //! [`WhoIs`](crate::acl::WhoIs).
 
 mod enforcement;
@@ -22,31 +22,31 @@ pub use self::query::{AclQuery, AclRow};
 pub use self::roles::{AclRoleCommand, AclRoles, Role};
 pub use self::tokens::{AclTokenCommand, AclTokens, Token};
 
-/// Ids that begin so are Consul's own.
+/// The prefix of ids that Consul reserves for built-in rows.
 const RESERVED: &str = "00000000-0000-0000-0000-0000000000";
 
-/// Why a change was refused, in Consul's words. No text has a secret.
+/// Why an ACL change was rejected. The messages are Consul's and never contain a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum AclError {
     /// Another policy has the name.
     #[error("Invalid Policy: A Policy with Name {0:?} already exists")]
     PolicyNameTaken(String),
-    /// There is no policy with this id to change.
+    /// The policy to update does not exist.
     #[error("cannot find policy {0}")]
     NoPolicy(String),
-    /// The rules of a builtin policy were to change.
+    /// An attempt to change the rules of a built-in policy.
     #[error("Changing the Rules for the builtin {0} policy is not permitted")]
     BuiltinRules(String),
-    /// A builtin policy was to be removed.
+    /// An attempt to delete a built-in policy.
     #[error("Delete operation not permitted on the builtin {0} policy")]
     BuiltinPolicy(String),
     /// Another role has the name.
     #[error("Invalid Role: A Role with Name {0:?} already exists")]
     RoleNameTaken(String),
-    /// There is no role with this id to change.
+    /// The role to update does not exist.
     #[error("cannot find role {0}")]
     NoRole(String),
-    /// A token or role names what does not exist.
+    /// A token or role links to a policy or role that does not exist.
     #[error("No such ACL {kind} with {by} {value:?}")]
     NoLink {
         /// `policy` or `role`.
@@ -62,28 +62,28 @@ pub enum AclError {
     /// Another token has this secret.
     #[error("Invalid Token: SecretID is already in use")]
     SecretTaken,
-    /// The id of a new token is one of Consul's own.
+    /// A new token has a reserved id.
     #[error("Invalid Token: UUIDs with the prefix {RESERVED:?} are reserved")]
     Reserved,
-    /// There is no token with this accessor id to change.
+    /// The token to update does not exist.
     #[error("Cannot find token {0:?}")]
     NoToken(String),
-    /// There is no token to clone.
+    /// The token to clone does not exist.
     #[error("ACL not found")]
     NotFound,
-    /// The secret of a token was to change.
+    /// An attempt to change a token's secret.
     #[error("Changing a tokens SecretID is not permitted")]
     SecretChanged,
-    /// A token was to become local, or global.
+    /// An attempt to switch a token between local and global.
     #[error("cannot toggle local mode of {0}")]
     LocalChanged(String),
-    /// The end of a token was to change.
+    /// An attempt to change a token's expiration time.
     #[error("Cannot change expiration time of {0}")]
     ExpirationChanged(String),
-    /// The anonymous token was to be removed.
+    /// An attempt to delete the anonymous token.
     #[error("Delete operation not permitted on the anonymous token")]
     AnonymousToken,
-    /// The first management token exists.
+    /// ACLs have already been bootstrapped.
     #[error("ACL bootstrap no longer allowed (reset index: {0})")]
     BootstrapOver(u64),
 }

@@ -1,4 +1,4 @@
-//! Policies: rules under a name.
+//! The table of ACL policies, which are named sets of rules.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, key_of};
 
 /// Id of the policy that allows everything.
 pub const GLOBAL_MANAGEMENT: &str = "00000000-0000-0000-0000-000000000001";
-/// Id of the policy that allows to read everything.
+/// Id of the policy that allows reading everything.
 pub const GLOBAL_READ_ONLY: &str = "00000000-0000-0000-0000-000000000002";
 
 /// A policy.
@@ -23,15 +23,15 @@ pub const GLOBAL_READ_ONLY: &str = "00000000-0000-0000-0000-000000000002";
 pub struct Policy {
     /// Its UUID.
     pub id: String,
-    /// Its name, which no other policy has.
+    /// Its unique name.
     pub name: String,
-    /// What people wrote about it.
+    /// A human-readable description.
     pub description: String,
-    /// Its rules as they were written.
+    /// The source text of its rules.
     pub rules: String,
-    /// Where it counts; everywhere if empty.
+    /// The datacenters in which it applies; all if empty.
     pub datacenters: Vec<String>,
-    /// Changes with its content.
+    /// A hash of its content.
     pub hash: String,
     /// Raft index of its creation.
     pub create_index: u64,
@@ -47,27 +47,24 @@ pub struct AclPolicies {
     by_name: OrdMap<Key, Key>,
 }
 
-/// A policy with its rules, read once.
+/// A policy with its parsed rules.
 #[derive(Debug, Clone, PartialEq)]
 struct Row {
     policy: Policy,
     rules: Rules,
 }
 
-/// A change of the table. Indexes and hashes in it are ignored.
+/// A change to the table. Indexes and hashes in the command are ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AclPolicyCommand {
-    /// Writes the policies that every cluster has, as the leader's release knows them.
+    /// Writes the built-in policies, as defined by the leader's release.
     Builtin(Vec<Policy>),
     /// Adds a policy.
     Create(Box<Policy>),
     /// Replaces the policy with the same id.
     Update(Box<Policy>),
     /// Removes a policy.
-    Delete {
-        /// Its id.
-        id: String,
-    },
+    Delete { id: String },
 }
 
 impl fmt::Display for AclPolicyCommand {
@@ -81,7 +78,7 @@ impl fmt::Display for AclPolicyCommand {
     }
 }
 
-/// The policies that every cluster has.
+/// The built-in policies, which every cluster has.
 pub fn builtin() -> Vec<Policy> {
     let rules = |access: &str| {
         let named = |kind: &str| format!("{kind}_prefix \"\" {{\n\tpolicy = \"{access}\"\n}}\n");
@@ -137,7 +134,7 @@ impl From<AclPolicies> for Vec<Policy> {
 }
 
 impl AclPolicies {
-    /// All policies by id.
+    /// All policies, sorted by id.
     pub fn all(&self) -> impl Iterator<Item = &Policy> {
         self.by_id.values().map(|row| &row.policy)
     }
@@ -152,14 +149,14 @@ impl AclPolicies {
         self.get(self.by_name.get(&key_of(name))?)
     }
 
-    /// The rules of a policy that counts in a datacenter.
+    /// The rules of a policy, if it applies in `datacenter`.
     pub(super) fn rules(&self, id: &str, datacenter: &str) -> Option<&Rules> {
         let row = self.by_id.get(&key_of(id))?;
         let places = &row.policy.datacenters;
         (places.is_empty() || places.iter().any(|place| place == datacenter)).then_some(&row.rules)
     }
 
-    /// The id of the policy that a link means.
+    /// The id of the policy that `link` refers to.
     pub(super) fn id_of(&self, link: &super::Link) -> Option<String> {
         let found = if link.id.is_empty() { self.named(&link.name) } else { self.get(&link.id) };
         found.map(|policy| policy.id.clone())
@@ -169,7 +166,8 @@ impl AclPolicies {
         let id = key_of(&policy.id);
         self.remove(&id);
         self.by_name.insert(key_of(&policy.name), id.clone());
-        // Agents refuse rules that they cannot read. These may be of a later release.
+        // Agents reject invalid rules before they reach the log, so unparsable rules may come from a later
+        // release.
         let rules = rules::parse(&policy.rules).unwrap_or_else(|_| Rules::closed());
         self.by_id.insert(id, Arc::new(Row { policy, rules }));
     }
@@ -180,7 +178,7 @@ impl AclPolicies {
         true
     }
 
-    /// Adds or replaces a policy; returns it, and whether something is different now.
+    /// Adds or replaces a policy. Returns the stored policy and whether anything changed.
     fn set(&mut self, policy: &Policy, index: u64) -> Result<(Policy, bool), AclError> {
         if self.named(&policy.name).is_some_and(|other| !other.id.eq_ignore_ascii_case(&policy.id)) {
             return Err(AclError::PolicyNameTaken(policy.name.clone()));
@@ -240,7 +238,7 @@ impl Table for AclPolicies {
             AclPolicyCommand::Builtin(policies) => {
                 let mut changed = false;
                 for policy in policies {
-                    // What people wrote about it stays.
+                    // Keep the existing name and description, which users may have edited.
                     let described =
                         self.get(&policy.id).map(|old| (old.name.clone(), old.description.clone()));
                     let (name, description) =

@@ -1,4 +1,4 @@
-//! Reads of tokens, policies and roles by agents that do not have them.
+//! Queries for tokens, policies and roles, which clients send to a server.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,24 +6,23 @@ use super::{AclPolicies, AclRoles, AclTokens, Policy, Role, Token};
 use crate::acl::SecretHash;
 use crate::catalog::{Catalog, Listed as _, TableName};
 
-/// A read. The answer to one row has no element if there is none.
+/// An ACL query. A lookup of a single row returns an empty list if the row does not exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AclQuery {
-    /// All tokens that count at a time.
+    /// All tokens that have not expired at `now`.
     Tokens {
         /// In nanoseconds since 1970.
         now: u64,
     },
     /// The token with an accessor id.
     Token {
-        /// Its accessor id.
         accessor_id: String,
         /// See [`AclQuery::Tokens`].
         now: u64,
     },
     /// The token with a secret.
     TokenWithSecret {
-        /// Which secret.
+        /// The hash of the secret.
         secret: SecretHash,
         /// See [`AclQuery::Tokens`].
         now: u64,
@@ -31,30 +30,18 @@ pub enum AclQuery {
     /// All policies.
     Policies,
     /// The policy with an id.
-    Policy {
-        /// Its id.
-        id: String,
-    },
+    Policy { id: String },
     /// The policy with a name.
-    PolicyNamed {
-        /// Its name.
-        name: String,
-    },
+    PolicyNamed { name: String },
     /// All roles.
     Roles,
     /// The role with an id.
-    Role {
-        /// Its id.
-        id: String,
-    },
+    Role { id: String },
     /// The role with a name.
-    RoleNamed {
-        /// Its name.
-        name: String,
-    },
+    RoleNamed { name: String },
 }
 
-/// A row as answers have it: links have their names.
+/// A row in response form, with names in its links.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AclRow {
     /// A token, with its secret.
@@ -66,7 +53,7 @@ pub enum AclRow {
 }
 
 impl AclQuery {
-    /// The table whose change can change the answer.
+    /// The table that the result depends on.
     pub fn table(&self) -> TableName {
         match self {
             Self::Tokens { .. } | Self::Token { .. } | Self::TokenWithSecret { .. } => AclTokens::NAME,
@@ -77,7 +64,7 @@ impl AclQuery {
 }
 
 impl Catalog {
-    /// The rows that a read finds, and the index of their table.
+    /// Executes a query. Returns the table's index and the matching rows.
     pub(in crate::catalog) fn acl_query(&self, query: &AclQuery) -> (u64, Vec<AclRow>) {
         let (tokens, policies, roles) =
             (self.table::<AclTokens>(), self.table::<AclPolicies>(), self.table::<AclRoles>());

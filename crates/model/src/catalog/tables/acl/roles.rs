@@ -1,4 +1,4 @@
-//! Roles: permissions that several tokens share.
+//! The table of ACL roles, which are sets of permissions that tokens can share.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, key_of};
 pub struct Role {
     /// Its UUID.
     pub id: String,
-    /// Its name, which no other role has.
+    /// Its unique name.
     pub name: String,
-    /// What people wrote about it.
+    /// A human-readable description.
     pub description: String,
-    /// Where its permissions come from.
+    /// The sources of its permissions.
     pub grants: Grants,
-    /// Changes with its content.
+    /// A hash of its content.
     pub hash: String,
     /// Raft index of its creation.
     pub create_index: u64,
@@ -39,7 +39,7 @@ pub struct AclRoles {
     by_name: OrdMap<Key, Key>,
 }
 
-/// A change of the table. Indexes and hashes in it are ignored.
+/// A change to the table. Indexes and hashes in the command are ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AclRoleCommand {
     /// Adds a role.
@@ -47,10 +47,7 @@ pub enum AclRoleCommand {
     /// Replaces the role with the same id.
     Update(Box<Role>),
     /// Removes a role.
-    Delete {
-        /// Its id.
-        id: String,
-    },
+    Delete { id: String },
 }
 
 impl fmt::Display for AclRoleCommand {
@@ -80,22 +77,22 @@ impl From<AclRoles> for Vec<Role> {
 }
 
 impl AclRoles {
-    /// All roles by id, as they are stored.
+    /// All roles in stored form, sorted by id.
     pub(super) fn all(&self) -> impl Iterator<Item = &Role> {
         self.by_id.values().map(Arc::as_ref)
     }
 
-    /// The role with this id, as it is stored.
+    /// The role with this id, in stored form.
     pub(super) fn get(&self, id: &str) -> Option<&Role> {
         self.by_id.get(&key_of(id)).map(Arc::as_ref)
     }
 
-    /// The role with this name, as it is stored.
+    /// The role with this name, in stored form.
     pub(super) fn named(&self, name: &str) -> Option<&Role> {
         self.get(self.by_name.get(&key_of(name))?)
     }
 
-    /// The id of the role that a link means.
+    /// The id of the role that `link` refers to.
     pub(super) fn id_of(&self, link: &Link) -> Option<String> {
         let found = if link.id.is_empty() { self.named(&link.name) } else { self.get(&link.id) };
         found.map(|role| role.id.clone())
@@ -106,7 +103,6 @@ impl AclRoles {
         self.by_id.len()
     }
 
-    /// Whether there is no role.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
@@ -124,7 +120,7 @@ impl AclRoles {
         true
     }
 
-    /// Adds or replaces a role; returns it, and whether something is different now.
+    /// Adds or replaces a role. Returns the stored role and whether anything changed.
     fn set(&mut self, role: &Role, catalog: &Catalog) -> Result<(Role, bool), AclError> {
         if self.named(&role.name).is_some_and(|other| !other.id.eq_ignore_ascii_case(&role.id)) {
             return Err(AclError::RoleNameTaken(role.name.clone()));
@@ -149,7 +145,7 @@ impl AclRoles {
 }
 
 impl Role {
-    /// The role as answers have it.
+    /// Converts to the response form.
     pub(super) fn shown(&self, policies: &AclPolicies) -> Self {
         Self { grants: self.grants.shown(policies), ..self.clone() }
     }

@@ -1,4 +1,4 @@
-//! Tests of tokens, policies and roles.
+//! Tests for the token, policy and role tables.
 
 use super::{
     AclError, AclPolicyCommand, AclQuery, AclRoleCommand, AclRow, AclTokenCommand, AclTokens,
@@ -59,7 +59,7 @@ fn who_is(catalog: &Catalog, secret: &str, now: u64) -> Option<Identity> {
 }
 
 #[test]
-fn a_secret_has_what_its_policies_roles_and_identities_allow() {
+fn token_combines_permissions_of_its_policies_roles_and_identities() {
     let mut catalog = catalog();
     policy(&mut catalog, 1, "keys", "key_prefix \"a/\" { policy = \"write\" }");
     policy(&mut catalog, 2, "no-secrets", "key_prefix \"a/secret\" { policy = \"deny\" }");
@@ -93,7 +93,7 @@ fn a_secret_has_what_its_policies_roles_and_identities_allow() {
 }
 
 #[test]
-fn requests_without_a_secret_are_anonymous_even_before_there_is_such_a_token() {
+fn requests_without_a_secret_are_anonymous_even_before_that_token_exists() {
     let mut catalog = Catalog::default();
     assert!(who_is(&catalog, "", 0).unwrap().is_anonymous());
     catalog = self::catalog();
@@ -107,13 +107,13 @@ fn requests_without_a_secret_are_anonymous_even_before_there_is_such_a_token() {
     assert!(identity.is_anonymous() && identity.permissions.allows(Resource::Key("x"), Access::Read));
     assert!(!identity.permissions.allows(Resource::Key("x"), Access::Write));
     let changed = catalog.apply(99, &Command::Table(TableCommand::AclTokens(configured))).changes;
-    assert!(changed.tables.is_empty(), "a leader that starts again changes nothing");
+    assert!(changed.tables.is_empty(), "a restarted leader changes nothing");
     let delete = AclTokenCommand::Delete { accessor_id: crate::acl::ANONYMOUS.to_owned() };
     assert_eq!(token_command(&mut catalog, delete), Err(AclError::AnonymousToken));
 }
 
 #[test]
-fn the_first_management_token_is_created_once_unless_the_index_is_confirmed() {
+fn acl_bootstrap_works_once_unless_the_reset_index_is_given() {
     let mut catalog = catalog();
     let bootstrap = |number: u128, reset| {
         let secret = uuid_text(number + 100);
@@ -127,11 +127,11 @@ fn the_first_management_token_is_created_once_unless_the_index_is_confirmed() {
     }
     token_command(&mut catalog, bootstrap(2, Some(index))).unwrap();
     assert_eq!(catalog.table::<AclTokens>().bootstrapped(), catalog.index());
-    assert!(token_command(&mut catalog, bootstrap(3, Some(index))).is_err(), "an index counts once");
+    assert!(token_command(&mut catalog, bootstrap(3, Some(index))).is_err(), "a reset index is single-use");
 }
 
 #[test]
-fn a_token_expires_for_those_who_ask_later_and_is_removed() {
+fn expired_token_stops_resolving_and_is_removed() {
     let mut catalog = catalog();
     create(&mut catalog, Token { expires_at: Some(100), ..token(1, "s", &["global-management"]) }).unwrap();
     assert!(who_is(&catalog, "s", 99).is_some() && who_is(&catalog, "s", 100).is_none());
@@ -147,7 +147,7 @@ fn a_token_expires_for_those_who_ask_later_and_is_removed() {
 }
 
 #[test]
-fn ids_and_secrets_belong_to_one_token_and_never_change() {
+fn token_ids_and_secrets_are_unique_and_immutable() {
     let mut catalog = catalog();
     create(&mut catalog, token(1, "s", &[])).unwrap();
     assert_eq!(create(&mut catalog, token(1, "t", &[])), Err(AclError::AccessorTaken));
@@ -165,7 +165,7 @@ fn ids_and_secrets_belong_to_one_token_and_never_change() {
 }
 
 #[test]
-fn links_follow_names_and_vanish_with_what_they_name() {
+fn links_follow_renames_and_disappear_when_the_target_is_deleted() {
     let mut catalog = catalog();
     policy(&mut catalog, 1, "old", "acl = \"read\"");
     let unknown = create(&mut catalog, token(2, "s", &["none"])).unwrap_err();
@@ -184,7 +184,7 @@ fn links_follow_names_and_vanish_with_what_they_name() {
     assert_eq!(links(&catalog), [Link { id: uuid_text(1), name: "new".to_owned() }]);
     let index = catalog.acl_index();
     written(&mut catalog, update(renamed));
-    assert_eq!(catalog.acl_index(), index, "nothing is different");
+    assert_eq!(catalog.acl_index(), index, "nothing changed");
     let delete = |id: String| TableCommand::AclPolicies(AclPolicyCommand::Delete { id });
     apply(&mut catalog, delete(uuid_text(1))).unwrap();
     assert!(links(&catalog).is_empty());
@@ -192,7 +192,7 @@ fn links_follow_names_and_vanish_with_what_they_name() {
 }
 
 #[test]
-fn servers_keep_all_of_it_in_snapshots_and_clients_have_nothing() {
+fn acl_tables_are_in_server_snapshots_but_not_on_clients() {
     let mut catalog = catalog();
     create(&mut catalog, token(1, "a-secret", &["global-management"])).unwrap();
     let read = Catalog::from_bytes(&catalog.to_bytes(Depth::Full).unwrap()).unwrap();

@@ -1,6 +1,7 @@
-//! Tokens: secrets with permissions.
+//! The table of ACL tokens.
 //!
-//! No clock is read here. A token that has expired is not found by those who ask with a later time, and the leader removes it.
+//! This module reads no clock. Queries carry the current time and skip expired tokens, which the leader
+//! eventually removes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,23 +19,23 @@ use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, key_of};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Token {
-    /// The UUID by which people name it.
+    /// The token's public UUID.
     pub accessor_id: String,
-    /// What requests have to know.
+    /// The secret that requests present.
     pub secret_id: Secret,
-    /// What people wrote about it.
+    /// A human-readable description.
     pub description: String,
-    /// Roles, whose permissions it has too.
+    /// Roles whose permissions the token inherits.
     pub roles: Vec<Link>,
-    /// Where its own permissions come from.
+    /// The sources of its own permissions.
     pub grants: Grants,
-    /// Whether it counts in this datacenter only.
+    /// Whether the token is valid only in this datacenter.
     pub local: bool,
     /// When it expires, in nanoseconds since 1970.
     pub expires_at: Option<u64>,
     /// When it was created, in nanoseconds since 1970.
     pub created_at: u64,
-    /// Changes with its content.
+    /// A hash of its content.
     pub hash: String,
     /// Raft index of its creation.
     pub create_index: u64,
@@ -48,7 +49,7 @@ pub struct Token {
 pub struct AclTokens {
     by_accessor: OrdMap<Key, Arc<Token>>,
     by_secret: OrdMap<SecretHash, Key>,
-    /// Raft index at which the first management token was created; 0 before.
+    /// Raft index at which the first management token was created; 0 until then.
     bootstrapped: u64,
 }
 
@@ -59,42 +60,39 @@ struct Stored {
     bootstrapped: u64,
 }
 
-/// A change of the table. Indexes and hashes in it are ignored. The time of creation in its token is that of the request.
+/// A change to the table. Indexes and hashes in the command are ignored. The token's `created_at` is the time
+/// of the request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AclTokenCommand {
     /// Creates the first management token.
     Bootstrap {
-        /// The token.
         token: Box<Token>,
-        /// The index that the operator has confirmed, so that it can be done again.
+        /// The reset index that the operator has confirmed, which allows bootstrapping again.
         reset: Option<u64>,
     },
-    /// Adds a token that the configuration asks for, unless there is one with its accessor id or secret.
+    /// Adds a token from the configuration, unless a token with its accessor id or secret exists.
     Configured {
-        /// The token.
         token: Box<Token>,
-        /// Whether it is a management token, so that none is created by [`AclTokenCommand::Bootstrap`].
+        /// Whether this is a management token, which disables [`AclTokenCommand::Bootstrap`].
         manages: bool,
     },
     /// Adds a token.
     Create(Box<Token>),
-    /// Replaces the token with the same accessor id. An empty secret stays as it is, and so does the end if there is none.
+    /// Replaces the token with the same accessor id. An empty secret or a missing expiration time keeps the
+    /// stored value.
     Update(Box<Token>),
     /// Adds a token with the permissions of another one.
     Clone {
-        /// The accessor id of the other one.
+        /// The accessor id of the source token.
         of: String,
-        /// Its ids and time of creation; the description replaces the other's if it is not empty.
+        /// The new token's ids and creation time. A non-empty description replaces the source token's.
         token: Box<Token>,
     },
     /// Removes a token.
-    Delete {
-        /// Its accessor id.
-        accessor_id: String,
-    },
+    Delete { accessor_id: String },
     /// Removes the tokens that have expired.
     RemoveExpired {
-        /// The time by the leader's clock, in nanoseconds since 1970.
+        /// The leader's current time, in nanoseconds since 1970.
         now: u64,
     },
 }
@@ -130,12 +128,12 @@ impl From<AclTokens> for Stored {
 }
 
 impl Token {
-    /// Whether it has expired at a time.
+    /// Whether the token has expired at `now`.
     pub fn is_expired(&self, now: u64) -> bool {
         self.expires_at.is_some_and(|end| end <= now)
     }
 
-    /// The token as answers have it.
+    /// Converts to the response form.
     pub(super) fn shown(&self, catalog: &Catalog) -> Self {
         let roles = catalog.table::<AclRoles>();
         let name_of = |id: &str| roles.get(id).map(|role| role.name.clone());
@@ -143,7 +141,7 @@ impl Token {
         Self { roles, grants: self.grants.shown(catalog.table::<AclPolicies>()), ..self.clone() }
     }
 
-    /// The token as rows keep it, with its hash.
+    /// Converts to the stored form and computes the hash.
     fn stored(&self, catalog: &Catalog) -> Result<Self, AclError> {
         let known = catalog.table::<AclRoles>();
         let roles = grants::stored(&self.roles, "role", |link| known.id_of(link))?;
@@ -156,22 +154,22 @@ impl Token {
 }
 
 impl AclTokens {
-    /// All tokens by accessor id, as they are stored, with those that have expired.
+    /// All tokens in stored form, including expired ones, sorted by accessor id.
     pub fn all(&self) -> impl Iterator<Item = &Token> {
         self.by_accessor.values().map(Arc::as_ref)
     }
 
-    /// The token with this accessor id, as it is stored.
+    /// The token with this accessor id, in stored form.
     pub fn get(&self, accessor_id: &str) -> Option<&Token> {
         self.by_accessor.get(&key_of(accessor_id)).map(Arc::as_ref)
     }
 
-    /// The token with this secret, as it is stored.
+    /// The token with this secret, in stored form.
     pub fn with_secret(&self, secret: &SecretHash) -> Option<&Token> {
         self.get(self.by_secret.get(secret)?)
     }
 
-    /// Raft index at which the first management token was created; 0 before.
+    /// Raft index at which the first management token was created; 0 until then.
     pub fn bootstrapped(&self) -> u64 {
         self.bootstrapped
     }
@@ -189,7 +187,7 @@ impl AclTokens {
         true
     }
 
-    /// Whether a token has this text as its accessor id or its secret.
+    /// Whether any token uses `id` as its accessor id or its secret.
     fn is_used(&self, id: &str) -> bool {
         self.get(id).is_some() || self.by_secret.contains_key(&Secret::from(id).hash())
     }
@@ -252,7 +250,7 @@ impl AclTokens {
             secret_id: token.secret_id.clone(),
             created_at: token.created_at,
             description: description.clone(),
-            // Without what was removed since.
+            // The response form drops links to deleted policies and roles.
             ..old.shown(catalog)
         };
         self.create(&copy, catalog)

@@ -65,7 +65,7 @@ impl Table for Coordinates {
     }
 
     fn visible(&self, _may: &Permissions) -> Self {
-        // They are shown only together with their nodes, which may be hidden.
+        // Coordinates are only shown with their nodes, which are filtered separately.
         self.clone()
     }
 
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_needs_its_protocol_number_and_has_rows_only_for_existing_nodes() {
+    fn coordinates_need_their_protocol_version_and_an_existing_node() {
         let mut catalog = Catalog::default();
         apply(&mut catalog, node("Web"));
         assert_eq!(catalog.apply(2, &update("web", 0.5)).result, Err(CatalogError::TooEarly));
@@ -107,7 +107,7 @@ mod tests {
         apply(&mut catalog, Command::Protocol { number: 2 });
         assert!(apply(&mut catalog, update("web", 0.5)));
         assert_eq!(catalog.table_index::<Coordinates>(), 4);
-        assert!(!apply(&mut catalog, update("WEB", 0.5)), "nothing is different");
+        assert!(!apply(&mut catalog, update("WEB", 0.5)), "nothing changed");
         assert!(!apply(&mut catalog, update("other", 0.5)), "there is no such node");
         for depth in [Depth::Full, Depth::Discovery] {
             let read = Catalog::from_bytes(&catalog.to_bytes(depth).unwrap()).unwrap();

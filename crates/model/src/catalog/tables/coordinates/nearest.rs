@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Coordinates;
 use crate::catalog::key_of;
 
-/// Distance of a row's node, in the order of an answer.
+/// The distance to a row's node. Variants are in sort order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Distance {
     SameNode,
@@ -21,7 +21,7 @@ impl Coordinates {
     }
 }
 
-/// As [`Coordinates::nearest_first`]; `distance` answers `None` when it is not known.
+/// Like [`Coordinates::nearest_first`]. `distance` returns `None` for an unknown distance.
 fn sort<T>(
     mut rows: Vec<T>,
     origin: &str,
@@ -47,7 +47,7 @@ mod tests {
     use super::sort;
 
     #[test]
-    fn the_named_node_is_first_and_unknown_distances_are_last_in_their_old_order() {
+    fn origin_sorts_first_and_unknown_distances_last_in_stable_order() {
         let distance = |from: &str, to: &str| {
             assert_eq!(from, "Home");
             let millis = match to {

@@ -1,9 +1,10 @@
 //! Network coordinates: every agent has a position in a space in which distances are round-trip times.
 //!
-//! Vivaldi (Dabek et al., 2004) moves an agent's coordinate a little with each round trip that it measures, until the
-//! distances fit. Serf and Consul, whose constants are used here, add three things: a filter against single slow
-//! answers and gravity towards the origin against drift (Ledlie et al., 2007), and an adjustment for what no
-//! Euclidean space can express (Lee et al., 2010). All numbers are seconds, except for the error, which is a ratio.
+//! Vivaldi (Dabek et al., 2004) moves an agent's coordinate slightly after each measured round trip, until
+//! the distances fit. Serf and Consul, whose constants are used here, add three things: a latency filter that
+//! discards single slow responses, gravity towards the origin to prevent drift (both Ledlie et al., 2007),
+//! and an adjustment term for non-Euclidean effects (Lee et al., 2010). All numbers are seconds, except for
+//! the error, which is a ratio.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -24,7 +25,7 @@ const MOVE_SHARE: f64 = 0.25;
 const ADJUSTMENT_WINDOW: u8 = 20;
 /// Smallest height. A height of zero could never grow.
 const HEIGHT_MIN: f64 = 10.0e-6;
-/// Number of latest round trips to one node whose median is used.
+/// Number of recent round trips per node whose median is used.
 const LATENCY_FILTER: usize = 3;
 /// Distance from the origin at which gravity pulls by one second; it grows with the square of the distance.
 const GRAVITY_RHO: f64 = 150.0;
@@ -43,7 +44,7 @@ pub struct Coordinate {
     pub error: f64,
     /// Added to every distance.
     pub adjustment: f64,
-    /// The part of every round trip that the agent's own link takes, whatever the other end is.
+    /// The latency of the agent's own link, which is part of every round trip.
     pub height: f64,
 }
 
@@ -63,7 +64,7 @@ impl Coordinate {
 
     /// The estimated round trip between two agents.
     pub fn distance(&self, other: &Self) -> Duration {
-        // Only coordinates that no agent can have are too far apart for a `Duration`.
+        // Only invalid coordinates can be too far apart for a `Duration`.
         Duration::try_from_secs_f64(self.seconds_to(other)).unwrap_or(Duration::MAX)
     }
 
@@ -77,7 +78,7 @@ impl Coordinate {
         magnitude(&difference(&self.vec, &other.vec)) + self.height + other.height
     }
 
-    /// Whether an agent can have this coordinate.
+    /// Whether all components are within their valid ranges.
     pub fn is_valid(&self) -> bool {
         let limit = ROUND_TRIP_MAX.as_secs_f64();
         let signed = self.vec.iter().chain([&self.adjustment]);
@@ -95,7 +96,7 @@ impl Coordinate {
             let height = (self.height + other.height) * force / distance + self.height;
             self.height = height.max(HEIGHT_MIN);
         } else {
-            // Both are at the same position, so any direction is right.
+            // Both are at the same position, so pick a random direction.
             self.vec = added(&self.vec, &random_direction(chance), force);
         }
     }
@@ -126,10 +127,10 @@ fn random_direction(chance: &mut Chance) -> [f64; DIMENSIONS] {
 /// Why a measurement is not used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
-    /// The other node's coordinate is damaged or made up.
+    /// The other node's coordinate is corrupt or forged.
     #[error("the other node's coordinate is not valid")]
     Coordinate,
-    /// The answer came far too late.
+    /// The round trip is implausibly long.
     #[error("a round trip of {0:?} is longer than {ROUND_TRIP_MAX:?}")]
     RoundTrip(Duration),
 }
@@ -146,7 +147,7 @@ pub struct Estimator {
 }
 
 impl Estimator {
-    /// An agent that has measured nothing yet. `seed` decides in which direction it leaves the origin.
+    /// Creates an estimator at the origin. `seed` determines the direction in which it first moves.
     pub fn new(seed: u64) -> Self {
         Self {
             coordinate: Coordinate::default(),
@@ -156,7 +157,7 @@ impl Estimator {
         }
     }
 
-    /// The coordinate as it is now.
+    /// The current coordinate.
     pub fn coordinate(&self) -> &Coordinate {
         &self.coordinate
     }
@@ -164,7 +165,7 @@ impl Estimator {
     /// Updates the coordinate with a measured round trip to `node`, whose coordinate is `other`, and returns it.
     ///
     /// # Errors
-    /// If the measurement cannot be right. The coordinate has not changed then.
+    /// Fails if the measurement is implausible. The coordinate is then unchanged.
     pub fn update(
         &mut self,
         node: &str,
@@ -182,8 +183,7 @@ impl Estimator {
         self.adjust(other, seconds);
         self.apply_gravity();
         if !self.coordinate.is_valid() {
-            // Measurements that contradict each other can drive a coordinate out of range. It then starts again at
-            // the origin.
+            // Contradictory measurements can push a coordinate out of range. Reset it to the origin.
             self.coordinate = Coordinate::default();
             self.deviations.clear();
         }
@@ -255,15 +255,15 @@ mod tests {
     }
 
     #[test]
-    fn one_measurement_changes_a_coordinate_as_the_algorithm_says() {
+    fn one_measurement_matches_hand_computed_values() {
         // 1 ms apart with two heights of 10 µs: 1.02 ms estimated, 2 ms measured.
         let mut client = Estimator::new(1);
         let new = client.update("a", &at(0.001), Duration::from_millis(2)).unwrap();
-        // Wrongness 0.49, weight 1/2: error 0.125 · 0.49 + 0.875 · 1.5, force 0.125 · 0.98 ms.
+        // Relative error 0.49, weight 1/2: error 0.125 · 0.49 + 0.875 · 1.5, force 0.125 · 0.98 ms.
         assert_close(new.error, 1.373_75);
         assert_close(new.vec[0], -0.000_122_5);
         assert_close(new.height, 0.000_012_45);
-        // Now 1.14495 ms are estimated; a fortieth of the remaining deviation is the adjustment.
+        // The estimate is now 1.14495 ms; the adjustment is 1/40 of the remaining deviation.
         assert_close(new.adjustment, 0.000_021_376_25);
     }
 
@@ -278,11 +278,11 @@ mod tests {
         assert_eq!(
             other.distance(&one),
             Duration::from_micros(3020),
-            "an adjustment that gives no distance is left out"
+            "an adjustment that makes the distance negative is ignored"
         );
     }
 
-    /// Simulates agents in a plane, each behind its own link. Round trips vary by up to a tenth, and one answer in 50
+    /// Simulates agents in a plane, each behind its own link. Round trips vary by up to 10 %, and one in 50
     /// takes ten times as long.
     #[test]
     fn coordinates_of_a_simulated_network_predict_its_round_trips() {
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_slow_answer_does_not_move_a_settled_agent() {
+    fn single_slow_response_does_not_move_a_settled_agent() {
         let there = at(0.01);
         let mut client = Estimator::new(1);
         for _ in 0..50 {
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_measurements_are_refused_and_change_nothing() {
+    fn invalid_measurements_are_rejected_and_change_nothing() {
         let mut client = Estimator::new(1);
         client.update("a", &at(0.01), Duration::from_millis(5)).unwrap();
         let before = client.coordinate().clone();

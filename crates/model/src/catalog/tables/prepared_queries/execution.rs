@@ -1,4 +1,4 @@
-//! Runs a prepared query: the instances that it finds, in the order in which clients should use them.
+//! Executes a prepared query: selects the matching instances and sorts them in order of preference.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,27 +8,27 @@ use crate::catalog::tables::coordinates::Coordinates;
 use crate::catalog::{Catalog, Instance, Status};
 use crate::shuffle::shuffle;
 
-/// Stands for the node of the agent that was asked.
+/// The `Near` value for the node of the agent that received the request.
 pub const NEAR_AGENT: &str = "_agent";
-/// Stands for the node with the address of the client that asks.
+/// The `Near` value for the node that has the requesting client's address.
 pub const NEAR_CLIENT: &str = "_ip";
 
-/// Who runs a query.
+/// The origin of a request to execute a query.
 #[derive(Debug, Clone, Copy)]
 pub struct Source<'a> {
-    /// The node of the agent that was asked.
+    /// The node of the agent that received the request.
     pub agent: &'a str,
     /// The client's address, if it is known.
     pub client: Option<IpAddr>,
-    /// The node whose neighbours come first. If empty, the query decides.
+    /// The node from which to sort results by distance. If empty, the query's `Near` applies.
     pub near: &'a str,
     /// Random seed for the order of instances that are equally near.
     pub seed: u64,
 }
 
 impl PreparedQuery {
-    /// The healthy instances that it finds. The nearest are first if the query or its source says to what, otherwise the
-    /// order is random.
+    /// Returns the matching healthy instances: nearest first if the query or `source` names a node, otherwise
+    /// in random order.
     pub fn run<'a>(&self, catalog: &'a Catalog, source: &Source<'_>) -> Vec<Instance<'a>> {
         if self.service.connect {
             return Vec::new();

@@ -1,11 +1,12 @@
-//! For `corediscover::fuzz`: definitions of prepared queries, and the names that they are asked for.
+//! Fuzz target for `corediscover::fuzz`: prepared query definitions and the names used to execute them.
 
 use super::{PreparedQueries, PreparedQueryCommand, Source, check};
 use crate::api::{go, prepared_query, syntax};
 use crate::catalog::{Catalog, Command, TableCommand};
 use crate::protocol;
 
-/// Reads the first line as the definition of a query, keeps it, and runs it under every name in the other lines.
+/// Parses the first line as a query definition, stores it, and executes it with each remaining line as the
+/// name.
 pub fn definition(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let (body, names) = text.split_once('\n').unwrap_or((text, ""));
@@ -23,7 +24,7 @@ pub fn definition(bytes: &[u8]) {
     let create = PreparedQueryCommand::Create(Box::new(query));
     let created = catalog.apply(2, &Command::Table(TableCommand::PreparedQueries(create)));
     let queries = catalog.table::<PreparedQueries>();
-    assert!(queries.all().all(|query| go::compact(query).is_ok()), "a query can be written");
+    assert!(queries.all().all(|query| go::compact(query).is_ok()), "every query can be serialized");
     if is_valid && created.result.is_ok() && !name.is_empty() {
         assert!(matches!(queries.resolve(&name), Ok(Some(_))), "a valid query is found by its name");
     }

@@ -1,20 +1,21 @@
-//! Fills in `${…}` in the texts of a template: the language of Consul's templates (HIL), without floating-point numbers,
-//! lists and maps, which no template has.
+//! Interpolates `${…}` in the strings of a template. Implements Consul's template language (HIL) without
+//! floats, lists and maps, which templates do not use.
 //!
-//! A text is read and filled in at once. What cannot be computed, such as a division by zero, becomes a value that fails
-//! only if it is used: so one side of a condition may have no meaning.
+//! Parsing and evaluation happen in one pass. An evaluation error, such as a division by zero, becomes a
+//! value that fails only when it is used, so an error in the unused branch of a conditional is harmless.
 
-use super::template::Facts;
+use super::template::Variables;
 
-/// How deep expressions may nest; each level costs stack.
+/// Maximum nesting depth of expressions. Each level uses stack space.
 const DEPTH_MAX: usize = 32;
 /// Longest result in bytes.
 const TEXT_BYTES_MAX: usize = 16 * 1024;
-/// Binary operators, from those that bind least. Where one is the beginning of another, the longer one comes first.
+/// Binary operators, from lowest to highest precedence. If one operator is a prefix of another, the longer
+/// one comes first.
 const OPERATORS: [&[&str]; 6] =
     [&["||"], &["&&"], &["==", "!="], &["<=", ">=", "<", ">"], &["+", "-"], &["*", "/", "%"]];
 
-/// The text is not valid.
+/// A syntax error in a template string.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("parse error at {line}:{column}: {reason}")]
 pub struct SyntaxError {
@@ -23,18 +24,18 @@ pub struct SyntaxError {
     reason: String,
 }
 
-/// What an expression stands for.
+/// The value of an expression.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Value {
     Text(String),
     Number(i64),
     Truth(bool),
-    /// It stands for nothing, for this reason.
+    /// Evaluation failed for this reason.
     Failed(String),
 }
 
 impl Value {
-    /// The number that it is, or that its text means.
+    /// The value as a number. Strings are parsed.
     fn number(&self) -> Option<i64> {
         match self {
             Self::Number(number) => Some(*number),
@@ -53,8 +54,8 @@ impl Value {
     }
 }
 
-/// Fills in a text. The inner error tells why a valid text has no value.
-pub(super) fn fill(text: &str, facts: &Facts<'_>) -> Result<Result<String, String>, SyntaxError> {
+/// Interpolates a string. The outer error is a syntax error, the inner one an evaluation error.
+pub(super) fn fill(text: &str, facts: &Variables<'_>) -> Result<Result<String, String>, SyntaxError> {
     let mut parser = Parser { text, position: 0, depth: 0, facts };
     Ok(parser.text(false)?.into_text())
 }
@@ -63,7 +64,7 @@ struct Parser<'a> {
     text: &'a str,
     position: usize,
     depth: usize,
-    facts: &'a Facts<'a>,
+    facts: &'a Variables<'a>,
 }
 
 impl<'a> Parser<'a> {
@@ -71,7 +72,7 @@ impl<'a> Parser<'a> {
         &self.text[self.position..]
     }
 
-    /// Goes past `wanted` if it comes next.
+    /// Consumes `wanted` if it comes next.
     fn take(&mut self, wanted: &str) -> bool {
         let found = self.rest().starts_with(wanted);
         if found {
@@ -80,7 +81,7 @@ impl<'a> Parser<'a> {
         found
     }
 
-    /// As [`Parser::take`], after blanks.
+    /// Like [`Parser::take`], but skips whitespace first.
     fn take_word(&mut self, wanted: &str) -> bool {
         self.position = self.text.len() - self.rest().trim_start().len();
         self.take(wanted)
@@ -199,7 +200,7 @@ impl<'a> Parser<'a> {
             return Ok(match self.nested(Self::operand)? {
                 Value::Truth(truth) => Value::Truth(!truth),
                 Value::Failed(reason) => Value::Failed(reason),
-                _ => Value::Failed("what follows \"!\" is neither true nor false".to_owned()),
+                _ => Value::Failed("the operand of \"!\" is neither true nor false".to_owned()),
             });
         }
         if self.take("-") {
@@ -233,7 +234,7 @@ impl<'a> Parser<'a> {
         Ok(match (group.number(), group) {
             (Some(group), _) => Value::Text(self.facts.group(group).to_owned()),
             (None, Value::Failed(reason)) => Value::Failed(reason),
-            (None, _) => Value::Failed("match wants a number".to_owned()),
+            (None, _) => Value::Failed("the argument of match must be a number".to_owned()),
         })
     }
 
@@ -252,7 +253,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Carries out a binary operator. As in HIL, a text counts as a number where one is needed.
+/// Applies a binary operator. As in HIL, a string is converted to a number where one is needed.
 fn combine(operator: &str, left: Value, right: Value) -> Value {
     match (operator, &left, &right) {
         ("&&", Value::Truth(false), _) => return Value::Truth(false),
@@ -286,19 +287,19 @@ fn combine(operator: &str, left: Value, right: Value) -> Value {
         _ => left.checked_rem(right),
     };
     result.map_or_else(
-        || Value::Failed(format!("{left} {operator} {right} is not a number of 64 bits")),
+        || Value::Failed(format!("{left} {operator} {right} does not yield a 64-bit integer")),
         Value::Number,
     )
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::template::Facts;
+    use super::super::template::Variables;
     use super::fill;
 
     #[test]
-    fn texts_are_filled_in_as_by_hil() {
-        let facts = Facts {
+    fn interpolates_strings_like_hil() {
+        let facts = Variables {
             full: "geo-db-a-7",
             prefix: "geo-db",
             suffix: "-a-7",
@@ -323,8 +324,8 @@ mod tests {
     }
 
     #[test]
-    fn wrong_texts_are_refused_with_the_place() {
-        let facts = Facts::default();
+    fn invalid_expressions_fail_with_position_or_reason() {
+        let facts = Variables::default();
         for (text, want) in [
             ("${", "parse error at 1:3: expected expression but found end of string"),
             ("a\n${name.full", "parse error at 2:12: expected \"}\" but found end of string"),
@@ -337,8 +338,8 @@ mod tests {
         }
         for (text, want) in [
             ("${nope}", "unknown variable accessed: nope"),
-            ("${1 / 0}", "1 / 0 is not a number of 64 bits"),
-            ("${match(name.full)}", "match wants a number"),
+            ("${1 / 0}", "1 / 0 does not yield a 64-bit integer"),
+            ("${match(name.full)}", "the argument of match must be a number"),
         ] {
             assert_eq!(fill(text, &facts), Ok(Err(want.to_owned())), "{text}");
         }

@@ -1,4 +1,4 @@
-//! Limits on new and changed prepared queries. Every agent stores every query, and anybody may execute one.
+//! Limits on new and changed prepared queries. Every agent stores every query, and any client may execute one.
 //!
 //! The agent checks them before it proposes a command. Stored queries are never checked, so they keep working.
 
@@ -9,11 +9,13 @@ use crate::regexp::{self, Budget};
 const DEFINITION_BYTES_MAX: usize = 16 * 1024;
 /// Longest name of a query, and longest name for which a template is interpolated. A DNS name has at most 255 bytes.
 pub(super) const NAME_BYTES_MAX: usize = 1024;
-/// Most entries in `Tags` and in `IgnoreCheckIDs`. Each is compared with every tag or check of every instance.
+/// Maximum number of entries in `Tags` and in `IgnoreCheckIDs`. Each is compared with every tag or check of
+/// every instance.
 const LIST_ENTRIES_MAX: usize = 256;
-/// Most queries with a name. As many without a name are allowed besides: those need no token, and must not crowd out the others.
+/// Maximum number of named queries. Unnamed queries have a separate limit of the same size, because they need
+/// no token and must not crowd out named ones.
 const QUERIES_MAX: usize = 4096;
-/// Most templates with a regular expression, which stays compiled in memory.
+/// Maximum number of templates with a regular expression, which stays compiled in memory.
 const REGEXPS_MAX: usize = 256;
 
 /// The limit that a prepared query exceeds.
@@ -46,7 +48,8 @@ impl PreparedQueries {
     /// Checks that a query may be added to this table, or replace the query with the same id.
     ///
     /// # Errors
-    /// Names the limit. An invalid regular expression is no error here: [`super::check`] reports it.
+    /// Returns the exceeded limit. An invalid regular expression is not an error here: [`super::check`]
+    /// reports it.
     pub fn check_limits(&self, query: &PreparedQuery) -> Result<(), LimitError> {
         if query.name.len() > NAME_BYTES_MAX {
             return Err(LimitError::Name);
@@ -72,7 +75,8 @@ impl PreparedQueries {
         if fits { Ok(()) } else { Err(LimitError::Definition) }
     }
 
-    /// Whether `query` would be one more of a kind of which there are `limit` already. Replacing one of that kind adds none.
+    /// Whether adding `query` would exceed `limit` queries of its kind. Replacing a query of the same kind
+    /// adds none.
     fn is_full(
         &self,
         query: &PreparedQuery,
@@ -105,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_table_refuses_new_queries_and_accepts_updates() {
+    fn full_table_rejects_new_queries_and_accepts_updates() {
         let table = PreparedQueries::from((0..QUERIES_MAX).map(named).collect::<Vec<_>>());
         assert_eq!(table.check_limits(&named(QUERIES_MAX)), Err(LimitError::Queries));
         assert_eq!(table.check_limits(&named(0)), Ok(()));

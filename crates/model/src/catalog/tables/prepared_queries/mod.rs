@@ -1,4 +1,4 @@
-//! Prepared queries: searches for instances of a service, kept under a name that HTTP and DNS clients use.
+//! The table of prepared queries: stored service lookups that HTTP and DNS clients execute by name.
 
 mod definition;
 mod execution;
@@ -35,11 +35,11 @@ use crate::names::is_uuid;
 #[serde(from = "Vec<PreparedQuery>", into = "Vec<PreparedQuery>")]
 pub struct PreparedQueries {
     by_id: OrdMap<Key, Arc<Row>>,
-    /// The id of each query with a name, and of the template for all names, whose name is empty.
+    /// Query ids by name. The catch-all template is stored under the empty name.
     by_name: OrdMap<Key, Key>,
 }
 
-/// A query with what was computed from it.
+/// A query with its cached regular expression.
 #[derive(Debug, Clone)]
 struct Row {
     query: PreparedQuery,
@@ -66,7 +66,7 @@ impl PartialEq for Row {
     }
 }
 
-/// A change of the table.
+/// A change to the table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum PreparedQueryCommand {
     /// Adds a query. Its indexes are ignored.
@@ -74,10 +74,7 @@ pub enum PreparedQueryCommand {
     /// Replaces the query with the same id.
     Update(Box<PreparedQuery>),
     /// Removes a query.
-    Delete {
-        /// Its id.
-        id: String,
-    },
+    Delete { id: String },
 }
 
 impl fmt::Display for PreparedQueryCommand {
@@ -90,16 +87,16 @@ impl fmt::Display for PreparedQueryCommand {
     }
 }
 
-/// Why a change was refused, in Consul's words.
+/// Why a change was rejected. The messages are Consul's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum PreparedQueryError {
-    /// Another query has this name, in upper or lower case.
+    /// Another query has this name, ignoring case.
     #[error("raft apply failed: name '{0}' aliases an existing query name")]
     NameTaken(String),
     /// The name is the id of another query, which would be found instead.
     #[error("raft apply failed: name '{0}' aliases an existing query ID")]
     NameIsId(String),
-    /// There is a template for all names already.
+    /// A catch-all template already exists.
     #[error("raft apply failed: a query template with an empty name already exists")]
     TemplateTaken,
     /// There is no such session.
@@ -137,11 +134,11 @@ impl PreparedQueries {
         self.by_id.get(&key_of(id)).map(|row| &row.query)
     }
 
-    /// The query that a client means by `asked`: the one with this id or name, or else what the template with the
-    /// longest matching name makes of it.
+    /// Resolves `asked` to the query with this id or name, or else renders the template with the longest
+    /// matching prefix.
     ///
     /// # Errors
-    /// If a template was asked for by its id, or cannot be filled in.
+    /// Fails if a template was requested by id, or cannot be rendered.
     pub fn resolve(&self, asked: &str) -> Result<Option<Cow<'_, PreparedQuery>>, TemplateError> {
         match self.row_for(asked) {
             Some(row) if row.query.is_template() => {
@@ -202,7 +199,7 @@ impl PreparedQueries {
         true
     }
 
-    /// Refuses a query whose name would hide another one.
+    /// Rejects a query whose name would shadow another query.
     fn check_name(&self, query: &PreparedQuery) -> Result<(), PreparedQueryError> {
         let taken = |row: &Row| !row.query.id.eq_ignore_ascii_case(&query.id);
         if query.name.is_empty() {
@@ -218,7 +215,7 @@ impl PreparedQueries {
         Ok(())
     }
 
-    /// Adds or replaces a query. Returns whether something is different now.
+    /// Adds or replaces a query. Returns whether anything changed.
     fn set(&mut self, query: &PreparedQuery, catalog: &Catalog) -> Result<bool, PreparedQueryError> {
         self.check_name(query)?;
         let has_session = |id: &str| catalog.table::<Sessions>().get(&id.to_ascii_lowercase()).is_some();
@@ -239,7 +236,7 @@ impl PreparedQueries {
 }
 
 impl Catalog {
-    /// Removes the queries that belong to a session, because it has ended.
+    /// Removes the queries that are bound to an invalidated session.
     pub(in crate::catalog) fn remove_queries_of_session(&mut self, session: &str, changes: &mut Changes) {
         let table = &mut self.tables.prepared_queries;
         let of_session = |query: &&PreparedQuery| query.session.eq_ignore_ascii_case(session);
@@ -257,7 +254,7 @@ impl Catalog {
 impl Table for PreparedQueries {
     type Command = PreparedQueryCommand;
 
-    // Every agent answers `NAME.query.consul`, also while no server can be reached.
+    // Every agent answers `NAME.query.consul`, even while no server is reachable.
     const HOLDER: Holder = Holder::EveryAgent;
     const PROTOCOL: u32 = 2;
 
@@ -265,7 +262,7 @@ impl Table for PreparedQueries {
         if may.allows(Resource::Acl, Access::Write) {
             return self.clone();
         }
-        // As in Consul, no list has a query without a name: whoever knows its id may read it.
+        // As in Consul, unnamed queries are not listed: knowing the id is enough to read one.
         let is_listed = |query: &PreparedQuery| {
             query.ruled_name().is_some_and(|name| may.allows(Resource::Query(name), Access::Read))
         };

@@ -1,4 +1,4 @@
-//! Makes a query of a template and the name that was asked for.
+//! Renders a prepared query template for the requested name.
 
 use regex::Regex;
 
@@ -7,43 +7,41 @@ use super::limits::NAME_BYTES_MAX;
 use super::{NAME_PREFIX_MATCH, PreparedQuery, ServiceQuery};
 use crate::regexp;
 
-/// Most bytes of all texts of a query that was made of a template.
+/// Maximum total size in bytes of the strings in a rendered query.
 const TEXTS_BYTES_MAX: usize = 1 << 20;
 
-/// Why a template is refused, or cannot be used. The texts are Consul's.
+/// Why a template is rejected or cannot be rendered. The messages are Consul's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
-    /// A template has no meaning without a name.
+    /// A template was requested by id, but needs a name to render.
     #[error("prepared query templates can only be resolved up by name, not by ID")]
     AskedById,
-    /// There is no such type.
+    /// Unknown template type.
     #[error("Bad Template.Type '{0}'")]
     Kind(String),
     /// The regular expression cannot be compiled.
     #[error("Bad Regexp: {0}")]
     Regexp(String),
-    /// A text is not valid.
+    /// A string has a syntax error.
     #[error("Bad format '{text}' in Service{field}: {error}")]
     Format {
-        /// The text.
+        /// The template string.
         text: String,
         /// The field below `Service`.
         field: String,
-        /// What is wrong.
         error: SyntaxError,
     },
-    /// A text is valid, but has no value for this name.
+    /// A string is syntactically valid, but cannot be evaluated for this name.
     #[error("Bad evaluation for '{text}' in Service{field}: {reason}")]
     Evaluation {
-        /// The text.
+        /// The template string.
         text: String,
         /// The field below `Service`.
         field: String,
-        /// What is wrong.
         reason: String,
     },
-    /// The name and the template together are too long.
-    #[error("The texts of the query have more than {TEXTS_BYTES_MAX} bytes with this name")]
+    /// The rendered query is too large.
+    #[error("The template renders to more than {TEXTS_BYTES_MAX} bytes for this name")]
     TooLong,
     /// The name alone is too long.
     #[error(
@@ -52,30 +50,31 @@ pub enum TemplateError {
     NameTooLong,
 }
 
-/// What `${…}` can stand for.
+/// The variables that `${…}` can refer to.
 #[derive(Debug, Default)]
-pub(super) struct Facts<'a> {
-    /// The name that was asked for.
+pub(super) struct Variables<'a> {
+    /// The requested name.
     pub(super) full: &'a str,
     /// The template's own name.
     pub(super) prefix: &'a str,
-    /// What follows it in the name that was asked for.
+    /// The rest of the requested name after the prefix.
     pub(super) suffix: &'a str,
-    /// The groups that the regular expression found; first the whole match.
+    /// The capture groups of the regular expression. Group 0 is the whole match.
     pub(super) groups: Vec<String>,
 }
 
-impl Facts<'_> {
-    /// A group of the regular expression; empty if it found none with this number.
+impl Variables<'_> {
+    /// A capture group; empty if there is no such group.
     pub(super) fn group(&self, number: i64) -> &str {
         usize::try_from(number).ok().and_then(|number| self.groups.get(number)).map_or("", String::as_str)
     }
 }
 
-/// Checks a template: it must work for its own name, the shortest one that it answers. Other queries are fine.
+/// Validates a template by rendering it for its own name, the shortest name that it matches. Other queries
+/// always pass.
 ///
 /// # Errors
-/// With Consul's text.
+/// Returns Consul's error message.
 pub fn check(query: &PreparedQuery) -> Result<(), TemplateError> {
     if !query.is_template() {
         return Ok(());
@@ -95,7 +94,7 @@ pub(super) fn regexp_of(query: &PreparedQuery) -> Result<Option<Regex>, Template
     regexp::compile(text).map(Some).map_err(TemplateError::Regexp)
 }
 
-/// The query for `name`. `regexp` is that of the template.
+/// Renders `template` for `name`. `regexp` is the template's compiled expression.
 pub(super) fn render(
     template: &PreparedQuery,
     regexp: Option<&Regex>,
@@ -105,11 +104,11 @@ pub(super) fn render(
         |found: Option<regex::Match<'_>>| found.map_or_else(String::new, |found| found.as_str().into());
     let groups = regexp.and_then(|regexp| regexp.captures(name));
     let groups = groups.map(|groups| groups.iter().map(group).collect()).unwrap_or_default();
-    // Upper and lower case are the same in names, and over DNS all are in lower case.
+    // Names are case-insensitive, and arrive in lower case over DNS.
     let parts = name.split_at_checked(template.name.len());
     let parts = parts.filter(|(prefix, _)| prefix.eq_ignore_ascii_case(&template.name));
     let suffix = parts.map_or(name, |(_, suffix)| suffix);
-    let facts = Facts { full: name, prefix: &template.name, suffix, groups };
+    let facts = Variables { full: name, prefix: &template.name, suffix, groups };
     let mut query = template.clone();
     let mut bytes = 0;
     each_text(&mut query.service, &mut |field: &str, text: &mut String| {
@@ -133,7 +132,7 @@ pub(super) fn render(
     Ok(query)
 }
 
-/// Calls `change` for each text below `Service`, with the name of its field.
+/// Calls `change` for each string under `Service`, with the name of its field.
 fn each_text(
     service: &mut ServiceQuery,
     change: &mut dyn FnMut(&str, &mut String) -> Result<(), TemplateError>,

@@ -1,4 +1,4 @@
-//! Changes of the table, and how a query is found.
+//! Tests for writing and resolving prepared queries.
 
 use serde_json::json;
 
@@ -22,7 +22,7 @@ fn query(id: u128, name: &str, template: &str, service: &str) -> PreparedQuery {
     PreparedQuery { id: uuid_text(id), ..decode(&body).unwrap() }
 }
 
-/// Applies a command; the answer is whether the table changed.
+/// Applies a command and returns whether the table changed.
 fn apply(catalog: &mut Catalog, command: PreparedQueryCommand) -> Result<bool, CatalogError> {
     let command = Command::Table(TableCommand::PreparedQueries(command));
     let outcome = catalog.apply(catalog.index() + 1, &command);
@@ -33,7 +33,7 @@ fn create(catalog: &mut Catalog, query: &PreparedQuery) -> Result<bool, CatalogE
     apply(catalog, PreparedQueryCommand::Create(Box::new(query.clone())))
 }
 
-/// The service that a name stands for.
+/// The service that `name` resolves to.
 fn service_of(catalog: &Catalog, name: &str) -> Option<String> {
     let found = catalog.table::<PreparedQueries>().resolve(name).unwrap();
     found.map(|query| query.service.service.clone())
@@ -71,7 +71,7 @@ fn a_query_is_found_by_its_id_its_name_or_the_longest_template() {
 }
 
 #[test]
-fn names_are_unique_and_unchanged_queries_wake_nobody() {
+fn names_are_unique_and_identical_updates_change_nothing() {
     let mut catalog = start();
     let first = query(1, "a", "", "web");
     assert_eq!(create(&mut catalog, &first), Ok(true));
@@ -102,7 +102,7 @@ fn names_are_unique_and_unchanged_queries_wake_nobody() {
 }
 
 #[test]
-fn the_queries_of_a_session_end_with_it() {
+fn destroying_a_session_deletes_its_queries() {
     let mut catalog = start();
     let mut apply_one = |command| catalog.apply(catalog.index() + 1, &command).result.unwrap();
     let node = NodeRegistration { node: "n".to_owned(), ..NodeRegistration::default() };
@@ -126,7 +126,7 @@ fn the_queries_of_a_session_end_with_it() {
 }
 
 #[test]
-fn wrong_templates_are_refused_with_consuls_texts() {
+fn invalid_templates_get_consuls_error_messages() {
     for (kind, regexp, service, want) in [
         ("nope", "", "w", "Bad Template.Type 'nope'"),
         ("name_prefix_match", "(", "w", "Bad Regexp: error parsing regexp: missing closing ): `(`"),
@@ -147,12 +147,12 @@ fn wrong_templates_are_refused_with_consuls_texts() {
         regexp.clone_into(&mut wrong.template.regexp);
         assert_eq!(check(&wrong).unwrap_err().to_string(), want);
     }
-    // A query that is no template is taken as it is written.
+    // A query that is not a template is not interpolated.
     assert_eq!(check(&query(1, "a", "", "${")), Ok(()));
 }
 
 #[test]
-fn a_template_fills_in_all_texts_below_service() {
+fn template_interpolates_all_strings_under_service() {
     let mut catalog = start();
     let body = json!({
         "Name": "geo-",
@@ -168,7 +168,7 @@ fn a_template_fills_in_all_texts_below_service() {
         "Failover": {"Datacenters": ["a1"]}});
     assert_eq!(found.service, decode(&json!({"Service": want})).unwrap().service);
     assert_eq!(found.name, "geo-");
-    // A long name cannot make the answer as large as the template has texts.
+    // A long name repeated in many strings must not produce an unbounded result.
     let tags = vec!["${name.full}"; 2000];
     let body = json!({"Name": "long", "Template": {"Type": "name_prefix_match"}, "Service": {"Service": "w", "Tags": tags}});
     let template = PreparedQuery { id: uuid_text(2), ..decode(&body).unwrap() };

@@ -1,4 +1,4 @@
-//! Changes of the table of sessions, as the log holds them.
+//! The log commands for the session table.
 
 use std::fmt;
 
@@ -6,25 +6,26 @@ use serde::{Deserialize, Serialize};
 
 use super::Session;
 
-/// A change of the table.
+/// A change to the session table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionCommand {
     /// Creates a session; its indexes are ignored.
     Create(Box<Session>),
-    /// Ends a session, if there is one with this id.
+    /// Destroys the session with this id, if it exists.
     Destroy {
         /// In lower case.
         id: String,
     },
-    /// A leader begins to count the time of all sessions and lock delays from zero. From now on only its times count: a
-    /// former leader does not know which sessions were renewed since.
+    /// A leader restarts the timers of all sessions and lock delays. From then on, only this leader may
+    /// expire them, because a former leader does not know which sessions have been renewed since.
     Count {
-        /// A number that it has chosen at random.
+        /// A random number that identifies this leader's timers.
         timekeeper: u64,
     },
-    /// The time of these sessions and lock delays is over.
+    /// Expires these sessions and lock delays.
     TimeOver {
-        /// The number of the leader that has counted. The command has no effect when another one counts.
+        /// The number from the leader's `Count` command. The command is ignored if another leader has taken
+        /// over the timers.
         timekeeper: u64,
         /// Ids of sessions.
         sessions: Vec<String>,
@@ -38,9 +39,9 @@ impl fmt::Display for SessionCommand {
         match self {
             Self::Create(session) => write!(f, "create {}", session.id),
             Self::Destroy { id } => write!(f, "destroy {id}"),
-            Self::Count { .. } => f.write_str("a leader begins to count"),
+            Self::Count { .. } => f.write_str("restart timers"),
             Self::TimeOver { sessions, delays, .. } => {
-                write!(f, "the time of {} sessions and {} lock delays is over", sessions.len(), delays.len())
+                write!(f, "expire {} sessions and {} lock delays", sessions.len(), delays.len())
             }
         }
     }

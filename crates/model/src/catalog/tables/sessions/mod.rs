@@ -1,11 +1,11 @@
-//! Sessions, and the locks on keys that they hold.
+//! The table of sessions and the KV locks that they hold.
 //!
-//! A session belongs to a node and may depend on checks there: it ends when the node or one of these checks goes, or
-//! when such a check becomes critical. `apply` decides that by itself. Only a leader can say that time has passed, so
-//! it writes when a session or a lock delay is over. No clock is read here.
+//! A session belongs to a node and may depend on that node's checks. `apply` invalidates it when the node or
+//! one of these checks is removed, or when such a check becomes critical. This module reads no clock: the
+//! leader tracks time, and writes a log entry when a session or a lock delay expires.
 //!
-//! Every agent has the sessions, because rows that every agent has may end with them. Locks and lock delays are only on
-//! servers, as the keys are.
+//! Sessions are replicated to every agent, because other rows that every agent holds can be deleted with
+//! them. Locks and lock delays exist only on servers, like the KV entries.
 
 mod command;
 #[cfg(test)]
@@ -24,43 +24,43 @@ use super::{Applied, Holder, Table, TableName, pairs};
 use crate::acl::{Access, Permissions, Resource};
 use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, Status, key_of};
 
-/// Longest delay that is applied (Consul's), in nanoseconds.
+/// Consul's maximum lock delay, in nanoseconds.
 const LOCK_DELAY_MAX: u64 = 60_000_000_000;
-/// Characters of a UUID.
+/// The length of a UUID in characters.
 const UUID_LENGTH: usize = 36;
 
-/// What happens to the keys that a session has locked when it ends.
+/// The action taken on a session's locked keys when the session is invalidated.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Behavior {
-    /// They are released.
+    /// The locks are released.
     #[default]
     Release,
-    /// They are deleted.
+    /// The keys are deleted.
     Delete,
 }
 
-/// A session, as clients created it.
+/// A session, as created by a client.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Session {
     /// Its UUID, in lower case.
     pub id: String,
-    /// A name for people; several sessions may have it.
+    /// A human-readable name, not necessarily unique.
     pub name: String,
     /// The node that it belongs to.
     pub node: String,
-    /// How long nobody can lock its keys after it has ended without releasing them, in nanoseconds.
+    /// How long its keys cannot be locked after it is invalidated while holding them, in nanoseconds.
     pub lock_delay: u64,
-    /// What happens to its keys when it ends.
+    /// The action taken on its locked keys when it is invalidated.
     pub behavior: Behavior,
-    /// The time within which it has to be renewed, as Go writes durations; empty for ever.
+    /// The time within which it must be renewed, as a Go duration string; empty for no TTL.
     pub ttl: String,
-    /// Ids of checks that it depends on.
+    /// Ids of node checks that it depends on.
     pub node_checks: Vec<String>,
-    /// Ids of further such checks.
+    /// Ids of service checks that it depends on.
     pub service_checks: Vec<String>,
-    /// Ids of further such checks, from clients that use Consul's old name for the field.
+    /// Ids of checks that it depends on, from clients that use Consul's legacy `Checks` field.
     pub checks: Vec<String>,
     /// Raft index of its creation.
     pub create_index: u64,
@@ -77,7 +77,7 @@ impl Session {
 /// The time during which a key cannot be locked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockDelay {
-    /// Raft index of the end of the session that held the lock.
+    /// The Raft index at which the session that held the lock was invalidated.
     pub since: u64,
     /// In nanoseconds.
     pub length: u64,
@@ -89,7 +89,7 @@ pub struct LockDelay {
 pub struct Sessions {
     #[serde(with = "pairs")]
     rows: OrdMap<Arc<str>, Arc<Session>>,
-    /// (node, session id), so that a change of a node or check does not go through all sessions.
+    /// (node, session id) pairs, so that a change to a node or check does not scan all sessions.
     #[serde(with = "pairs")]
     by_node: OrdMap<(Key, Arc<str>), ()>,
     /// (session id, key) of every lock that is held.
@@ -101,11 +101,11 @@ pub struct Sessions {
     timekeeper: u64,
 }
 
-/// Reads the id of a session as people write it: in upper or lower case. As in Consul, hyphens may be missing or stand
-/// elsewhere. No session has such an id, so it is not found instead of refused.
+/// Validates a session id and converts it to lower case. As in Consul, hyphens may be missing or misplaced.
+/// Such an id is accepted here, but matches no session.
 ///
 /// # Errors
-/// With Consul's text if it is not a UUID.
+/// Returns Consul's error message if `text` is not a UUID.
 pub fn session_id(text: &str) -> Result<String, CatalogError> {
     if text.len() != UUID_LENGTH {
         return Err(CatalogError::SessionId("UUID must be 36 characters".to_owned()));
@@ -117,7 +117,7 @@ pub fn session_id(text: &str) -> Result<String, CatalogError> {
 }
 
 impl Sessions {
-    /// All sessions by id.
+    /// All sessions, sorted by id.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Session>> {
         self.rows.values()
     }
@@ -127,7 +127,7 @@ impl Sessions {
         self.rows.get(id)
     }
 
-    /// The sessions of a node, by id.
+    /// The sessions of a node, sorted by id.
     pub fn of_node(&self, node: &str) -> impl Iterator<Item = &Arc<Session>> {
         let node = key_of(node);
         let first = (node.clone(), Arc::from(""));
@@ -137,7 +137,7 @@ impl Sessions {
             .filter_map(|((_, id), ())| self.rows.get(id))
     }
 
-    /// The keys that are locked, by session.
+    /// The locked keys, sorted by session.
     pub fn locked_keys(&self) -> impl Iterator<Item = &Arc<str>> {
         self.locks.keys().map(|(_, key)| key)
     }
@@ -147,7 +147,7 @@ impl Sessions {
         self.delays.iter()
     }
 
-    /// Whether the times of the leader that has chosen this number count; see [`SessionCommand::Count`].
+    /// Whether the leader with this `timekeeper` number owns the timers; see [`SessionCommand::Count`].
     pub fn is_timed_by(&self, timekeeper: u64) -> bool {
         #[cfg(any(test, feature = "testing"))]
         if mutants::is(Mutant::AbsenceCounted) {
@@ -156,7 +156,7 @@ impl Sessions {
         timekeeper == self.timekeeper
     }
 
-    /// Gives every session its full time again. No leader's count is right when the sessions are those of a snapshot.
+    /// Restarts every session's TTL. After a snapshot restore, no leader's timers match the sessions.
     pub(super) fn count_anew(&mut self) {
         self.timekeeper = 0;
     }
@@ -166,7 +166,7 @@ impl Sessions {
         self.delays.contains_key(key)
     }
 
-    /// The id of an existing session, from the text in a request for a lock.
+    /// Normalizes the session id from a lock request and checks that the session exists.
     pub(in crate::catalog) fn existing(&self, text: &str) -> Result<String, CatalogError> {
         let id = session_id(text)?;
         if self.rows.contains_key(id.as_str()) {
@@ -176,7 +176,7 @@ impl Sessions {
         }
     }
 
-    /// Records that another session holds the lock of a key, or none.
+    /// Records that the holder of a key's lock changed from `old` to `new`.
     pub(in crate::catalog) fn lock_moved(&mut self, key: &Arc<str>, old: Option<&str>, new: Option<&str>) {
         if old == new {
             return;
@@ -205,8 +205,8 @@ impl Sessions {
         Ok(())
     }
 
-    /// Ends a session: its keys are released or deleted, and cannot be locked for the time of its lock delay. Its prepared
-    /// queries go.
+    /// Invalidates a session: releases or deletes its keys, starts their lock delay, and deletes its prepared
+    /// queries.
     fn end(&mut self, id: &str, catalog: &mut Catalog, changes: &mut Changes) -> bool {
         let Some(session) = self.rows.remove(id) else { return false };
         let id: Arc<str> = Arc::from(id);
@@ -231,7 +231,7 @@ impl Sessions {
         true
     }
 
-    /// Ends everything at once, for the successor of a cluster that has lost its quorum.
+    /// Invalidates all sessions, for the successor of a cluster that has lost its quorum.
     fn end_all(&mut self, catalog: &mut Catalog, changes: &mut Changes) -> bool {
         let ids: Vec<Arc<str>> = self.rows.keys().cloned().collect();
         ids.iter().fold(false, |ended, id| self.end(id, catalog, changes) | ended)
@@ -300,12 +300,12 @@ impl Table for Sessions {
 }
 
 impl Catalog {
-    /// The sessions, for a change of the lock of a key.
+    /// Mutable access to the sessions, for updating a key's lock.
     pub(in crate::catalog) fn sessions_mut(&mut self) -> &mut Sessions {
         &mut self.tables.sessions.rows
     }
 
-    /// Ends the sessions of a node that depend on one of these checks.
+    /// Invalidates the sessions of a node that depend on any of these checks.
     pub(in crate::catalog) fn end_sessions_of_checks(
         &mut self,
         node: &Key,
@@ -323,7 +323,7 @@ impl Catalog {
         });
     }
 
-    /// Ends all sessions of a node that was removed.
+    /// Invalidates all sessions of a removed node.
     pub(in crate::catalog) fn end_sessions_of_node(&mut self, node: &Key, changes: &mut Changes) {
         self.end_sessions(changes, |sessions, catalog, changes| {
             let ids: Vec<String> = sessions.of_node(node).map(|session| session.id.clone()).collect();
@@ -331,7 +331,7 @@ impl Catalog {
         });
     }
 
-    /// Ends all sessions: their holders may have gone on without this cluster.
+    /// Invalidates all sessions, because their holders may have moved on without this cluster.
     pub(in crate::catalog) fn end_all_sessions(&mut self) {
         self.end_sessions(&mut Changes::default(), Sessions::end_all);
     }
@@ -344,7 +344,7 @@ impl Catalog {
         if self.tables.sessions.rows.rows.is_empty() {
             return;
         }
-        // Taken out, because the end of a session changes the rest of the catalog.
+        // Move the table out, because invalidating a session changes the rest of the catalog.
         let mut sessions = std::mem::take(&mut self.tables.sessions.rows);
         let ended = end(&mut sessions, self, changes);
         self.tables.sessions.rows = sessions;

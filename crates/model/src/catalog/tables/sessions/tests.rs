@@ -1,4 +1,4 @@
-//! Sessions and the locks that they hold, by log commands.
+//! Tests for sessions and their locks, driven by log commands.
 
 use bytes::Bytes;
 
@@ -78,7 +78,7 @@ const DONE: Result<Reply, CatalogError> = Ok(Reply::Bool(true));
 const NOT_DONE: Result<Reply, CatalogError> = Ok(Reply::Bool(false));
 
 #[test]
-fn a_key_has_one_holder_and_counts_its_holders() {
+fn lock_is_exclusive_and_lock_index_counts_acquisitions() {
     let mut world = World::new();
     world.create(with_id(ONE)).unwrap();
     world.create(with_id(TWO)).unwrap();
@@ -90,7 +90,7 @@ fn a_key_has_one_holder_and_counts_its_holders() {
     assert_eq!(world.write("k", "v", Condition::Release(ONE.into())), DONE);
     assert_eq!(world.acquire("k", TWO), DONE);
     assert_eq!(world.lock("k"), (Some(TWO.into()), 2));
-    assert_eq!(world.write("k", "v", Condition::None), DONE, "locks bind only those who ask for them");
+    assert_eq!(world.write("k", "v", Condition::None), DONE, "locks are advisory");
     assert_eq!(world.lock("k"), (Some(TWO.into()), 0));
     let unknown = "cccccccc-1111-4111-8111-111111111111";
     assert_eq!(world.acquire("k", unknown), Err(CatalogError::NoSuchSession(unknown.into())));
@@ -101,7 +101,7 @@ fn a_key_has_one_holder_and_counts_its_holders() {
 type Change = Box<dyn Fn(&mut World)>;
 
 #[test]
-fn a_session_ends_with_its_node_and_with_each_of_its_checks() {
+fn session_is_invalidated_with_its_node_or_any_of_its_checks() {
     let gone = |service: Option<&str>, check: Option<&str>| {
         let (service_id, check_id) = (service.map(str::to_owned), check.map(str::to_owned));
         Command::Deregister(Deregistration { node: "n".into(), service_id, check_id })
@@ -112,10 +112,10 @@ fn a_session_ends_with_its_node_and_with_each_of_its_checks() {
     let cases: Vec<(&str, Change, bool)> = vec![
         ("a warning", Box::new(warning), false),
         ("a critical check", Box::new(critical), true),
-        ("a check that goes", Box::new(apply(gone(None, Some("alive")))), true),
-        ("another check that goes", Box::new(apply(gone(None, Some("other")))), false),
-        ("the service of a check that goes", Box::new(apply(gone(Some("web"), None))), true),
-        ("the node that goes", Box::new(apply(gone(None, None))), true),
+        ("a removed check", Box::new(apply(gone(None, Some("alive")))), true),
+        ("an unrelated removed check", Box::new(apply(gone(None, Some("other")))), false),
+        ("a removed service with its check", Box::new(apply(gone(Some("web"), None))), true),
+        ("a removed node", Box::new(apply(gone(None, None))), true),
     ];
     for (what, change, ends) in cases {
         let mut world = World::new();
@@ -130,7 +130,7 @@ fn a_session_ends_with_its_node_and_with_each_of_its_checks() {
 }
 
 #[test]
-fn a_session_cannot_depend_on_what_is_missing_or_critical() {
+fn session_creation_rejects_missing_nodes_and_missing_or_critical_checks() {
     let mut world = World::new();
     world.check("bad", "", Status::Critical);
     let with = |check: &str| Session { checks: vec![check.into()], ..with_id(ONE) };
@@ -143,7 +143,7 @@ fn a_session_cannot_depend_on_what_is_missing_or_critical() {
 }
 
 #[test]
-fn the_end_of_a_session_releases_or_deletes_its_keys_and_begins_their_lock_delay() {
+fn invalidation_releases_or_deletes_keys_and_starts_the_lock_delay() {
     for (behavior, lock_delay) in [(Behavior::Release, 5), (Behavior::Delete, 5), (Behavior::Release, 0)] {
         let mut world = World::new();
         world.create(Session { lock_delay, behavior, ..with_id(ONE) }).unwrap();
@@ -161,13 +161,13 @@ fn the_end_of_a_session_releases_or_deletes_its_keys_and_begins_their_lock_delay
         assert_eq!(world.acquire("released", TWO), DONE);
         assert_eq!(world.acquire("deleted", TWO), DONE);
         assert_eq!(world.acquire("a", TWO), if lock_delay == 0 { DONE } else { NOT_DONE });
-        // Only the leader that counts can end the delay, and only the one that it has counted.
+        // Only the leader that owns the timers can end the delay, and only with the matching start index.
         let since = ended.index;
         world.session(SessionCommand::Count { timekeeper: 7 });
         for (timekeeper, since, ends) in [(6, since, false), (7, since - 1, false), (7, since, true)] {
             let delays = vec![("a".to_owned(), since)];
             let over = SessionCommand::TimeOver { timekeeper, sessions: Vec::new(), delays };
-            assert!(world.session(over).changes.is_empty(), "nobody waits for the end of a delay");
+            assert!(world.session(over).changes.is_empty(), "the end of a delay wakes no query");
             let free = ends || lock_delay == 0;
             assert_eq!(world.acquire("a", TWO), if free { DONE } else { NOT_DONE });
         }
@@ -175,7 +175,7 @@ fn the_end_of_a_session_releases_or_deletes_its_keys_and_begins_their_lock_delay
 }
 
 #[test]
-fn what_changes_nothing_raises_no_index() {
+fn no_op_commands_raise_no_index() {
     let mut world = World::new();
     world.create(with_id(ONE)).unwrap();
     world.acquire("k", ONE).unwrap();
@@ -188,7 +188,7 @@ fn what_changes_nothing_raises_no_index() {
 }
 
 #[test]
-fn sessions_are_in_all_snapshots_and_end_when_a_cluster_is_succeeded() {
+fn sessions_survive_snapshots_but_not_cluster_recovery() {
     let mut world = World::new();
     world.create(Session { lock_delay: 1, ..with_id(ONE) }).unwrap();
     world.create(with_id(TWO)).unwrap();
