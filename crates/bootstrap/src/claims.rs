@@ -10,7 +10,7 @@ use corediscover_model::names::MachineId;
 /// A claim to be written.
 #[derive(Debug, Clone, Copy)]
 pub struct NewClaim<'a> {
-    /// The machine that claims.
+    /// The machine that makes the claim.
     pub machine_id: &'a MachineId,
     /// The machine's address.
     pub address: &'a str,
@@ -26,26 +26,26 @@ pub trait ClaimStore: Send + Sync {
     /// The store's name for messages, such as `etcd at http://10.0.0.1:2379`.
     fn describe(&self) -> String;
 
-    /// How long a claim exists without [`ClaimStore::renew`].
+    /// How long a claim lasts unless [`ClaimStore::renew`] is called.
     fn ttl(&self) -> Duration;
 
-    /// Reads all claims and the certificate, with the consent of the store's majority.
+    /// Reads all claims and the certificate with a quorum read.
     async fn snapshot(&self) -> Result<View>;
 
-    /// Receives all changes from now on.
+    /// Starts watching for changes.
     async fn watch(&self) -> Result<Box<dyn Changes>>;
 
-    /// Writes the claim with a lease. `false` if another write came first.
+    /// Writes the claim under a lease. Returns `false` if a concurrent write came first.
     async fn write_claim(&self, claim: NewClaim<'_>) -> Result<bool>;
 
-    /// Renews the lease of the claim. `false` if there is none, or no longer.
+    /// Renews the claim's lease. Returns `false` if there is no lease or it has expired.
     async fn renew(&self) -> Result<bool>;
 
     /// Writes the certificate if the stored one has the revision `replaces`, or if there is none and `replaces` is
     /// `None`. `false` if that condition is not met.
     async fn write_certificate(&self, certificate: &Certificate, replaces: Option<Revision>) -> Result<bool>;
 
-    /// Removes the claim at once; does nothing if there is none.
+    /// Removes the claim immediately. Does nothing if there is no claim.
     async fn release(&self) -> Result<()>;
 
     /// [`ClaimStore::write_claim`] with separate arguments.
@@ -59,7 +59,7 @@ pub trait ClaimStore: Send + Sync {
         self.write_claim(NewClaim { machine_id, address, details, replaces }).await
     }
 
-    /// Writes the certificate if there is none. `false` if there is one.
+    /// Writes the certificate unless one exists. Returns `false` if one exists.
     async fn create_certificate(&self, certificate: &Certificate) -> Result<bool> {
         self.write_certificate(certificate, None).await
     }

@@ -32,12 +32,12 @@ impl Disk {
         Ok(Self { data_dir: data_dir.to_owned(), _lock: lock })
     }
 
-    /// Reads the records. A blank disk gets its incarnation here.
+    /// Reads the records, generating an incarnation if the disk is blank.
     pub(super) fn load(&self) -> anyhow::Result<(Incarnation, LocalState)> {
         let local = self.load_state()?;
         let path = self.data_dir.join(INCARNATION_FILE);
         let advice = format!(
-            "restore the file, or remove {} to let this machine join as a new one",
+            "restore the file, or remove {} to let this machine join as a new machine",
             self.data_dir.display()
         );
         if let Some(bytes) = files::read_if_there(&path)? {
@@ -64,15 +64,15 @@ impl Disk {
         let path = self.data_dir.join(BIRTH_FILE);
         let Some(bytes) = files::read_if_there(&path)? else { return Ok(LocalState::default()) };
         let advice = format!(
-            "restore the file, or remove {} to let this machine join as a new one",
+            "restore the file, or remove {} to let this machine join as a new machine",
             self.data_dir.display()
         );
         BIRTH_FORMAT.decode(&bytes).map_err(|error| error.about(&path, &advice))
     }
 
-    /// Writes the birth record durably.
+    /// Writes the bootstrap record durably.
     pub(super) fn save(&self, local: &LocalState) -> anyhow::Result<()> {
-        let bytes = BIRTH_FORMAT.encode(local).context("cannot encode the birth record")?;
+        let bytes = BIRTH_FORMAT.encode(local).context("cannot encode the bootstrap record")?;
         files::write_atomic(&self.data_dir.join(BIRTH_FILE), &bytes, MODE_PRIVATE)
     }
 
@@ -90,7 +90,7 @@ mod tests {
     use super::Disk;
 
     #[test]
-    fn a_blank_disk_gets_an_incarnation_and_keeps_it() {
+    fn blank_disk_gets_a_persistent_incarnation() {
         let folder = tempfile::tempdir().unwrap();
         let data_dir = folder.path().join("data");
         let (first, local) = Disk::open(&data_dir).unwrap().load().unwrap();
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_process_on_the_same_directory_is_refused() {
+    fn rejects_a_second_process_on_the_same_directory() {
         let folder = tempfile::tempdir().unwrap();
         let _first = Disk::open(folder.path()).unwrap();
         let error = Disk::open(folder.path()).err().unwrap();
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_birth_record_of_the_first_release_is_read_and_a_newer_one_is_refused() {
+    fn reads_format_1_bootstrap_record_and_rejects_newer_formats() {
         let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1/bootstrap");
         let folder = tempfile::tempdir().unwrap();
         for file in ["birth.json", "incarnation"] {
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_birth_record_without_an_incarnation_is_refused() {
+    fn rejects_a_bootstrap_record_without_an_incarnation() {
         let folder = tempfile::tempdir().unwrap();
         let disk = Disk::open(folder.path()).unwrap();
         let record = r#"{"record": {"cluster_id": "00000000-0000-4000-8000-000000000001", "role": "server", "formed": true}}"#;

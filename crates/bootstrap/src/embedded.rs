@@ -23,7 +23,7 @@ use super::claims::{Changes, ClaimStore, NewClaim};
 
 /// The format of the coordinator's file.
 const FORMAT: Format = Format::new(1);
-/// How often a watch looks for a new revision. Changes are rare, and all readers are on this machine.
+/// How often a watch polls for a new revision. Changes are rare, and all readers are on this machine.
 const WATCH_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Time since a fixed moment, the same for all users of a store.
@@ -33,7 +33,7 @@ pub type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
 struct State {
     revision: Revision,
     next_lease: u64,
-    /// The end of each lease, by the injected clock.
+    /// The expiry time of each lease, on the injected clock.
     leases: BTreeMap<u64, Duration>,
     claims: BTreeMap<MachineId, StoredClaim>,
     #[serde(default)]
@@ -78,7 +78,7 @@ impl State {
     }
 }
 
-#[allow(clippy::large_enum_variant, reason = "a machine has one of them")]
+#[allow(clippy::large_enum_variant, reason = "there is only one value per machine")]
 enum Backend {
     Memory(Mutex<State>),
     File(PathBuf),
@@ -141,7 +141,7 @@ impl Embedded {
                 let coordinator = self.clone();
                 runtime::spawn_blocking(move || coordinator.change(change))
                     .await
-                    .context("the embedded store's thread ended")?
+                    .context("the embedded store's thread exited")?
             }
         }
     }
@@ -304,7 +304,7 @@ mod tests {
     use super::{ClaimStore as _, Embedded};
 
     #[tokio::test]
-    async fn the_coordinator_of_the_first_release_is_read_and_a_newer_one_is_refused() {
+    async fn reads_format_1_coordinator_file_and_rejects_newer_formats() {
         let fixture =
             concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1/bootstrap/coordinator.json");
         let folder = tempfile::tempdir().unwrap();
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_damaged_coordinator_is_reported_without_its_keys() {
+    async fn error_for_damaged_coordinator_file_does_not_leak_encryption_keys() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("coordinator.json");
         corediscover_host::files::write_atomic(&path, br#"{"certificate": "the cluster's key"}"#, 0o600)

@@ -1,4 +1,5 @@
-//! Which of etcd's endpoints is used. A dead member costs a moment when it is left, not a time-out at every call.
+//! Selects the etcd endpoint to use. A dead member causes one short delay at failover, not a timeout on every
+//! call.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -6,14 +7,14 @@ use std::time::Duration;
 use corediscover_host::names;
 use futures_util::future::select_ok;
 
-/// What is said when most of etcd's members are down: nothing can be read or written then.
+/// The error message when a majority of etcd's members is down, so that nothing can be read or written.
 pub(super) const NO_QUORUM: &str = "etcd has no quorum";
 /// How long an endpoint may take to accept a connection before the next one is tried too.
 const HEAD_START: Duration = Duration::from_millis(100);
-/// Longest search for one that accepts a connection.
+/// Timeout for finding an endpoint that accepts a connection.
 const SEARCH_DEADLINE: Duration = Duration::from_secs(3);
 
-/// The endpoints, and the one to ask next.
+/// The endpoints, and which of them gets the next request.
 #[derive(Debug)]
 pub(super) struct Endpoints {
     urls: Vec<String>,
@@ -29,24 +30,25 @@ impl Endpoints {
         &self.urls
     }
 
-    /// The position of the one to ask next.
+    /// The index of the endpoint that gets the next request.
     pub(super) fn preferred(&self) -> usize {
         self.preferred.load(Ordering::Relaxed)
     }
 
-    /// This one has answered.
+    /// Records that the endpoint at `position` responded.
     pub(super) fn prefer(&self, position: usize) {
         self.preferred.store(position, Ordering::Relaxed);
     }
 
-    /// This one has failed: the next one is asked, unless that was decided already.
+    /// Moves on from the failed endpoint at `position`, unless another call has already done so.
     pub(super) fn leave(&self, position: usize) {
         let next = (position + 1) % self.urls.len().max(1);
-        // Fails if another call has found a better one.
+        // Fails if another call has already selected a different endpoint.
         self.preferred.compare_exchange(position, next, Ordering::Relaxed, Ordering::Relaxed).ok();
     }
 
-    /// Prefers the first one that accepts a connection. If none does, nothing changes, and the next call says why.
+    /// Selects the first endpoint that accepts a connection. If none does, the selection is unchanged and the
+    /// next call reports the error.
     pub(super) async fn find(&self) {
         let (first, count) = (self.preferred(), self.urls.len());
         if count < 2 {
@@ -77,7 +79,7 @@ mod tests {
     use super::Endpoints;
 
     #[tokio::test]
-    async fn the_first_endpoint_that_accepts_a_connection_is_used_until_it_fails() {
+    async fn uses_the_first_reachable_endpoint_until_it_fails() {
         let bind = || std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let url = |listener: &std::net::TcpListener| format!("http://{}", listener.local_addr().unwrap());
         let (dead, one, other) = (bind(), bind(), bind());
@@ -88,13 +90,13 @@ mod tests {
         histories::soak::at_most("skipping a dead endpoint", began.elapsed(), Duration::from_secs(1));
         assert_eq!(endpoints.preferred(), 1);
         endpoints.leave(0);
-        assert_eq!(endpoints.preferred(), 1, "that one was left before");
+        assert_eq!(endpoints.preferred(), 1, "endpoint 0 was already abandoned");
         drop(one);
         endpoints.leave(1);
         endpoints.find().await;
         assert_eq!(endpoints.preferred(), 2);
         drop(other);
         endpoints.find().await;
-        assert_eq!(endpoints.preferred(), 2, "none is better");
+        assert_eq!(endpoints.preferred(), 2, "no other endpoint is reachable");
     }
 }

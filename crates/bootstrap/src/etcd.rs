@@ -1,11 +1,11 @@
 //! Claims in etcd, through its v2 or v3 API. The two APIs have separate key spaces, so all machines must use the same
 //! one.
 //!
-//! By default a machine uses v3 if the version of the etcd *cluster* is 3.0 or later, else v2. All members report the
-//! same version, so all machines choose the same API. Machines with a different setting are detected: a machine also
-//! reads the other key space when it connects, and before it writes a certificate for a cluster that has not formed
-//! yet. Each side writes its certificate and then looks for the other side's before it goes on, so at most one of two
-//! clusters can be founded (I1).
+//! By default a machine uses v3 if the version of the etcd *cluster* is 3.0 or later, and v2 otherwise. All
+//! members report the same version, so all machines choose the same API. To detect machines with a different
+//! setting, a machine also reads the other key space when it connects, and before it writes a certificate for
+//! a cluster that has not formed yet. Each side writes its certificate and then checks for the other side's
+//! before it continues, so at most one of the two clusters can form (I1).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,10 +25,10 @@ use super::keys::Keys;
 use super::user::User;
 use super::version::{Space, Version};
 
-/// TLS settings for etcd, as PEM texts.
+/// TLS settings for etcd, in PEM format.
 #[derive(Debug, Clone, Default)]
 pub struct Tls {
-    /// The authority that signed etcd's certificate.
+    /// The CA that signed etcd's certificate.
     pub authority: Vec<u8>,
     /// Our client certificate and its key, if etcd requires one.
     pub identity: Option<(Vec<u8>, Vec<u8>)>,
@@ -39,13 +39,13 @@ pub struct Tls {
 pub enum Api {
     /// Decide by etcd's version.
     Auto,
-    /// Always use this one.
+    /// Always use the given API.
     Only(Space),
 }
 
-/// The API that was chosen when etcd was last asked.
+/// The API that was chosen after the last version query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Chosen {
+pub(super) struct ApiChoice {
     pub(super) space: Space,
     /// Whether etcd serves the other key space too.
     other_is_served: bool,
@@ -59,7 +59,7 @@ pub struct Etcd {
     pub(super) http: Arc<Http>,
     pub(super) v2: EtcdV2,
     pub(super) v3: EtcdV3,
-    chosen: Mutex<Option<Chosen>>,
+    chosen: Mutex<Option<ApiChoice>>,
 }
 
 impl Etcd {
@@ -77,7 +77,7 @@ impl Etcd {
         Self::new_as(None, &endpoints, prefix, tls, ttl, api)
     }
 
-    /// The same for an etcd with users.
+    /// Like [`Etcd::new`], for an etcd with authentication enabled.
     ///
     /// # Errors
     /// If the certificates cannot be used.
@@ -89,7 +89,7 @@ impl Etcd {
         ttl: Duration,
         api: Api,
     ) -> Result<Self> {
-        // Shared, so that an endpoint that one API has found dead is not asked by the other.
+        // Shared, so that neither API uses an endpoint that the other has found to be dead.
         let shared = Arc::new(Endpoints::new(endpoints));
         let http = Arc::new(Http::new(Arc::clone(&shared), tls.as_ref(), user.clone())?);
         Ok(Self {
@@ -119,7 +119,7 @@ impl Etcd {
         }
     }
 
-    /// Chooses again, since etcd may have been upgraded.
+    /// Chooses the API again, since etcd may have been upgraded.
     async fn choose(&self) -> Result<&dyn ClaimStore> {
         self.endpoints.find().await;
         let version = self.http.version().await?;
@@ -129,7 +129,7 @@ impl Etcd {
         Ok(self.store(chosen.space))
     }
 
-    pub(super) async fn other_view(&self, chosen: Chosen) -> Result<Option<View>> {
+    pub(super) async fn other_view(&self, chosen: ApiChoice) -> Result<Option<View>> {
         match chosen.space {
             _ if !chosen.other_is_served => Ok(None),
             Space::V3 => self.v2.snapshot_if_served().await,
@@ -137,15 +137,19 @@ impl Etcd {
         }
     }
 
-    async fn refuse_two_spaces(&self, chosen: Chosen) -> Result<()> {
-        let other =
-            self.other_view(chosen).await.context("cannot see whether others use etcd's other API")?;
+    async fn refuse_two_spaces(&self, chosen: ApiChoice) -> Result<()> {
+        let other = self
+            .other_view(chosen)
+            .await
+            .context("cannot check whether other machines use etcd's other API")?;
         let Some(other) = other.filter(|view| view.certificate.is_some() || !view.claims.is_empty()) else {
             return Ok(());
         };
         let own = self.store(chosen.space).snapshot().await?;
         if own.certificate.is_some_and(|(certificate, _)| certificate.formed) {
-            debug!("the other key space is not empty, but the cluster of this one has formed");
+            debug!(
+                "ignoring keys in etcd's other key space: the cluster in this key space has already formed"
+            );
             return Ok(());
         }
         Err(self.conflict(chosen.space, &other))
@@ -157,8 +161,8 @@ impl Etcd {
             let cluster = &certificate.cluster_id;
             return fault(
                 format!(
-                    "this machine uses etcd's {own} API, but the birth certificate of cluster {cluster} is {key} of \
-                     its {foreign} API"
+                    "this machine uses etcd's {own} API, but the bootstrap certificate of cluster {cluster} is \
+                     stored at {key} in its {foreign} API"
                 ),
                 format!(
                     "start this machine with --etcd-api {foreign}; if that cluster is gone, or all its machines use \
@@ -171,14 +175,14 @@ impl Etcd {
             other.claims.iter().map(|Claim { machine_id, .. }| machine_id.as_str()).collect();
         fault(
             format!(
-                "this machine uses etcd's {own} API, but {} claim by its {foreign} API",
+                "this machine uses etcd's {own} API, but its {foreign} API holds claims of {}",
                 machines.join(", ")
             ),
-            "give all machines the same --etcd-api; claims of stopped machines disappear after a minute",
+            "give all machines the same --etcd-api; claims of stopped machines expire after a minute",
         )
     }
 
-    /// Called before a certificate is written for a cluster that has not formed yet.
+    /// Checks the other key space before a certificate is written for a cluster that has not formed yet.
     async fn refuse_two_births(&self, certificate: &Certificate) -> Result<()> {
         let chosen = *self.chosen.lock();
         match chosen {
@@ -196,7 +200,7 @@ fn removal(space: Space, key: &str) -> String {
     }
 }
 
-pub(super) fn choose(api: Api, version: Option<&Version>) -> Result<Chosen> {
+pub(super) fn choose(api: Api, version: Option<&Version>) -> Result<ApiChoice> {
     let served = version.map(Version::space);
     let space = match (api, served) {
         (Api::Auto, served) => served.unwrap_or(Space::V3),
@@ -209,21 +213,21 @@ pub(super) fn choose(api: Api, version: Option<&Version>) -> Result<Chosen> {
         }
         (Api::Only(Space::V2), None) => {
             return Err(fault(
-                "etcd does not answer HTTP requests for /version",
+                "etcd does not respond to HTTP requests for /version",
                 "use --etcd-api v3 or auto",
             ));
         }
         (Api::Only(space), _) => space,
     };
     // etcd 3 may serve both APIs. An etcd without HTTP has no v2 API, and etcd 2 has no v3 API.
-    Ok(Chosen { space, other_is_served: served == Some(Space::V3) })
+    Ok(ApiChoice { space, other_is_served: served == Some(Space::V3) })
 }
 
 #[async_trait]
 impl ClaimStore for Etcd {
     fn describe(&self) -> String {
         match *self.chosen.lock() {
-            Some(Chosen { space: Space::V2, .. }) => self.v2.describe(),
+            Some(ApiChoice { space: Space::V2, .. }) => self.v2.describe(),
             _ => self.v3.describe(),
         }
     }
@@ -265,16 +269,16 @@ impl ClaimStore for Etcd {
 
 #[cfg(test)]
 mod tests {
-    use super::{Api, Chosen, Space, Version, choose};
+    use super::{Api, ApiChoice, Space, Version, choose};
 
     fn version(text: &str) -> Version {
         Version::read(format!(r#"{{"etcdserver":"{text}","etcdcluster":"{text}"}}"#).as_bytes()).unwrap()
     }
 
     #[test]
-    fn the_api_follows_the_version_unless_it_was_given() {
+    fn api_follows_the_etcd_version_unless_set_explicitly() {
         let (new, old) = (version("3.4.0"), version("2.3.0"));
-        let only = |space, other_is_served| Some(Chosen { space, other_is_served });
+        let only = |space, other_is_served| Some(ApiChoice { space, other_is_served });
         for (api, version, wanted) in [
             (Api::Auto, Some(&new), only(Space::V3, true)),
             (Api::Auto, Some(&old), only(Space::V2, false)),
@@ -291,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn an_etcd_without_v3_is_refused_with_a_hint() {
+    fn rejects_v3_on_etcd_2_with_a_hint() {
         let error = choose(Api::Only(Space::V3), Some(&version("2.3.8"))).unwrap_err();
         let report = corediscover_host::hint::report(&error);
         assert!(report.contains("etcd 2.3.8") && report.contains("--etcd-api v2"), "{report}");

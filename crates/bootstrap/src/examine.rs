@@ -19,9 +19,9 @@ use super::version::{Space, Version};
 /// The state of one endpoint.
 #[derive(Debug, Clone)]
 pub struct Answered {
-    /// Its URL.
+    /// The endpoint's URL.
     pub url: String,
-    /// Its version, or the error.
+    /// The endpoint's version, or the error.
     pub version: Result<String, String>,
     /// Seconds by which this machine's clock is ahead of the endpoint's, if it sends the time.
     pub ahead_seconds: Option<i64>,
@@ -32,7 +32,7 @@ pub struct Answered {
 pub struct Examined {
     /// The key space that the machines use.
     pub space: Space,
-    /// Its content.
+    /// The content of that key space.
     pub view: View,
     /// The content of the other key space, if it is served.
     pub other: Option<View>,
@@ -44,7 +44,7 @@ impl Etcd {
     /// Reads both key spaces.
     ///
     /// # Errors
-    /// If etcd does not answer, or the certificate's key has another value.
+    /// If etcd does not respond, or the certificate key holds something other than a certificate.
     pub async fn examine(&self) -> Result<Examined> {
         self.endpoints.find().await;
         let chosen = choose(self.api, self.http.version().await?.as_ref())?;
@@ -61,7 +61,7 @@ impl Etcd {
     }
 }
 
-/// Asks all endpoints at the same time for their version and time.
+/// Queries all endpoints concurrently for their version and time.
 pub async fn ask_each(urls: &[String], tls: Option<&Tls>) -> Vec<Answered> {
     join_all(urls.iter().map(|url| ask(url, tls))).await
 }
@@ -120,7 +120,7 @@ mod tests {
     use super::{ahead_seconds, ask_each};
 
     #[test]
-    fn the_difference_of_clocks_is_computed_from_a_date_header() {
+    fn computes_clock_skew_from_the_date_header() {
         let date = "Sat, 21 Nov 2026 22:24:04 GMT";
         let second = 1_795_299_844;
         assert_eq!(ahead_seconds(second * 1000 + 999, date), Some(0));

@@ -1,8 +1,8 @@
-//! The keys in etcd for founding a cluster; both APIs use the same names and values.
+//! The etcd keys used to bootstrap a cluster. Both APIs use the same names and values.
 //!
-//! `<prefix>/machines/<machine-id>` has the address as plain text, for compatibility with the original scripts.
-//! `<prefix>/incarnations/<machine-id>` has JSON and the same lifetime. `<prefix>/cluster` has JSON and never
-//! expires.
+//! `<prefix>/machines/<machine-id>` holds the address as plain text, for compatibility with the original
+//! scripts. `<prefix>/incarnations/<machine-id>` holds JSON and has the same lifetime. `<prefix>/cluster`
+//! holds JSON and never expires.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ impl Keys {
         Self { prefix: prefix.trim_end_matches('/').to_owned() }
     }
 
-    /// The prefix without a slash at the end.
+    /// The prefix without a trailing slash.
     pub(super) fn prefix(&self) -> &str {
         &self.prefix
     }
@@ -47,9 +47,8 @@ impl Keys {
 /// A key and its value in etcd.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pair {
-    /// The key's whole path.
+    /// The key's full path.
     pub key: String,
-    /// Its value.
     pub value: Vec<u8>,
     /// etcd's revision at which the key was created.
     pub created: Revision,
@@ -72,7 +71,7 @@ pub(super) struct StoredDetails {
 /// two keys.
 ///
 /// # Errors
-/// If the certificate's key has another value.
+/// If the certificate key holds something other than a certificate.
 pub fn view_of(
     prefix: &str,
     pairs: &[Pair],
@@ -87,7 +86,7 @@ pub fn view_of(
         };
         if name == "cluster" {
             let certificate = serde_json::from_slice(&pair.value)
-                .with_context(|| format!("{} holds no birth certificate", pair.key))
+                .with_context(|| format!("{} does not hold a bootstrap certificate", pair.key))
                 .hint("another program wrote this key: choose another --prefix")?;
             view.certificate = Some((certificate, pair.modified));
         } else if let Some(id) = name.strip_prefix("machines/")
@@ -170,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn another_programs_value_in_the_certificates_key_is_an_error() {
+    fn rejects_a_foreign_value_in_the_certificate_key() {
         let error = read(&[("/p/cluster", "main")]).unwrap_err();
         assert!(corediscover_host::hint::report(&error).contains("--prefix"), "{error:?}");
     }

@@ -1,4 +1,5 @@
-//! Founds or joins a cluster through a store such as etcd: writes a claim, watches the others, and runs the agent.
+//! Forms or joins a cluster through a store such as etcd: writes a claim, watches the other claims, and runs
+//! the agent.
 //!
 //! `model::election` makes all decisions. The caller of [`run`] provides the agent as an [`AgentRunner`].
 
@@ -48,7 +49,7 @@ use self::status::Status;
 pub use self::user::User;
 use self::worker::{StoreCommand, StoreWorker};
 
-/// How long a claim exists after its machine has stopped; long enough for a restart or an election of the store.
+/// How long a claim outlives its machine: long enough for a restart, or for a leader election in the store.
 pub const CLAIM_TTL: Duration = Duration::from_mins(1);
 /// Queue length for commands to the store. A machine has at most one write of each kind in progress.
 const STORE_COMMANDS_MAX: usize = 8;
@@ -56,10 +57,10 @@ const STORE_COMMANDS_MAX: usize = 8;
 const STORE_EVENTS_MAX: usize = 16;
 /// Interval of timer events; a tenth of the shortest timeout of the model.
 const TIMER_INTERVAL: Duration = Duration::from_secs(1);
-/// Time for removing the claim at the end; otherwise its lease expires.
+/// Timeout for releasing the claim at shutdown. If that fails, the claim's lease expires instead.
 const RELEASE_DEADLINE: Duration = Duration::from_secs(2);
 
-/// Settings of a machine that founds or joins a cluster.
+/// Settings of a machine that forms or joins a cluster.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The machine's id.
@@ -68,13 +69,13 @@ pub struct Settings {
     pub address: String,
     /// The node's name, for messages.
     pub name: String,
-    /// Number of first servers.
+    /// Number of initial servers.
     pub expect: usize,
     /// The machine's data directory.
     pub data_dir: PathBuf,
     /// The model's timeouts.
     pub patience: Patience,
-    /// The key for a cluster that this machine founds, if it was given one; otherwise the cluster gets a new one.
+    /// The configured encryption key for a cluster that this machine forms. If `None`, a new key is generated.
     pub key: Option<ClusterKey>,
 }
 
@@ -109,7 +110,7 @@ pub async fn run(
             .run(commands_waiting, events_sender),
     );
     let status = Status::new(store.describe());
-    let mut life = Life {
+    let mut life = Driver {
         birth,
         disk,
         runner,
@@ -127,13 +128,13 @@ pub async fn run(
         Ok(Ok(())) => {}
         Ok(Err(error)) => info!("cannot remove the claim; it will expire: {error:#}"),
         Err(_) => {
-            info!("cannot remove the claim; it will expire: no answer within {RELEASE_DEADLINE:?}");
+            info!("cannot remove the claim; it will expire: no response within {RELEASE_DEADLINE:?}");
         }
     }
     outcome.and(stopped)
 }
 
-struct Life {
+struct Driver {
     birth: Birth,
     disk: disk::Disk,
     runner: Arc<dyn AgentRunner>,
@@ -143,11 +144,11 @@ struct Life {
     later: VecDeque<Event>,
     status: Status,
     began: Instant,
-    /// State that could not be written yet and is written later.
+    /// State that could not be written yet. The write is retried on each timer tick.
     unsaved: Option<LocalState>,
 }
 
-impl Life {
+impl Driver {
     async fn live(&mut self, mut events: mpsc::Receiver<Event>, spawner: &Spawner) -> anyhow::Result<()> {
         let stop = spawner.stop_token();
         let (probe_sender, mut probes) = mpsc::channel(1);
@@ -167,7 +168,7 @@ impl Life {
                 () = stop.cancelled() => return Ok(()),
                 event = events.recv() => match event {
                     Some(event) => Some(event),
-                    // The worker only ends when the process stops.
+                    // The worker only exits at shutdown.
                     None => return Ok(()),
                 },
                 answer = probes.recv() => answer,
@@ -194,15 +195,15 @@ impl Life {
         }
     }
 
-    /// Writes the state durably. Before the cluster has formed it contains commitments to other machines, so an error
-    /// stops the process. Later it only saves requests after a restart, and a full disk must not stop a running
-    /// agent.
+    /// Writes the state durably. Before the cluster has formed, the state contains commitments to other
+    /// machines, so an error stops the process. Afterwards it only avoids some requests after a restart, and
+    /// a full disk must not stop a running agent.
     fn persist(&mut self, local: LocalState) -> anyhow::Result<()> {
         let is_history = local.record.as_ref().is_some_and(|record| record.formed);
         match self.disk.save(&local) {
             Err(error) if is_history => {
                 if self.unsaved.replace(local).is_none() {
-                    warn!("retrying until this succeeds: {error:#}");
+                    warn!("cannot save the bootstrap state; will keep retrying: {error:#}");
                 }
                 Ok(())
             }
@@ -232,7 +233,7 @@ impl Life {
             }
             Action::Persist(local) => self.persist(local)?,
             Action::BecomeIncarnation(incarnation) => {
-                warn!("this machine has lost its raft log and continues as the new node {incarnation}");
+                warn!("this machine has lost its Raft log and continues as the new node {incarnation}");
                 self.disk.save_incarnation(&incarnation)?;
             }
             Action::StartAgent(plan) => {
@@ -248,9 +249,9 @@ impl Life {
                 }
             }
             Action::StopAgentAndArchive { cluster_id } => {
-                info!(%cluster_id, "the list of first servers is closed; this machine takes part in the next attempt");
+                info!(%cluster_id, "the list of initial servers is closed; this machine will join the next bootstrap attempt");
                 self.stop_agent().await?;
-                self.runner.archive(&cluster_id).await.context("cannot archive the agent's raft state")?;
+                self.runner.archive(&cluster_id).await.context("cannot archive the agent's Raft state")?;
                 return Ok(Some(Event::AgentStopped));
             }
             Action::Probe(addresses) => {
@@ -259,12 +260,12 @@ impl Life {
                     let cluster = match runner.probe(&addresses).await {
                         Ok(cluster) => cluster,
                         Err(error) => {
-                            warn!("cannot ask known machines for their cluster: {error:#}");
+                            warn!("cannot query known machines for their cluster: {error:#}");
                             None
                         }
                     };
                     if probed.send(Event::Probed { cluster }).await.is_err() {
-                        info!("stopped before the known machines answered");
+                        info!("shutting down before the known machines responded");
                     }
                 });
             }
@@ -272,7 +273,7 @@ impl Life {
             Action::Settled => self.status.settled(),
             Action::Refuse(refusal) => {
                 let refused: anyhow::Result<()> = Err(refusal.into());
-                refused.context("this machine cannot take part").hint(
+                refused.context("this machine cannot join or form a cluster").hint(
                     "give every machine its own machine-id (on the copy: `rm /etc/machine-id`, \
                      `systemd-machine-id-setup`), and empty the copy's data directory",
                 )?;
@@ -289,10 +290,10 @@ impl Life {
     }
 }
 
-/// The worker only ends when the process stops, or with an error that its task reports.
+/// Sends a command to the store worker, which only exits at shutdown or with an error that its task reports.
 async fn tell_store(commands: &mpsc::Sender<StoreCommand>, command: StoreCommand) {
     if commands.send(command).await.is_err() {
-        info!("not writing to the store: the process stops");
+        info!("not writing to the store: the process is shutting down");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Keys in etcd that have nothing to do with the birth of a cluster, for the registrator.
+//! Generic access to etcd keys for the registrator, unrelated to cluster bootstrap.
 
 use anyhow::Result;
 use parking_lot::Mutex;
@@ -6,24 +6,24 @@ use parking_lot::Mutex;
 use super::etcd::{Etcd, choose};
 use super::version::Space;
 
-/// Reads and writes keys through the API that this etcd has.
+/// Reads and writes keys through whichever API this etcd serves.
 pub struct PlainKeys {
     etcd: Etcd,
-    /// Whether written keys expire, after the time to live with which the connection was made.
+    /// Whether written keys expire after the connection's TTL.
     lives: bool,
     space: Mutex<Option<Space>>,
 }
 
 impl PlainKeys {
-    /// Uses this connection, whose prefix has no meaning here.
+    /// Wraps a connection. The connection's prefix is ignored.
     pub fn new(etcd: Etcd, lives: bool) -> Self {
         Self { etcd, lives, space: Mutex::new(None) }
     }
 
-    /// Finds out which API this etcd has, unless that is known.
+    /// Detects which API this etcd serves, and caches the result.
     ///
     /// # Errors
-    /// If no endpoint answers, or the wanted API is not there.
+    /// If no endpoint responds, or the requested API is not served.
     pub async fn space(&self) -> Result<Space> {
         let known = *self.space.lock();
         if let Some(space) = known {
@@ -36,10 +36,10 @@ impl PlainKeys {
         Ok(space)
     }
 
-    /// Keys and values that begin with `below`, which ends with a slash.
+    /// The keys that begin with `below`, and their values. `below` ends with a slash.
     ///
     /// # Errors
-    /// If etcd does not answer or refuses.
+    /// If etcd does not respond or rejects the request.
     pub async fn below(&self, below: &str) -> Result<Vec<(String, String)>> {
         let pairs = match self.space().await? {
             Space::V2 => self.etcd.v2.read_plain(below).await?,
@@ -52,7 +52,7 @@ impl PlainKeys {
     /// Writes a key.
     ///
     /// # Errors
-    /// If etcd does not answer or refuses.
+    /// If etcd does not respond or rejects the request.
     pub async fn put(&self, key: &str, value: &str) -> Result<()> {
         match self.space().await? {
             Space::V2 => self.etcd.v2.put_plain(key, value, self.lives).await,
@@ -63,7 +63,7 @@ impl PlainKeys {
     /// Removes a key, if it exists.
     ///
     /// # Errors
-    /// If etcd does not answer or refuses.
+    /// If etcd does not respond or rejects the request.
     pub async fn delete(&self, key: &str) -> Result<()> {
         match self.space().await? {
             Space::V2 => self.etcd.v2.delete_plain(key).await,
@@ -71,10 +71,11 @@ impl PlainKeys {
         }
     }
 
-    /// Restarts the time to live of keys that were written here. Those that have expired or changed meanwhile stay as they are.
+    /// Resets the TTL of keys that were written through this connection. Keys that have since expired or
+    /// changed are left alone.
     ///
     /// # Errors
-    /// If etcd does not answer or refuses.
+    /// If etcd does not respond or rejects the request.
     pub async fn renew(&self, pairs: &[(String, String)]) -> Result<()> {
         match self.space().await? {
             Space::V2 => {

@@ -14,35 +14,36 @@ use tokio_util::sync::CancellationToken;
 /// Runs an agent on this machine.
 #[async_trait]
 pub trait AgentRunner: Send + Sync {
-    /// Whether the data directory has a raft log. This must be correct: a first server of a formed cluster without a
-    /// log is assumed to have lost its disk, and gets a new incarnation.
+    /// Whether the data directory has a Raft log. This must be accurate: an initial server of a formed
+    /// cluster that has no log is assumed to have lost its disk, and gets a new incarnation.
     fn has_raft_state(&self) -> anyhow::Result<bool>;
 
-    /// Starts the agent; returns when it listens. Only one runs at a time.
+    /// Starts the agent and returns once it is listening. Only one agent runs at a time.
     async fn start(&self, plan: Plan) -> anyhow::Result<AgentHandle>;
 
-    /// Archives the raft state of a closed list of first servers. Called while no agent runs; may be called
-    /// repeatedly.
+    /// Archives the Raft state that belongs to a closed list of initial servers. Called while no agent runs;
+    /// may be called repeatedly.
     async fn archive(&self, cluster_id: &ClusterId) -> anyhow::Result<()>;
 
-    /// Asks machines whether they belong to a formed cluster; `None` if none of those that answer does.
+    /// Queries machines for the formed cluster that they belong to; `None` if no responding machine belongs
+    /// to one.
     async fn probe(&self, addresses: &[String]) -> anyhow::Result<Option<ClusterId>>;
 }
 
 /// The agent's status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AgentStatus {
-    /// The cluster whose founding (`ClusterBorn`) it has seen committed.
+    /// The cluster whose `ClusterBorn` entry the agent has seen committed.
     pub formed: Option<ClusterId>,
-    /// Whether it is the leader.
+    /// Whether the agent is the leader.
     pub leader: bool,
-    /// The clusters that its cluster was recovered from.
+    /// The clusters that the agent's cluster was recovered from.
     pub predecessors: Vec<ClusterId>,
-    /// The cluster's keys, if it has some.
+    /// The cluster's encryption keys, if any.
     pub ring: Option<Arc<KeyRing>>,
 }
 
-/// Gives keys to a running agent.
+/// A callback that passes encryption keys to a running agent.
 type KeyTaker = Box<dyn Fn(KeyRing) + Send + Sync>;
 
 /// A running agent.
@@ -56,8 +57,8 @@ pub struct AgentHandle {
 }
 
 impl AgentHandle {
-    /// Creates a handle. `ended` completes when the agent has ended; after `stop` is cancelled that takes at most the
-    /// stop deadline of tasks.
+    /// Creates a handle. `ended` completes when the agent has stopped, at the latest one task shutdown
+    /// deadline after `stop` is cancelled.
     pub fn new(
         status: watch::Receiver<AgentStatus>,
         stop: CancellationToken,
@@ -69,13 +70,13 @@ impl AgentHandle {
         Self { status, status_open: true, stop, ended: Some(ended), keys: None }
     }
 
-    /// The same agent, which gets later keys of its cluster through `keys`.
+    /// Sets the callback through which the agent receives later encryption keys of its cluster.
     #[must_use]
     pub fn taking_keys(self, keys: impl Fn(KeyRing) + Send + Sync + 'static) -> Self {
         Self { keys: Some(Box::new(keys)), ..self }
     }
 
-    /// Gives the agent these keys, if it takes any.
+    /// Passes encryption keys to the agent, if a callback is set.
     pub(super) fn offer_keys(&self, ring: KeyRing) {
         if let Some(keys) = &self.keys {
             keys(ring);
@@ -99,11 +100,11 @@ impl AgentHandle {
         }
     }
 
-    /// Stops the agent and waits until it has ended.
+    /// Stops the agent and waits for it to finish.
     pub(super) async fn stop(self) -> anyhow::Result<()> {
         self.stop.cancel();
         match self.ended {
-            Some(ended) => ended.await.context("the agent failed while it stopped"),
+            Some(ended) => ended.await.context("the agent failed during shutdown"),
             None => Ok(()),
         }
     }
@@ -119,7 +120,7 @@ async fn completed(ended: &mut Option<BoxFuture<'static, anyhow::Result<()>>>) -
 /// Describes the role in messages.
 pub(super) fn role_name(role: &Role) -> &'static str {
     match role {
-        Role::Server { initial: Some(_) } => "one of the first servers",
+        Role::Server { initial: Some(_) } => "one of the initial servers",
         Role::Server { initial: None } => "a server",
         Role::Client => "a client",
     }

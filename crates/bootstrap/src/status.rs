@@ -1,7 +1,7 @@
 //! Reports what the machine is waiting for, to the log and systemd: on each change, and repeatedly while it lasts.
 //!
-//! For systemd a machine that waits is started: what it waits for may come only after the units that boot waits for, such
-//! as an etcd that cloud-init's last stage starts.
+//! A waiting machine reports itself to systemd as ready, because its dependency may start only after the
+//! units that the boot waits for. An example is an etcd that cloud-init's last stage starts.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use tracing::{debug, info, warn};
 
 /// Interval of repeated messages while no agent runs.
 const REMIND_INTERVAL: Duration = Duration::from_secs(30);
-/// The same while the agent runs: then only new machines need the store.
+/// Interval of repeated messages while the agent runs, when only new machines need the store.
 const REMIND_INTERVAL_RUNNING: Duration = Duration::from_mins(10);
 
-/// The current reason for waiting, and its start.
+/// The current reason for waiting, and when the wait began.
 pub(super) struct Status {
     store: String,
     waiting: Option<(Waiting, Instant, Instant)>,
@@ -46,7 +46,7 @@ impl Status {
         }
     }
 
-    /// The machine is no longer waiting.
+    /// Clears the reason for waiting.
     pub(super) fn settled(&mut self) {
         self.waiting = None;
     }

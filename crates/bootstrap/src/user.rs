@@ -1,4 +1,4 @@
-//! The user for an etcd with users, and what etcd's refusals mean.
+//! Credentials for an etcd with authentication enabled, and explanations of its authentication errors.
 
 use std::fmt;
 use std::path::Path;
@@ -8,12 +8,10 @@ use corediscover_host::files::read_text;
 use corediscover_host::hint::fault;
 use corediscover_model::url::unescape;
 
-/// A user of etcd.
+/// The credentials of an etcd user.
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
-    /// Its name.
     pub name: String,
-    /// Its password.
     pub password: String,
 }
 
@@ -27,20 +25,20 @@ impl User {
     /// Reads a file with `USER:PASSWORD` in its first line.
     ///
     /// # Errors
-    /// If it cannot be read, or has another form. The content is never part of the error.
+    /// If the file cannot be read or is malformed. The content is never part of the error.
     pub fn read(path: &Path) -> Result<Self> {
         let text = read_text(path)?;
         let found = text.lines().next().and_then(|line| line.trim().split_once(':'));
         let Some((name, password)) = found.filter(|(name, _)| !name.is_empty()) else {
             return Err(fault(
                 format!("{} does not begin with USER:PASSWORD", path.display()),
-                "write etcd's user, a colon and the password into its first line",
+                "put the etcd user name, a colon and the password on the file's first line",
             ));
         };
         Ok(Self { name: name.to_owned(), password: password.to_owned() })
     }
 
-    /// Reads the part of a URL before `@`, where special characters are written as `%40`. `None` if it is malformed.
+    /// Parses the userinfo of a URL (the part before `@`), which is percent-encoded. `None` if it is malformed.
     pub fn of_url(text: &str) -> Option<Self> {
         let (name, password) = text.split_once(':')?;
         let (name, password) = (unescape(name)?.into_owned(), unescape(password)?.into_owned());
@@ -48,14 +46,15 @@ impl User {
     }
 }
 
-/// The error for a refusal that has to do with users, by what etcd said; `None` for any other.
+/// Converts an etcd error message about authentication or permissions into an error with a hint; `None` for
+/// other messages.
 pub(super) fn explained(said: &str, user: Option<&User>, prefix: &str) -> Option<anyhow::Error> {
     let denied = said.contains("permission denied");
     let Some(user) = user else {
         // Some versions let an unnamed user in and then deny everything.
         return (denied || said.contains("user name is empty")).then(|| {
             fault(
-                "etcd has users switched on, and none was given",
+                "etcd has authentication enabled, but no user was specified",
                 "write USER:PASSWORD into a file that only root can read, and add --etcd-user-file FILE",
             )
         });
@@ -63,15 +62,15 @@ pub(super) fn explained(said: &str, user: Option<&User>, prefix: &str) -> Option
     let name = &user.name;
     if said.contains("authentication failed") || said.contains("invalid user ID or password") {
         return Some(fault(
-            format!("etcd does not accept the user {name} with this password"),
-            format!("`etcdctl user passwd {name}` sets another one"),
+            format!("etcd rejected the credentials of the user {name}"),
+            format!("`etcdctl user passwd {name}` sets a new password"),
         ));
     }
     denied.then(|| {
         fault(
-            format!("etcd's user {name} may not read and write below {prefix}"),
+            format!("etcd user {name} may not read and write below {prefix}"),
             format!(
-                "`etcdctl role grant-permission ROLE --prefix=true readwrite {prefix}/`, with a role of this user"
+                "run `etcdctl role grant-permission ROLE --prefix=true readwrite {prefix}/` for one of the user's roles"
             ),
         )
     })
@@ -112,11 +111,11 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_the_cause() {
+    fn authentication_errors_name_the_cause() {
         let known = user("cd", "x");
         for (said, user, wanted) in [
-            ("etcdserver: user name is empty", None, Some("users switched on")),
-            ("etcdserver: permission denied", None, Some("users switched on")),
+            ("etcdserver: user name is empty", None, Some("authentication enabled")),
+            ("etcdserver: permission denied", None, Some("authentication enabled")),
             ("etcdserver: permission denied", Some(&known), Some("cd may not read and write below /p")),
             (
                 "etcdserver: authentication failed, invalid user ID or password",

@@ -29,10 +29,10 @@ pub enum VersionError {
     #[error("etcd's members have not agreed on its version yet")]
     Undecided,
     /// Before 2.0, compare-and-swap was not safe on every member.
-    #[error("this is etcd {0}; 2.0 is the oldest that can be used")]
+    #[error("this is etcd {0}; the oldest supported version is 2.0")]
     TooOld(String),
-    /// Another program answers there.
-    #[error("`{0}` is not a version of etcd")]
+    /// The endpoint is not etcd.
+    #[error("`{0}` is not an etcd version")]
     NotEtcd(String),
 }
 
@@ -52,11 +52,11 @@ struct Answer {
     release: Option<String>,
 }
 
-/// Most bytes of an unexpected answer that the error quotes.
+/// Maximum number of bytes of an unexpected response that the error quotes.
 const QUOTED_BYTES_MAX: usize = 80;
 
 impl Version {
-    /// Parses the answer to `/version`: JSON, or the text `etcd 2.0.12` from etcd 2.0.
+    /// Parses the response to `/version`: JSON, or a string such as `etcd 2.0.12` from etcd 2.0.
     ///
     /// Uses the cluster's version, not the member's. All members report the same one, and all of them support its
     /// features, even during a rolling upgrade.
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clusters_version_decides_the_api() {
+    fn cluster_version_determines_the_api() {
         check(r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#, Space::V3, true);
         check(r#"{"etcdserver":"3.6.1","etcdcluster":"3.6.0","storage":"3.6.0"}"#, Space::V3, true);
         check(r#"{"etcdserver":"2.3.8","etcdcluster":"2.3.0"}"#, Space::V2, true);
@@ -122,14 +122,14 @@ mod tests {
     }
 
     #[test]
-    fn during_a_rolling_upgrade_all_members_still_give_v2() {
+    fn all_members_select_v2_during_a_rolling_upgrade() {
         check(r#"{"etcdserver":"3.0.17","etcdcluster":"2.3.0"}"#, Space::V2, true);
         check(r#"{"etcdserver":"2.3.8","etcdcluster":"2.3.0"}"#, Space::V2, true);
         check(r#"{"etcdserver":"2.3.8","etcdcluster":"2.2.0"}"#, Space::V2, false);
     }
 
     #[test]
-    fn unusable_versions_are_refused_with_the_reason() {
+    fn rejects_unusable_versions_with_the_reason() {
         let undecided = Version::read(br#"{"etcdserver":"2.3.8","etcdcluster":"not_decided"}"#);
         assert_eq!(undecided, Err(VersionError::Undecided));
         assert_eq!(Version::read(b"etcd 0.4.9"), Err(VersionError::TooOld("0.4.9".to_owned())));

@@ -16,14 +16,14 @@ use super::claims::{Changes, ClaimStore};
 
 /// Interval of reads without a change, in case a watch has failed silently.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(15);
-/// First pause after a failure of the store; doubles up to [`RETRY_PAUSE_MAX`].
+/// Initial backoff after a store failure; doubles up to [`RETRY_PAUSE_MAX`].
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(200);
-/// Longest pause between attempts; long enough not to overload a store that comes back.
+/// Maximum backoff between attempts; long enough not to overload a recovering store.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// Renewals of the lease within its time to live, so that two may fail.
+/// Lease renewals per TTL, so that two may fail.
 const RENEWALS_PER_TTL: u32 = 3;
 
-/// A write.
+/// A write to the store.
 pub(super) enum StoreCommand {
     PutClaim { details: ClaimDetails, replaces: Option<Revision> },
     CreateCertificate(Certificate),
@@ -42,8 +42,8 @@ pub(super) struct StoreWorker {
     lease_held: bool,
 }
 
-/// The machine no longer receives events.
-struct Unheard;
+/// The receiver of events has been dropped.
+struct ReceiverClosed;
 
 impl StoreWorker {
     pub(super) fn new(
@@ -73,7 +73,7 @@ impl StoreWorker {
         let stop = self.stop.clone();
         tokio::select! {
             () = stop.cancelled() => {}
-            Unheard = self.work(&mut commands, &events) => debug!("the machine stopped before its connection to the store"),
+            ReceiverClosed = self.work(&mut commands, &events) => debug!("the bootstrap loop stopped before the store worker"),
         }
         stop.cancelled().await;
         Ok(())
@@ -83,7 +83,7 @@ impl StoreWorker {
         &mut self,
         commands: &mut mpsc::Receiver<StoreCommand>,
         events: &mpsc::Sender<Event>,
-    ) -> Unheard {
+    ) -> ReceiverClosed {
         let mut renewal = tokio::time::interval(self.store.ttl() / RENEWALS_PER_TTL);
         renewal.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut retry_at = Instant::now();
@@ -94,7 +94,7 @@ impl StoreWorker {
                 biased;
                 command = commands.recv() => match command {
                     Some(command) => self.write(command, events).await,
-                    None => return Unheard,
+                    None => return ReceiverClosed,
                 },
                 _ = renewal.tick(), if self.lease_held && connected => self.renew(events).await,
                 changed = next_change(&mut self.changes) => match changed {
@@ -115,14 +115,14 @@ impl StoreWorker {
                     self.pause = (self.pause * 2).min(RETRY_PAUSE_MAX);
                     let reason = one_line(&error);
                     if events.send(Event::StoreLost { reason }).await.is_err() {
-                        return Unheard;
+                        return ReceiverClosed;
                     }
                 }
             }
         }
     }
 
-    async fn connect(&mut self, events: &mpsc::Sender<Event>) -> Result<anyhow::Result<()>, Unheard> {
+    async fn connect(&mut self, events: &mpsc::Sender<Event>) -> Result<anyhow::Result<()>, ReceiverClosed> {
         match self.store.watch().await {
             Ok(changes) => self.changes = Some(changes),
             Err(error) => return Ok(Err(error)),
@@ -145,24 +145,24 @@ impl StoreWorker {
         &mut self,
         events: &mpsc::Sender<Event>,
         wanted: bool,
-    ) -> Result<anyhow::Result<()>, Unheard> {
+    ) -> Result<anyhow::Result<()>, ReceiverClosed> {
         let view = match self.store.snapshot().await {
             Ok(view) => view,
             Err(error) => return Ok(Err(error)),
         };
         if wanted || self.sent.as_ref() != Some(&view) {
             self.sent = Some(view.clone());
-            events.send(Event::StoreChanged(view)).await.map_err(|_| Unheard)?;
+            events.send(Event::StoreChanged(view)).await.map_err(|_| ReceiverClosed)?;
         }
         Ok(Ok(()))
     }
 
-    async fn renew(&mut self, events: &mpsc::Sender<Event>) -> Result<anyhow::Result<()>, Unheard> {
+    async fn renew(&mut self, events: &mpsc::Sender<Event>) -> Result<anyhow::Result<()>, ReceiverClosed> {
         match self.store.renew().await {
             Ok(true) => Ok(Ok(())),
             Ok(false) => {
                 self.lease_held = false;
-                events.send(Event::LeaseLost).await.map_err(|_| Unheard)?;
+                events.send(Event::LeaseLost).await.map_err(|_| ReceiverClosed)?;
                 self.look(events, true).await
             }
             Err(error) => Ok(Err(error)),
@@ -173,7 +173,7 @@ impl StoreWorker {
         &mut self,
         command: StoreCommand,
         events: &mpsc::Sender<Event>,
-    ) -> Result<anyhow::Result<()>, Unheard> {
+    ) -> Result<anyhow::Result<()>, ReceiverClosed> {
         let (written, is_claim) = match command {
             StoreCommand::PutClaim { details, replaces } => {
                 (self.store.put_claim(&self.machine_id, &self.address, &details, replaces).await, true)
@@ -185,13 +185,13 @@ impl StoreWorker {
                 (self.store.compare_and_swap_certificate(revision, &certificate).await, false)
             }
         };
-        // If the outcome is unknown, assume a failure; the next read shows the truth.
+        // If the outcome is unknown, assume that the write failed; the next read shows the actual state.
         let won = *written.as_ref().unwrap_or(&false);
         if is_claim {
             self.lease_held = won;
         }
         let event = if is_claim { Event::ClaimWritten { won } } else { Event::CertificateWritten { won } };
-        events.send(event).await.map_err(|_| Unheard)?;
+        events.send(event).await.map_err(|_| ReceiverClosed)?;
         match written {
             Ok(_) => self.look(events, true).await,
             Err(error) => Ok(Err(error)),

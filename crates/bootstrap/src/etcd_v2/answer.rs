@@ -1,4 +1,4 @@
-//! Parses the answers of etcd's v2 API.
+//! Parses the responses of etcd's v2 API.
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use corediscover_host::hint::fault;
@@ -39,7 +39,7 @@ pub(super) struct Node {
     pub(super) modified: Revision,
 }
 
-/// The answer to a successful request, or an event.
+/// The response to a successful request, or an event.
 #[derive(Debug, Deserialize)]
 pub(super) struct Answer {
     pub(super) node: Node,
@@ -68,41 +68,43 @@ pub(super) struct Fault {
     pub(super) index: Revision,
 }
 
-/// A parsed answer.
+/// A parsed response.
 #[derive(Debug)]
-pub(super) enum Read {
+pub(super) enum ParsedResponse {
     Done(Answer),
     Refused(Fault),
-    /// The server closed the connection of a long wait without an event.
+    /// The server closed a long poll without sending an event.
     Empty,
-    /// Not an answer of the v2 API: it is not served here, or another program answers.
+    /// Not a v2 API response: the API is not served here, or another program is listening.
     Foreign,
 }
 
-/// Parses an answer of `/v2/keys`.
+/// Parses a response from `/v2/keys`.
 ///
 /// # Errors
-/// If a successful answer cannot be parsed.
-pub(super) fn read(status: u16, body: &[u8]) -> Result<Read> {
+/// If a successful response cannot be parsed.
+pub(super) fn read(status: u16, body: &[u8]) -> Result<ParsedResponse> {
     if (200..300).contains(&status) {
         if body.iter().all(u8::is_ascii_whitespace) {
-            return Ok(Read::Empty);
+            return Ok(ParsedResponse::Empty);
         }
-        return Ok(Read::Done(serde_json::from_slice(body).context("etcd's answer is not understood")?));
+        return Ok(ParsedResponse::Done(
+            serde_json::from_slice(body).context("cannot parse etcd's response")?,
+        ));
     }
-    Ok(serde_json::from_slice(body).map_or(Read::Foreign, Read::Refused))
+    Ok(serde_json::from_slice(body).map_or(ParsedResponse::Foreign, ParsedResponse::Refused))
 }
 
 impl Fault {
     /// The error message for the user; `key` is the requested key.
     pub(super) fn error(&self, key: &str) -> anyhow::Error {
         let cause = if self.cause.is_empty() { key } else { &self.cause };
-        let text = format!("etcd refuses: {} ({cause}, error {})", self.message, self.code);
+        let text = format!("etcd rejected the request: {} ({cause}, error {})", self.message, self.code);
         let advice = match self.code {
-            NOT_A_FILE => "another program made a directory of this key: choose another --prefix",
+            NOT_A_FILE => "another program created this key as a directory: choose another --prefix",
             NOT_A_DIRECTORY => "a part of the prefix is a value in this etcd: choose another --prefix",
             UNAUTHORIZED => {
-                "give a user of this etcd with --etcd-user-file, or let guests read and write below the prefix: `etcdctl role grant guest`"
+                "specify an etcd user with --etcd-user-file, or let guests read and write below the prefix: `etcdctl role grant guest`"
             }
             _ => return anyhow!(text),
         };
@@ -138,7 +140,7 @@ impl Tree {
         if self.directories.iter().any(|directory| directory == key) {
             return Err(fault(
                 format!("{key} is a directory in this etcd"),
-                "another program made it: choose another --prefix",
+                "another program created it: choose another --prefix",
             ));
         }
         Ok(())
@@ -155,23 +157,27 @@ impl Tree {
     }
 }
 
-/// Parses the answer to a request for all keys below the prefix; `None` if the v2 API is not served.
+/// Parses the response to a request for all keys below the prefix; `None` if the v2 API is not served.
 ///
 /// # Errors
 /// If etcd reports an error, or the prefix cannot be used.
 pub(super) fn tree_of(prefix: &str, status: u16, body: &[u8]) -> Result<Option<Tree>> {
     match read(status, body)? {
-        Read::Done(Answer { node, .. }) if node.dir => Ok(Some(Tree::of(node))),
-        Read::Done(_) => Err(fault(format!("{prefix} is a value in this etcd"), "choose another --prefix")),
-        Read::Refused(fault) if fault.code == KEY_NOT_FOUND => Ok(Some(Tree::default())),
-        Read::Refused(fault) => Err(fault.error(prefix)),
-        Read::Foreign if status == 404 => Ok(None),
-        Read::Empty | Read::Foreign => bail!("etcd's answer is not understood (status {status})"),
+        ParsedResponse::Done(Answer { node, .. }) if node.dir => Ok(Some(Tree::of(node))),
+        ParsedResponse::Done(_) => {
+            Err(fault(format!("{prefix} is a value in this etcd"), "choose another --prefix"))
+        }
+        ParsedResponse::Refused(fault) if fault.code == KEY_NOT_FOUND => Ok(Some(Tree::default())),
+        ParsedResponse::Refused(fault) => Err(fault.error(prefix)),
+        ParsedResponse::Foreign if status == 404 => Ok(None),
+        ParsedResponse::Empty | ParsedResponse::Foreign => {
+            bail!("cannot parse etcd's response (status {status})")
+        }
     }
 }
 
-/// A claim's revision. Without leases, every renewal raises the index of the keys. So the revision is made of the
-/// claim's content and the time of its creation.
+/// A claim's revision. Without leases, every renewal increases the keys' index, so the revision is instead a
+/// hash of the claim's content and creation index.
 pub(super) fn claim_revision(machine: &Pair, details: &Pair) -> Revision {
     use std::hash::{Hash as _, Hasher as _};
     let mut hasher = std::hash::DefaultHasher::new();
@@ -179,7 +185,8 @@ pub(super) fn claim_revision(machine: &Pair, details: &Pair) -> Revision {
     hasher.finish().cast_signed()
 }
 
-/// Reads the claims and the certificate from such an answer; `None` if the v2 API is not served.
+/// Reads the claims and the certificate from a response that lists the prefix; `None` if the v2 API is not
+/// served.
 ///
 /// # Errors
 /// The same errors as the store reports.
@@ -187,13 +194,15 @@ pub fn view_of_answer(prefix: &str, status: u16, body: &[u8]) -> Result<Option<V
     tree_of(prefix, status, body)?.map(|tree| tree.view(&Keys::new(prefix))).transpose()
 }
 
-/// Fuzz target: any bytes as an event.
+/// Fuzz target: parses arbitrary bytes as an event.
 #[cfg(any(test, feature = "testing"))]
 pub fn fuzz_event(status: u16, body: &[u8]) {
     match read(status, body) {
-        Ok(Read::Done(event)) => drop(event.is_news()),
-        Ok(Read::Refused(fault)) => assert!(!corediscover_host::hint::report(&fault.error("/p")).is_empty()),
-        Ok(Read::Empty | Read::Foreign) | Err(_) => {}
+        Ok(ParsedResponse::Done(event)) => drop(event.is_news()),
+        Ok(ParsedResponse::Refused(fault)) => {
+            assert!(!corediscover_host::hint::report(&fault.error("/p")).is_empty())
+        }
+        Ok(ParsedResponse::Empty | ParsedResponse::Foreign) | Err(_) => {}
     }
 }
 
@@ -201,7 +210,7 @@ pub fn fuzz_event(status: u16, body: &[u8]) {
 mod tests {
     use corediscover_model::election::View;
 
-    use super::{Read, read, view_of_answer};
+    use super::{ParsedResponse, read, view_of_answer};
 
     const EVENT: &str = r#"{"action": "compareAndSwap",
         "node": {"key": "/p/machines/a", "value": "10.0.0.1", "modifiedIndex": 9, "createdIndex": 4},
@@ -209,7 +218,7 @@ mod tests {
 
     fn is_news(event: &str) -> bool {
         match read(200, event.as_bytes()).unwrap() {
-            Read::Done(answer) => answer.is_news(),
+            ParsedResponse::Done(answer) => answer.is_news(),
             other => panic!("{other:?}"),
         }
     }
@@ -238,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_etcd_come_with_hints() {
+    fn etcd_errors_come_with_hints() {
         let error = |code: u32, message: &str| {
             format!(r#"{{"errorCode": {code}, "message": "{message}", "cause": "/p/x", "index": 7}}"#)
         };
@@ -254,10 +263,10 @@ mod tests {
             r#"{"action": "get", "node": {"key": "/p", "value": "x"}}"#,
             &["/p is a value", "hint: "],
         );
-        refused(403, "<html>", &["not understood (status 403)"]);
+        refused(403, "<html>", &["cannot parse etcd's response (status 403)"]);
         let directory =
             r#"{"node": {"key": "/p", "dir": true, "nodes": [{"key": "/p/cluster", "dir": true}]}}"#;
         refused(200, directory, &["/p/cluster is a directory", "hint: ", "--prefix"]);
-        refused(200, "<html>", &["not understood"]);
+        refused(200, "<html>", &["cannot parse etcd's response"]);
     }
 }

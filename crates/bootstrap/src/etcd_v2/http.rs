@@ -20,9 +20,9 @@ use crate::etcd::Tls;
 use crate::user::User;
 use crate::version::Version;
 
-/// Timeout of one endpoint. During an election, etcd answers within two election timeouts (2 s).
+/// Timeout for one endpoint. During an election, etcd responds within two election timeouts (2 s).
 const ATTEMPT_DEADLINE: Duration = Duration::from_secs(5);
-/// Timeout of all endpoints together: enough for three that do not answer.
+/// Total timeout across all endpoints: enough for three unresponsive ones.
 const CALL_DEADLINE: Duration = Duration::from_secs(15);
 /// Timeout for opening a TCP connection.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
@@ -30,14 +30,14 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Unanswered probes after which the connection is closed.
 const KEEP_ALIVE_RETRIES: u32 = 3;
-/// Largest answer in bytes: four times that of a thousand machines with a kilobyte each.
+/// Maximum response size in bytes: four times the size for a thousand machines with a kilobyte each.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
-/// The path of all keys.
+/// The URL path of the key space.
 const KEYS: &str = "/v2/keys";
 /// Header with etcd's index.
 const INDEX_HEADER: &str = "x-etcd-index";
 
-/// Timeout for an endpoint's opinion of its own health; it tries to read for a second.
+/// Timeout for an endpoint's health check, in which etcd attempts a read for up to a second.
 const HEALTH_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Sends requests and remembers which endpoint works.
@@ -48,7 +48,7 @@ pub(crate) struct Http {
     user: Option<User>,
 }
 
-/// An answer with any status except 5xx, which counts as a failure of the endpoint.
+/// A response with any status except 5xx, which counts as a failure of the endpoint.
 #[derive(Debug)]
 pub(super) struct Reply {
     pub(super) status: u16,
@@ -58,10 +58,10 @@ pub(super) struct Reply {
     pub(super) body: Vec<u8>,
 }
 
-/// No endpoint answered.
+/// No endpoint responded.
 #[derive(Debug, thiserror::Error)]
 #[error("{reasons}")]
-pub(super) struct Unanswered {
+pub(super) struct NoResponse {
     reasons: String,
     /// An endpoint accepted the connection but did not speak HTTP: an etcd that only serves gRPC there, or one that
     /// crashed.
@@ -87,15 +87,15 @@ impl Http {
         self.endpoints.urls()
     }
 
-    /// Sends a request to the first endpoint that answers. If the outcome of a write is unknown, another endpoint may
-    /// get it again. That is safe, because all our writes are conditional.
+    /// Sends a request to each endpoint in turn until one responds. A write whose outcome is unknown may be
+    /// repeated on another endpoint. That is safe, because all our writes are conditional.
     pub(super) async fn ask(
         &self,
         method: Method,
         path: &str,
         form: &[(&str, &str)],
-    ) -> Result<Reply, Unanswered> {
-        let mut failed = Unanswered { reasons: String::new(), no_http: false };
+    ) -> Result<Reply, NoResponse> {
+        let mut failed = NoResponse { reasons: String::new(), no_http: false };
         let asked = tokio::time::timeout(CALL_DEADLINE, async {
             let (first, count) = (self.endpoints.preferred(), self.urls().len());
             for position in 0..count {
@@ -115,16 +115,16 @@ impl Http {
             Ok(Some(reply)) => return Ok(reply),
             Ok(None) => {}
             Err(_) => failed
-                .add(Unanswered { reasons: format!("no answer within {CALL_DEADLINE:?}"), no_http: false }),
+                .add(NoResponse { reasons: format!("no response within {CALL_DEADLINE:?}"), no_http: false }),
         }
-        // Keys can only be read and written with a majority, everything else without.
+        // Only reading and writing keys requires a quorum.
         if path.starts_with(KEYS) && self.lacks_quorum().await {
             failed.reasons = format!("{NO_QUORUM} ({})", failed.reasons);
         }
         Err(failed)
     }
 
-    /// Whether an endpoint answers that it is not healthy.
+    /// Whether any endpoint reports itself as unhealthy.
     async fn lacks_quorum(&self) -> bool {
         let healthy = join_all(self.urls().iter().map(|endpoint| self.is_healthy(endpoint))).await;
         healthy.contains(&Some(false))
@@ -134,18 +134,18 @@ impl Http {
         let request = self.client.get(format!("{endpoint}/health")).timeout(HEALTH_DEADLINE);
         let body = request.send().await.ok()?.bytes().await.ok()?;
         let answer: serde_json::Value = serde_json::from_slice(&body).ok()?;
-        // A text in most versions.
+        // Most versions return a string rather than a boolean.
         let health = answer.get("health")?;
         Some(health != "false" && *health != false)
     }
 
-    /// As [`Http::version`], with the endpoint's time.
+    /// Like [`Http::version`], but also returns the endpoint's `Date` header.
     pub(crate) async fn version_and_date(&self) -> Result<(Option<Version>, Option<String>)> {
         match self.ask(Method::GET, "/version", &[]).await {
             Ok(reply) if reply.status == 404 => Ok((None, reply.date)),
             Ok(reply) => Ok((Some(Version::read(&reply.body)?), reply.date)),
-            Err(Unanswered { no_http: true, .. }) => Ok((None, None)),
-            Err(unanswered) => Err(unanswered).context("cannot ask for etcd's version"),
+            Err(NoResponse { no_http: true, .. }) => Ok((None, None)),
+            Err(unanswered) => Err(unanswered).context("cannot query etcd's version"),
         }
     }
 
@@ -156,20 +156,19 @@ impl Http {
 
     /// The client URLs of etcd 2's members; empty if etcd does not list them.
     pub(crate) async fn member_urls(&self) -> Result<Vec<String>> {
-        let reply =
-            self.ask(Method::GET, "/v2/members", &[]).await.context("cannot ask for etcd's members")?;
+        let reply = self.ask(Method::GET, "/v2/members", &[]).await.context("cannot list etcd's members")?;
         if reply.status == 404 {
             return Ok(Vec::new());
         }
         let answer: serde_json::Value =
-            serde_json::from_slice(&reply.body).context("etcd's list of members is not understood")?;
+            serde_json::from_slice(&reply.body).context("cannot parse etcd's member list")?;
         let members = answer["members"].as_array().into_iter().flatten();
         let urls = members.filter_map(|member| member["clientURLs"].as_array()).flatten();
         Ok(urls.filter_map(|url| Some(url.as_str()?.to_owned())).collect())
     }
 
-    /// Sends a request whose answer may take any time to the endpoint that answered last.
-    pub(super) async fn wait(&self, path: &str) -> Result<Reply, Unanswered> {
+    /// Sends a long-poll request, without a timeout, to the endpoint that responded last.
+    pub(super) async fn wait(&self, path: &str) -> Result<Reply, NoResponse> {
         self.attempt(self.endpoints.preferred(), Method::GET, path, &[], None).await
     }
 
@@ -180,7 +179,7 @@ impl Http {
         path: &str,
         form: &[(&str, &str)],
         deadline: Option<Duration>,
-    ) -> Result<Reply, Unanswered> {
+    ) -> Result<Reply, NoResponse> {
         let endpoint = &self.urls()[position];
         let mut request = self.client.request(method, format!("{endpoint}{path}"));
         if let Some(User { name, password }) = &self.user {
@@ -192,7 +191,7 @@ impl Http {
         if !form.is_empty() {
             request = request.header("content-type", "application/x-www-form-urlencoded").body(encoded(form));
         }
-        let failed = |error: reqwest::Error| Unanswered {
+        let failed = |error: reqwest::Error| NoResponse {
             reasons: format!("{endpoint}: {}", reason(&error)),
             no_http: !error.is_connect() && !error.is_timeout() && !is_about_tls(&error),
         };
@@ -203,21 +202,21 @@ impl Http {
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(failed)? {
             if body.len() + chunk.len() > ANSWER_BYTES_MAX {
-                let reasons = format!("{endpoint}: the answer has more than {ANSWER_BYTES_MAX} bytes");
-                return Err(Unanswered { reasons, no_http: false });
+                let reasons = format!("{endpoint}: the response exceeds {ANSWER_BYTES_MAX} bytes");
+                return Err(NoResponse { reasons, no_http: false });
             }
             body.extend_from_slice(&chunk);
         }
         if status >= 500 {
             let said = String::from_utf8_lossy(&body);
             let reasons = format!("{endpoint}: status {status}: {}", said.trim());
-            return Err(Unanswered { reasons, no_http: false });
+            return Err(NoResponse { reasons, no_http: false });
         }
         Ok(Reply { status, index, date, body })
     }
 }
 
-impl Unanswered {
+impl NoResponse {
     fn add(&mut self, other: Self) {
         if !self.reasons.is_empty() {
             self.reasons.push_str(", ");
@@ -230,7 +229,7 @@ impl Unanswered {
 /// The innermost cause; the outer errors only say that a request failed.
 fn reason(error: &reqwest::Error) -> String {
     if error.is_timeout() && !error.is_connect() {
-        return format!("no answer within {ATTEMPT_DEADLINE:?}");
+        return format!("no response within {ATTEMPT_DEADLINE:?}");
     }
     let mut cause: &dyn std::error::Error = error;
     while let Some(inner) = cause.source() {
@@ -269,14 +268,11 @@ pub(super) fn path_of(key: &str) -> String {
 fn tls_config(tls: Option<&Tls>) -> Result<rustls::ClientConfig> {
     let mut roots = rustls::RootCertStore::empty();
     for certificate in tls.iter().flat_map(|tls| CertificateDer::pem_slice_iter(&tls.authority)) {
-        let certificate = certificate.context("the authority of etcd's certificate is not a PEM text");
-        roots.add(certificate?).context("the authority of etcd's certificate cannot be used")?;
+        let certificate = certificate.context("the etcd CA certificate is not valid PEM");
+        roots.add(certificate?).context("cannot use the etcd CA certificate")?;
     }
     if tls.is_some() && roots.is_empty() {
-        return Err(fault(
-            "the authority of etcd's certificate holds no certificate",
-            "give a PEM file with --etcd-ca",
-        ));
+        return Err(fault("the etcd CA file contains no certificate", "specify a PEM file with --etcd-ca"));
     }
     let builder =
         rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
@@ -288,9 +284,9 @@ fn tls_config(tls: Option<&Tls>) -> Result<rustls::ClientConfig> {
     };
     let chain: Vec<_> = CertificateDer::pem_slice_iter(certificate)
         .collect::<Result<_, _>>()
-        .context("our certificate for etcd is not a PEM text")?;
-    let key = PrivateKeyDer::from_pem_slice(key).context("the key of our certificate is not a PEM text")?;
-    builder.with_client_auth_cert(chain, key).context("our certificate for etcd and its key do not match")
+        .context("the etcd client certificate is not valid PEM")?;
+    let key = PrivateKeyDer::from_pem_slice(key).context("the etcd client key is not valid PEM")?;
+    builder.with_client_auth_cert(chain, key).context("the etcd client certificate and its key do not match")
 }
 
 #[cfg(test)]
@@ -307,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_file_without_certificates_is_refused() {
+    fn rejects_a_ca_file_without_certificates() {
         let tls = Tls { authority: b"nothing".to_vec(), identity: None };
         let endpoints = Endpoints::new(&["https://127.0.0.1:1".to_owned()]);
         let error = Http::new(Arc::new(endpoints), Some(&tls), None).unwrap_err();

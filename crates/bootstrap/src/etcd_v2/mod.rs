@@ -24,14 +24,14 @@ use reqwest::Method;
 #[cfg(any(test, feature = "testing"))]
 pub use self::answer::fuzz_event;
 pub use self::answer::view_of_answer;
-use self::answer::{COMPARE_FAILED, INDEX_CLEARED, KEY_EXISTS, KEY_NOT_FOUND, Read, Tree};
+use self::answer::{COMPARE_FAILED, INDEX_CLEARED, KEY_EXISTS, KEY_NOT_FOUND, ParsedResponse, Tree};
 pub(super) use self::http::Http;
 use super::claims::{Changes, ClaimStore, NewClaim};
 use super::endpoints::Endpoints;
 use super::etcd::Tls;
 use super::keys::{Keys, StoredDetails};
 
-/// Pause before a watch is restarted after the server has closed it, as etcd does when its leader changes.
+/// Delay before restarting a watch that the server has closed, as etcd does when its leader changes.
 const WATCH_PAUSE: Duration = Duration::from_millis(200);
 
 /// One machine's connection to etcd through the v2 API.
@@ -40,14 +40,14 @@ pub struct EtcdV2 {
     endpoints: String,
     keys: Keys,
     ttl: Duration,
-    /// Whether this etcd can renew a time to live without a new value; determined with every watch.
+    /// Whether this etcd can refresh a TTL without rewriting the value. Updated whenever a watch starts.
     can_refresh: AtomicBool,
-    held: Mutex<Option<Held>>,
+    held: Mutex<Option<HeldClaim>>,
 }
 
 /// Our claim as it was written.
 #[derive(Clone)]
-struct Held {
+struct HeldClaim {
     machine_key: String,
     address: String,
     details_key: String,
@@ -55,7 +55,7 @@ struct Held {
 }
 
 /// The condition for a write.
-enum If<'a> {
+enum Condition<'a> {
     Always,
     Free,
     Index(Revision),
@@ -96,7 +96,7 @@ impl EtcdV2 {
         let reply = self.http.ask(Method::GET, &path, &[]).await.context(what)?;
         let tree = answer::tree_of(self.keys.prefix(), reply.status, &reply.body).context(what)?;
         let Some(tree) = tree else { return Ok(None) };
-        let index = reply.index.context("etcd's answer does not say its index").context(what)?;
+        let index = reply.index.context("etcd's response has no index").context(what)?;
         Ok(Some((tree, index)))
     }
 
@@ -107,7 +107,7 @@ impl EtcdV2 {
     }
 
     /// Writes a key; `false` if the condition is not met.
-    async fn put(&self, key: &str, value: &str, lives: bool, condition: If<'_>) -> Result<bool> {
+    async fn put(&self, key: &str, value: &str, lives: bool, condition: Condition<'_>) -> Result<bool> {
         let ttl = self.ttl_seconds();
         let mut form = vec![("value", value)];
         if lives {
@@ -115,21 +115,21 @@ impl EtcdV2 {
         }
         let index;
         match condition {
-            If::Always => {}
-            If::Free => form.push(("prevExist", "false")),
-            If::Index(revision) => {
+            Condition::Always => {}
+            Condition::Free => form.push(("prevExist", "false")),
+            Condition::Index(revision) => {
                 index = revision.to_string();
                 form.push(("prevIndex", &index));
             }
-            If::Value(value) => form.push(("prevValue", value)),
+            Condition::Value(value) => form.push(("prevValue", value)),
         }
         self.write(Method::PUT, key, &form).await
     }
 
-    /// Restarts the key's time to live if it still has our value.
+    /// Resets the key's TTL if the key still has our value.
     async fn refresh(&self, key: &str, value: &str) -> Result<bool> {
         if !self.can_refresh.load(Ordering::Relaxed) {
-            return self.put(key, value, true, If::Value(value)).await;
+            return self.put(key, value, true, Condition::Value(value)).await;
         }
         let ttl = self.ttl_seconds();
         let form = [("refresh", "true"), ("ttl", &*ttl), ("prevExist", "true"), ("prevValue", value)];
@@ -152,13 +152,15 @@ impl EtcdV2 {
         let body = if in_body { form } else { &[] };
         let reply = self.http.ask(method, &path, body).await.with_context(what)?;
         match answer::read(reply.status, &reply.body).with_context(what)? {
-            Read::Done(_) => Ok(true),
-            Read::Refused(fault) if [KEY_NOT_FOUND, COMPARE_FAILED, KEY_EXISTS].contains(&fault.code) => {
+            ParsedResponse::Done(_) => Ok(true),
+            ParsedResponse::Refused(fault)
+                if [KEY_NOT_FOUND, COMPARE_FAILED, KEY_EXISTS].contains(&fault.code) =>
+            {
                 Ok(false)
             }
-            Read::Refused(fault) => Err(fault.error(key).context(what())),
-            Read::Foreign | Read::Empty => {
-                Err(anyhow!("etcd's answer is not understood (status {})", reply.status).context(what()))
+            ParsedResponse::Refused(fault) => Err(fault.error(key).context(what())),
+            ParsedResponse::Foreign | ParsedResponse::Empty => {
+                Err(anyhow!("cannot parse etcd's response (status {})", reply.status).context(what()))
             }
         }
     }
@@ -168,7 +170,7 @@ impl EtcdV2 {
     }
 
     /// Removes those keys of the claim that still have our values.
-    async fn take_back(&self, held: &Held) -> Result<()> {
+    async fn take_back(&self, held: &HeldClaim) -> Result<()> {
         self.remove(&held.machine_key, &held.address).await?;
         self.remove(&held.details_key, &held.details).await?;
         Ok(())
@@ -204,7 +206,7 @@ impl ClaimStore for EtcdV2 {
     async fn write_claim(&self, claim: NewClaim<'_>) -> Result<bool> {
         let NewClaim { machine_id, address, details, replaces } = claim;
         let stored = StoredDetails { details: details.clone(), address: Some(address.to_owned()) };
-        let ours = Held {
+        let ours = HeldClaim {
             machine_key: self.keys.machine(machine_id),
             address: address.to_owned(),
             details_key: self.keys.incarnation(machine_id),
@@ -219,16 +221,18 @@ impl ClaimStore for EtcdV2 {
         if there != replaces.map(Some) {
             return Ok(false);
         }
-        let condition = other_half.map_or(If::Free, |half| If::Index(half.modified));
+        let condition = other_half.map_or(Condition::Free, |half| Condition::Index(half.modified));
         if !self.put(&ours.details_key, &ours.details, true, condition).await? {
             return Ok(false);
         }
         let mut won = match machine {
-            None => self.put(&ours.machine_key, address, true, If::Free).await?,
+            None => self.put(&ours.machine_key, address, true, Condition::Free).await?,
             Some(machine) if machine.value == address.as_bytes() => {
                 self.refresh(&ours.machine_key, address).await?
             }
-            Some(machine) => self.put(&ours.machine_key, address, true, If::Index(machine.modified)).await?,
+            Some(machine) => {
+                self.put(&ours.machine_key, address, true, Condition::Index(machine.modified)).await?
+            }
         };
         if won {
             // Another machine with the same id may have written its keys between our two writes.
@@ -256,27 +260,28 @@ impl ClaimStore for EtcdV2 {
     }
 
     async fn write_certificate(&self, certificate: &Certificate, replaces: Option<Revision>) -> Result<bool> {
-        let value = serde_json::to_string(certificate).context("cannot encode the birth certificate")?;
-        self.put(&self.keys.cluster(), &value, false, replaces.map_or(If::Free, If::Index)).await
+        let value = serde_json::to_string(certificate).context("cannot encode the bootstrap certificate")?;
+        self.put(&self.keys.cluster(), &value, false, replaces.map_or(Condition::Free, Condition::Index))
+            .await
     }
 
     async fn release(&self) -> Result<()> {
         let held = self.held.lock().take();
         match held {
-            Some(held) => self.take_back(&held).await.context("cannot give the claim back"),
+            Some(held) => self.take_back(&held).await.context("cannot release the claim"),
             None => Ok(()),
         }
     }
 }
 
-/// A repeated request that waits for the next event.
+/// A repeated long poll for the next event.
 struct V2Changes {
     http: Arc<Http>,
     path: String,
     /// The index of the last event received.
     seen: Revision,
     /// The pending request. It is kept when the caller drops its future, so that the connection is reused.
-    waiting: Option<BoxFuture<'static, Result<http::Reply, http::Unanswered>>>,
+    waiting: Option<BoxFuture<'static, Result<http::Reply, http::NoResponse>>>,
 }
 
 #[async_trait]
@@ -292,7 +297,7 @@ impl Changes for V2Changes {
             self.waiting = None;
             let reply = reply.context("the watch failed")?;
             match answer::read(reply.status, &reply.body).context("the watch failed")? {
-                Read::Done(event) => {
+                ParsedResponse::Done(event) => {
                     self.seen = self.seen.max(event.node.modified);
                     if event.is_news() {
                         return Ok(());
@@ -300,14 +305,16 @@ impl Changes for V2Changes {
                 }
                 // etcd has discarded older events. The caller reads everything, which includes all changes up to this
                 // index.
-                Read::Refused(fault) if fault.code == INDEX_CLEARED => {
+                ParsedResponse::Refused(fault) if fault.code == INDEX_CLEARED => {
                     self.seen = reply.index.unwrap_or(fault.index);
                     return Ok(());
                 }
-                Read::Refused(fault) => return Err(fault.error(&self.path).context("the watch failed")),
-                Read::Empty => tokio::time::sleep(WATCH_PAUSE).await,
-                Read::Foreign => {
-                    bail!("the watch failed: the answer (status {}) is not understood", reply.status)
+                ParsedResponse::Refused(fault) => {
+                    return Err(fault.error(&self.path).context("the watch failed"));
+                }
+                ParsedResponse::Empty => tokio::time::sleep(WATCH_PAUSE).await,
+                ParsedResponse::Foreign => {
+                    bail!("the watch failed: cannot parse etcd's response (status {})", reply.status)
                 }
             }
         }

@@ -1,10 +1,10 @@
-//! Keys that are no claims, through the v2 API.
+//! Access to keys other than claims through the v2 API.
 
 use anyhow::{Context as _, Result};
 use corediscover_host::hint::WithHint as _;
 use reqwest::Method;
 
-use super::{EtcdV2, If, answer, http};
+use super::{Condition, EtcdV2, answer, http};
 use crate::keys::Pair;
 
 impl EtcdV2 {
@@ -21,7 +21,7 @@ impl EtcdV2 {
 
     /// Writes a key.
     pub(crate) async fn put_plain(&self, key: &str, value: &str, lives: bool) -> Result<()> {
-        self.put(key, value, lives, If::Always).await.map(|_| ())
+        self.put(key, value, lives, Condition::Always).await.map(|_| ())
     }
 
     /// Removes a key, if it exists.
@@ -29,7 +29,7 @@ impl EtcdV2 {
         self.write(Method::DELETE, key, &[]).await.map(|_| ())
     }
 
-    /// Restarts a key's time to live, if it still has this value.
+    /// Resets a key's TTL if the key still has this value.
     pub(crate) async fn renew_plain(&self, key: &str, value: &str) -> Result<()> {
         self.refresh(key, value).await.map(|_| ())
     }

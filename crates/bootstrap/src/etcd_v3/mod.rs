@@ -1,5 +1,5 @@
-//! Claims in etcd through its v3 API: both keys of a claim are written in one transaction, under one lease. Only this
-//! folder uses the etcd client library.
+//! Claims in etcd through its v3 API: both keys of a claim are written in one transaction, under one lease.
+//! Only this module uses the etcd client library.
 
 mod channel;
 mod plain;
@@ -26,17 +26,17 @@ use super::etcd::Tls;
 use super::keys::{Keys, Pair, view_of};
 use super::user::{User, explained};
 
-/// Timeout of a call to one endpoint. During an election, etcd answers within two election timeouts (2 s).
+/// Timeout of a call to one endpoint. During an election, etcd responds within two election timeouts (2 s).
 const CALL_DEADLINE: Duration = Duration::from_secs(5);
-/// Pause before etcd is asked again while its members elect a leader.
+/// Delay between retries while etcd's members elect a leader.
 const ELECTION_PAUSE: Duration = Duration::from_millis(200);
 /// Timeout for opening a TCP connection.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
-/// Interval of keep-alive pings; etcd refuses more than one in 5 s.
+/// Interval of keep-alive pings; etcd rejects more than one in 5 s.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout of a keep-alive ping.
 const KEEP_ALIVE_DEADLINE: Duration = Duration::from_secs(5);
-/// Time per endpoint for finding the reason of a failure.
+/// Timeout per endpoint for diagnosing a failure.
 const DIAGNOSIS_DEADLINE: Duration = Duration::from_millis(500);
 
 /// One machine's connection to etcd; reopened after every failure.
@@ -46,18 +46,19 @@ pub struct EtcdV3 {
     user: Option<User>,
     keys: Keys,
     ttl: Duration,
-    /// The client of one endpoint, and its position. A client of several would send each call to any of them, also to a dead one.
+    /// The index of the current endpoint and its client. A client with several endpoints would balance calls
+    /// across all of them, including dead ones.
     client: Mutex<Option<(usize, Client)>>,
     lease: Mutex<Option<i64>>,
 }
 
 /// Why a call failed.
 enum Failure {
-    /// etcd answered, and another endpoint would say the same.
+    /// etcd rejected the call, and any other endpoint would too.
     Refused(String),
-    /// The endpoint answered that there is no leader.
+    /// The endpoint reported that there is no leader.
     NoLeader,
-    /// No connection, or no answer.
+    /// No connection, or no response.
     Unanswered(String),
 }
 
@@ -75,13 +76,13 @@ impl Failure {
         } else if said.starts_with("etcdserver: ") {
             Self::Refused(said.to_owned())
         } else {
-            // Made by this side of the connection, or by something between both.
+            // The error comes from the client or from a proxy, not from etcd.
             Self::Unanswered(said.to_owned())
         }
     }
 }
 
-/// Whether this is what etcd says without a majority of its members.
+/// Whether this etcd error message indicates a loss of quorum.
 fn lacks_leader(said: &str) -> bool {
     said.contains("etcdserver: no leader") || said.contains("etcdserver: request timed out")
 }
@@ -103,7 +104,7 @@ impl EtcdV3 {
         let mut options = ConnectOptions::new()
             .with_connect_timeout(CONNECT_DEADLINE)
             .with_keep_alive(KEEP_ALIVE_INTERVAL, KEEP_ALIVE_DEADLINE)
-            // Otherwise a member without a majority lets calls wait, and a watch at it never tells anything.
+            // Otherwise a member without a quorum blocks calls, and a watch on it never delivers an event.
             .with_require_leader(true)
             .with_auto_token_refresh(true);
         if let Some(tls) = tls {
@@ -136,7 +137,7 @@ impl EtcdV3 {
             Some(User { name, password }) => {
                 let options = self.options.clone().with_user(name, password);
                 match channel::connect(url, options).await {
-                    // The same units work before users are switched on.
+                    // Lets the same unit files work before authentication is enabled in etcd.
                     Err(error) if error.to_string().contains("authentication is not enabled") => {
                         channel::connect(url, self.options.clone()).await?
                     }
@@ -148,7 +149,7 @@ impl EtcdV3 {
         Ok(client)
     }
 
-    /// The next call opens a new connection, to another endpoint if there is one.
+    /// Drops the connection, so that the next call connects to another endpoint if there is one.
     fn leave(&self) {
         let left = self.client.lock().take().map(|(position, _)| position);
         self.endpoints.leave(left.unwrap_or_else(|| self.endpoints.preferred()));
@@ -161,8 +162,8 @@ impl EtcdV3 {
         Ok(found.members().iter().flat_map(|member| member.client_urls().to_vec()).collect())
     }
 
-    /// Runs a call at one endpoint after the other until one answers. If the outcome of a write is unknown, another endpoint
-    /// may get it again. That is safe, because all our writes are conditional.
+    /// Runs a call on each endpoint in turn until one responds. A write whose outcome is unknown may be
+    /// repeated on another endpoint. That is safe, because all our writes are conditional.
     async fn call<T, F: Future<Output = Result<T, Error>>>(
         &self,
         what: &str,
@@ -175,7 +176,7 @@ impl EtcdV3 {
             let failure = match tokio::time::timeout(CALL_DEADLINE, asked).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(error)) => Failure::of(&error),
-                Err(_) => Failure::Unanswered(format!("no answer within {CALL_DEADLINE:?}")),
+                Err(_) => Failure::Unanswered(format!("no response within {CALL_DEADLINE:?}")),
             };
             self.leave();
             if let Failure::Refused(said) = failure {
@@ -198,7 +199,8 @@ impl EtcdV3 {
         Err(error.context(format!("cannot {what}")))
     }
 
-    /// The reason of a call that no endpoint has answered: the connection problem if there is one, else the last failure.
+    /// The error for a call that no endpoint responded to: the connection error if there is one, otherwise
+    /// the last failure.
     async fn reason(&self, failures: Vec<Failure>) -> anyhow::Error {
         if let Some(unreachable) = self.unreachable().await {
             return unreachable;
@@ -246,7 +248,7 @@ impl EtcdV3 {
         Ok(granted.id())
     }
 
-    /// All keys that begin with `below`; `what` is for the error.
+    /// All keys that begin with `below`. `what` names the operation in error messages.
     async fn pairs(&self, what: &str, below: &str) -> Result<Vec<Pair>> {
         let read = |mut client: Client| {
             let below = below.to_owned();
@@ -262,7 +264,7 @@ impl EtcdV3 {
         Ok(pairs.collect())
     }
 
-    /// Whether the condition of a transaction was met.
+    /// Runs a transaction and returns whether its condition was met.
     async fn transact(&self, what: &str, txn: Txn) -> Result<bool> {
         let run = |mut client: Client| {
             let txn = txn.clone();
@@ -275,7 +277,7 @@ impl EtcdV3 {
 fn no_quorum() -> anyhow::Error {
     fault(
         NO_QUORUM,
-        "most of its members are down or cannot reach each other: `etcdctl endpoint status --cluster`",
+        "most etcd members are down or cannot reach each other; run `etcdctl endpoint status --cluster`",
     )
 }
 
@@ -322,7 +324,9 @@ impl ClaimStore for EtcdV3 {
         };
         self.leave();
         let refused = explained(&why, self.user.as_ref(), self.keys.prefix());
-        Err(refused.unwrap_or_else(|| anyhow!("etcd refuses: {why}")).context("cannot watch the claims"))
+        Err(refused
+            .unwrap_or_else(|| anyhow!("etcd rejected the request: {why}"))
+            .context("cannot watch the claims"))
     }
 
     async fn write_claim(&self, claim: NewClaim<'_>) -> Result<bool> {
@@ -346,7 +350,7 @@ impl ClaimStore for EtcdV3 {
         };
         let renewed = self.call("renew the lease", renew).await?.is_some();
         if !renewed {
-            // A write may have got the next lease meanwhile.
+            // A concurrent write may have acquired a new lease in the meantime.
             self.lease.lock().take_if(|held| *held == lease);
         }
         Ok(renewed)
@@ -354,16 +358,16 @@ impl ClaimStore for EtcdV3 {
 
     async fn write_certificate(&self, certificate: &Certificate, replaces: Option<Revision>) -> Result<bool> {
         let key = self.keys.cluster();
-        let value = serde_json::to_vec(certificate).context("cannot encode the birth certificate")?;
+        let value = serde_json::to_vec(certificate).context("cannot encode the bootstrap certificate")?;
         let txn = Txn::new().when([is_revision(&key, replaces)]).and_then([TxnOp::put(key, value, None)]);
-        self.transact("write the birth certificate", txn).await
+        self.transact("write the bootstrap certificate", txn).await
     }
 
     async fn release(&self) -> Result<()> {
         let Some(lease) = self.lease.lock().take() else { return Ok(()) };
         let revoke =
             |mut client: Client| async move { not_found_is_none(client.lease_revoke(lease).await.map(Some)) };
-        self.call("give the claim back", revoke).await.map(|_| ())
+        self.call("release the claim", revoke).await.map(|_| ())
     }
 }
 
@@ -389,7 +393,7 @@ struct EtcdChanges(WatchStream);
 impl Changes for EtcdChanges {
     async fn next(&mut self) -> Result<()> {
         match self.0.message().await {
-            Ok(Some(news)) if news.canceled() => bail!("etcd ended the watch: {}", news.cancel_reason()),
+            Ok(Some(news)) if news.canceled() => bail!("etcd canceled the watch: {}", news.cancel_reason()),
             Ok(Some(_)) => Ok(()),
             Ok(None) => bail!("etcd closed the watch"),
             Err(error) => bail!("the watch failed: {}", plain(&error)),

@@ -1,4 +1,4 @@
-//! Keys that are no claims, through the v3 API. Those with a time to live have one lease together.
+//! Access to keys other than claims through the v3 API. All keys with a TTL share one lease.
 
 use anyhow::Result;
 use etcd_client::{Client, PutOptions};
