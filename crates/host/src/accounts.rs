@@ -1,4 +1,4 @@
-//! The users and groups of this machine. A static binary cannot ask other sources than the machine's own files.
+//! Looks up this machine's users and groups. A static binary cannot use NSS, so only the local files are read.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use crate::hint::fault;
 const USERS: &str = "/etc/passwd";
 const GROUPS: &str = "/etc/group";
 
-/// The number of a user, who is given by name or number.
+/// Resolves a user name or numeric id to a UID.
 ///
 /// # Errors
 /// If there is no such user.
@@ -17,7 +17,7 @@ pub fn user(name: &str) -> anyhow::Result<u32> {
     number(name, Path::new(USERS), "user")
 }
 
-/// The number of a group, which is given by name or number.
+/// Resolves a group name or numeric id to a GID.
 ///
 /// # Errors
 /// If there is no such group.
@@ -33,7 +33,10 @@ fn number(name: &str, file: &Path, kind: &str) -> anyhow::Result<u32> {
     let text = String::from_utf8_lossy(&text);
     let number = entry(&text, name).and_then(|fields| fields.get(2)?.parse().ok());
     number.ok_or_else(|| {
-        fault(format!("there is no {kind} {name}"), format!("{} lists those of this machine", file.display()))
+        fault(
+            format!("there is no {kind} {name}"),
+            format!("use a name that is listed in {}", file.display()),
+        )
     })
 }
 
@@ -48,7 +51,7 @@ mod tests {
     use super::{group, user};
 
     #[test]
-    fn names_and_numbers_are_found_and_others_are_refused() {
+    fn resolves_names_and_ids_and_rejects_unknown_names() {
         assert_eq!((user("root").unwrap(), group("root").unwrap()), (0, 0));
         assert_eq!((user("1234").unwrap(), group("4321").unwrap()), (1234, 4321));
         let error = format!("{:#}", user("nobody-here").unwrap_err());

@@ -9,7 +9,7 @@ use super::program;
 
 /// Files that exist inside containers; systemd (systemd(1)), Docker and Podman create them.
 const CONTAINER_FILES: [&str; 3] = ["/run/systemd/container", "/.dockerenv", "/run/.containerenv"];
-/// Timeout for systemd's answer; it first starts a small service.
+/// Timeout for systemd's response. systemd first has to start a small service.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
 
 /// Whether this is a container, which uses its host's clock.
@@ -20,13 +20,13 @@ pub fn is_container() -> bool {
 /// Whether the clock is synchronised, by any program.
 ///
 /// # Errors
-/// If systemd is missing or does not answer.
+/// If systemd is missing or does not respond.
 pub async fn is_synchronised() -> anyhow::Result<bool> {
     let arguments = ["show", "--property=NTPSynchronized", "--value"];
     let text = program::run("timedatectl", &arguments, ANSWER_WAIT).await?;
     match text.trim() {
         "yes" => Ok(true),
         "no" => Ok(false),
-        other => Err(anyhow::anyhow!("`{other}`")).context("unexpected answer of timedatectl"),
+        other => Err(anyhow::anyhow!("`{other}`")).context("unexpected output from timedatectl"),
     }
 }

@@ -1,12 +1,13 @@
-//! Recognises whose data is in a data directory.
+//! Detects whether a data directory belongs to corediscover or to Consul.
 
 use std::path::Path;
 
 use super::disk::{Disk, HostDisk};
 use crate::hint::fault;
 
-/// An agent of any release leaves one of these files once it has been a server or has met other members. Directories prove
-/// nothing: provisioning scripts create them, and Consul has `raft` too.
+/// An agent of any release has written one of these files once it has been a server or has seen other
+/// members. Directories are no evidence: provisioning scripts create them, and Consul has a `raft` directory
+/// too.
 const OUR_FILES: [&str; 3] = ["peers.json", "raft/owner.json", "replica/discovery.snapshot"];
 /// Files of a Consul server.
 const CONSUL_FILES: [&str; 2] = ["raft/raft.db", "raft/peers.info"];
@@ -16,11 +17,11 @@ pub fn has_cluster_state(disk: &dyn Disk, data_dir: &Path) -> bool {
     OUR_FILES.iter().any(|name| disk.exists(&data_dir.join(name)).unwrap_or(false))
 }
 
-/// Refuses the data directory of a Consul server. An agent would start as an empty cluster there, which looks like the loss of all
-/// data. Call this before anything is written to the directory.
+/// Rejects the data directory of a Consul server. An agent would start an empty cluster there, which looks
+/// like total data loss. Call this before anything is written to the directory.
 ///
 /// # Errors
-/// If the directory holds Consul's raft state and none of ours.
+/// If the directory holds Consul's Raft state and none of ours.
 pub fn refuse_consul_server(data_dir: &Path) -> anyhow::Result<()> {
     let found = CONSUL_FILES.into_iter().find(|name| data_dir.join(name).exists());
     match found {
@@ -29,7 +30,7 @@ pub fn refuse_consul_server(data_dir: &Path) -> anyhow::Result<()> {
                 "{} is the data directory of a Consul server (it has {name}), which corediscover cannot read; nothing was changed",
                 data_dir.display()
             ),
-            "choose an empty directory with -data-dir. To bring KV entries and services along, run `corediscover operator \
+            "choose an empty directory with -data-dir. To migrate KV entries and services, run `corediscover operator \
              export FILE` against the running Consul, then `corediscover operator import FILE` against the new cluster",
         )),
         _ => Ok(()),

@@ -1,5 +1,5 @@
-//! The address at which containers reach this machine, as far as the kernel knows. If possible, ask the Docker engine
-//! instead.
+//! Finds the address at which containers reach this machine, from the kernel's tables. Prefer querying the
+//! Docker engine where possible.
 
 use std::net::{IpAddr, Ipv4Addr};
 

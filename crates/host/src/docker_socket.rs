@@ -10,14 +10,14 @@ use std::time::Duration;
 use anyhow::Context as _;
 use corediscover_model::host_facts::Socket;
 
-/// Timeout of a listener's answer.
+/// Timeout for a listener's response.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
-/// Where CoreOS and Flatcar, and Fedora CoreOS, have the groups of their image.
+/// The files in which CoreOS, Flatcar and Fedora CoreOS define the groups of their OS image.
 const IMAGE_GROUPS: [&str; 2] = ["/usr/share/baselayout/group", "/usr/lib/group"];
-/// Bytes of an answer that are read to identify the server.
+/// Number of response bytes that are read to identify the server.
 const ANSWER_BYTES_MAX: usize = 4096;
-/// Headers in every answer of Docker.
-const DOCKERS_WORDS: [&str; 2] = ["\r\napi-version:", "\r\nserver: docker"];
+/// Headers that every Docker response has.
+const DOCKER_HEADERS: [&str; 2] = ["\r\napi-version:", "\r\nserver: docker"];
 
 /// The socket's file; `None` if it does not exist.
 ///
@@ -28,7 +28,7 @@ pub fn file(path: &str) -> anyhow::Result<Option<Socket>> {
         Ok(found) if found.file_type().is_socket() => found,
         Ok(_) => return Ok(None),
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error).with_context(|| format!("cannot look at {path}")),
+        Err(error) => return Err(error).with_context(|| format!("cannot stat {path}")),
     };
     let groups = groups()?;
     let number = found.gid().to_string();
@@ -56,7 +56,7 @@ pub fn has_group(name: &str) -> anyhow::Result<bool> {
     Ok(groups()?.lines().any(|line| line.split(':').next() == Some(name)))
 }
 
-/// The name of a group in the text of `/etc/group`, with lines like `docker:x:999:core`.
+/// Finds the name for a GID in the content of `/etc/group`, which has lines like `docker:x:999:core`.
 fn group_name(groups: &str, number: &str) -> Option<String> {
     let lines = groups.lines().map(|line| line.split(':').collect::<Vec<_>>());
     lines.filter(|fields| fields.get(2) == Some(&number)).map(|fields| fields[0].to_owned()).next()
@@ -74,8 +74,8 @@ pub fn may_talk(path: &Path) -> anyhow::Result<bool> {
     }
 }
 
-/// Connects to a listener on this machine. One on all addresses is reached through loopback; one on `[::]` may only
-/// accept IPv4.
+/// Connects to a listener on this machine. A wildcard listener is reached through loopback; a listener on
+/// `[::]` may accept only IPv4.
 fn connect(at: SocketAddr) -> std::io::Result<TcpStream> {
     let to = |ip: IpAddr| TcpStream::connect_timeout(&SocketAddr::new(ip, at.port()), ANSWER_WAIT);
     match at.ip() {
@@ -90,7 +90,7 @@ fn connect(at: SocketAddr) -> std::io::Result<TcpStream> {
 /// Whether a listener on this machine is Docker's API without TLS.
 ///
 /// # Errors
-/// If there is no answer.
+/// If there is no response.
 pub fn answers_without_tls(at: SocketAddr) -> anyhow::Result<bool> {
     let mut stream = connect(at)?;
     stream.set_read_timeout(Some(ANSWER_WAIT))?;
@@ -108,7 +108,7 @@ pub fn answers_without_tls(at: SocketAddr) -> anyhow::Result<bool> {
         }
     }
     let head = String::from_utf8_lossy(&answer[..length]).to_ascii_lowercase();
-    Ok(head.starts_with("http/") && DOCKERS_WORDS.iter().any(|words| head.contains(words)))
+    Ok(head.starts_with("http/") && DOCKER_HEADERS.iter().any(|words| head.contains(words)))
 }
 
 #[cfg(test)]

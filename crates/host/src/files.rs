@@ -21,7 +21,7 @@ pub const ADVICE_NEWER: &str =
 /// Replaces the content of `path` atomically and durably.
 ///
 /// # Errors
-/// Names the path. The old content remains.
+/// The error names the path. The old content remains.
 pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     write_atomic_on(&HostDisk, path, bytes, mode)
 }
@@ -29,7 +29,7 @@ pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> 
 /// As [`write_atomic`], on any disk.
 ///
 /// # Errors
-/// Names the path. The old content remains.
+/// The error names the path. The old content remains.
 pub fn write_atomic_on(disk: &dyn Disk, path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let name = path.file_name().with_context(|| format!("{} is not a file name", path.display()))?;
@@ -38,7 +38,7 @@ pub fn write_atomic_on(disk: &dyn Disk, path: &Path, bytes: &[u8], mode: u32) ->
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Makes created, renamed and removed names in `folder` survive a power failure.
+/// Makes created, renamed and removed entries of the directory `folder` survive a power failure.
 ///
 /// # Errors
 /// The operating system's error.
@@ -46,11 +46,11 @@ pub fn sync_folder(folder: &Path) -> std::io::Result<()> {
     HostDisk.sync_folder(folder)
 }
 
-/// The text of a file that a person or another program wrote, in any encoding that [`text::decode`] reads. `-` is not
-/// special here.
+/// Reads a text file written by a person or another program, in any encoding that [`text::decode`] supports.
+/// The path `-` has no special meaning.
 ///
 /// # Errors
-/// Names the path, and the line of a byte that is no text.
+/// The error names the path and, if the file cannot be decoded, the line of the invalid byte.
 pub fn read_text(path: &Path) -> anyhow::Result<String> {
     let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     Ok(text::decode(&bytes).with_context(|| path.display().to_string())?.into_owned())
@@ -92,19 +92,19 @@ pub fn lock(disk: &dyn Disk, folder: &Path, path: &Path) -> anyhow::Result<Box<d
     let held = disk
         .lock(path)
         .with_context(|| format!("cannot lock {}", path.display()))
-        .hint("give a folder that this user may write to with -data-dir")?;
+        .hint("set -data-dir to a directory that this user can write to")?;
     held.ok_or_else(|| {
         fault(
             format!("the data directory {} is in use by another process", folder.display()),
-            "stop the other agent, or give this one a folder of its own with -data-dir",
+            "stop the other agent, or give this one its own directory with -data-dir",
         )
     })
 }
 
-/// Creates a folder and its parents, accessible only to the owner.
+/// Creates a directory and its parents, accessible only to the owner.
 ///
 /// # Errors
-/// Names the folder.
+/// The error names the directory.
 pub fn create_private_folder(path: &Path) -> anyhow::Result<()> {
     create_private_folder_on(&HostDisk, path)
 }
@@ -112,9 +112,9 @@ pub fn create_private_folder(path: &Path) -> anyhow::Result<()> {
 /// As [`create_private_folder`], on any disk.
 ///
 /// # Errors
-/// Names the folder.
+/// The error names the directory.
 pub fn create_private_folder_on(disk: &dyn Disk, path: &Path) -> anyhow::Result<()> {
-    disk.create_folder(path).with_context(|| format!("cannot create the folder {}", path.display()))
+    disk.create_folder(path).with_context(|| format!("cannot create the directory {}", path.display()))
 }
 
 #[cfg(test)]

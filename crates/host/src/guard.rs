@@ -31,7 +31,7 @@ impl Guard {
         Ok(Self { _process: process, pipe })
     }
 
-    /// Sends the processes to stop. They replace those that were sent before.
+    /// Sends the guard the processes to stop, replacing any that were sent before.
     pub(super) fn watch(&mut self, tree: &ProcessTree) -> std::io::Result<()> {
         self.pipe.write_all((serde_json::to_string(tree)? + "\n").as_bytes())
     }

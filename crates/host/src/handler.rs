@@ -23,19 +23,19 @@ use super::{runtime, shell};
 
 /// The shell, unless `SHELL` names another one.
 const SHELL: &str = "/bin/sh";
-/// Variables by which systemd talks to an agent alone.
+/// Environment variables from systemd that are meant only for the agent, not for its children.
 const OWN_VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
-/// How long a command may take to end after it was asked to (Consul's).
+/// How long a command may take to exit after a termination signal (the same as in Consul).
 pub const GRACE: Duration = Duration::from_secs(5);
 
-/// A command as people write it.
+/// A command line as configured by the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Line {
-    /// A text for a shell.
+    /// A shell script.
     Shell {
         /// The shell's path.
         shell: String,
-        /// Its text.
+        /// The script's source.
         script: String,
     },
     /// A program and its arguments.
@@ -43,12 +43,13 @@ pub enum Line {
 }
 
 impl Line {
-    /// A text for `/bin/sh`.
+    /// A script for `/bin/sh`.
     pub fn script(script: impl Into<String>) -> Self {
         Self::Shell { shell: SHELL.to_owned(), script: script.into() }
     }
 
-    /// A text for the user's shell (`SHELL`). System users have one that runs nothing; they get `/bin/sh`.
+    /// A script for the user's shell (`SHELL`). System users, whose shell is `nologin` or `false`, get
+    /// `/bin/sh`.
     pub fn script_for(shell: Option<&OsStr>, script: impl Into<String>) -> Self {
         let runs_something =
             |shell: &&str| !shell.is_empty() && !shell.ends_with("/nologin") && !shell.ends_with("/false");
@@ -56,7 +57,8 @@ impl Line {
         Self::Shell { shell: shell.to_owned(), script: script.into() }
     }
 
-    /// Builds the command, which inherits our `PATH`. Plain words are started without a shell.
+    /// Builds the command, which inherits our `PATH`. A script that consists of plain words is started
+    /// without a shell.
     pub fn command(&self) -> std::process::Command {
         self.command_with(std::env::var_os("PATH").as_deref(), Signals::default())
     }
@@ -92,7 +94,8 @@ impl fmt::Display for Line {
 #[derive(Debug)]
 pub struct Handler {
     child: Child,
-    /// `None` once the command is over. Processes that it leaves in the background on a normal exit keep running.
+    /// `None` once the command has finished. Processes that it leaves in the background on a normal exit keep
+    /// running.
     tree: Mutex<Option<ProcessTree>>,
     /// Whether the command has been sent SIGTERM.
     is_terminating: AtomicBool,
@@ -108,7 +111,7 @@ impl Handler {
         Self::spawn(command, ProcessTree::default(), true)
     }
 
-    /// Starts a command in the group of this process: only there may it read from the terminal.
+    /// Starts a command in this process's process group, which it needs in order to read from the terminal.
     ///
     /// # Errors
     /// The operating system's error.
@@ -154,7 +157,7 @@ impl Handler {
         Ok(Self { child, tree: Mutex::new(Some(tree)), is_terminating: AtomicBool::new(false), guard: None })
     }
 
-    /// Gives it its input, and waits for its end. What it does not read is dropped.
+    /// Writes `input` to the command's stdin and waits for the command to exit. Unread input is discarded.
     ///
     /// # Errors
     /// The operating system's error.
@@ -169,7 +172,7 @@ impl Handler {
         let mut is_fed = false;
         loop {
             tokio::select! {
-                // Something that it left in the background may keep the input open for ever.
+                // A background process of the command may keep stdin open forever.
                 ended = self.wait() => return ended,
                 () = &mut feeding, if !is_fed => is_fed = true,
             }
@@ -189,7 +192,7 @@ impl Handler {
         Ok(status)
     }
 
-    /// Sends a signal to all processes of the command; does nothing if the command is over.
+    /// Sends a signal to all processes of the command; does nothing if the command has finished.
     pub fn signal(&self, signal: Signal) {
         self.is_terminating.fetch_or(signal == Signal::TERM, Ordering::Relaxed);
         if let Some(tree) = &mut *self.tree.lock() {
@@ -225,7 +228,7 @@ impl Handler {
             tree.exited(signal).await;
         };
         if tokio::time::timeout(grace, exited).await.is_err() {
-            tracing::debug!("the command is killed, because it is still running after {grace:?}");
+            tracing::debug!("killing the command, which is still running after {grace:?}");
         }
         tree.kill_and_wait().await;
         // This fails if the first process has been reaped above.
@@ -235,7 +238,7 @@ impl Handler {
 }
 
 impl Drop for Handler {
-    /// When nobody waits for it any more, such as when the agent stops, all that it has started ends too.
+    /// Kills all processes of a command that is abandoned, for example when the agent stops.
     fn drop(&mut self) {
         if let Some(tree) = self.tree.get_mut() {
             tree.kill();
@@ -269,8 +272,8 @@ async fn read_all(pipe: Option<impl AsyncRead + Unpin>) -> std::io::Result<Vec<u
     Ok(bytes)
 }
 
-/// Starts a command as [`Handler::start`] does, without the capabilities of this process. They are those of the thread that
-/// starts it, hence the other thread.
+/// Like [`Handler::start`], but the command does not inherit this process's capabilities. Capabilities are
+/// per thread, so the command is started from another thread that drops them.
 ///
 /// # Errors
 /// The operating system's error.
@@ -279,7 +282,7 @@ pub async fn start_unprivileged(mut command: std::process::Command) -> std::io::
         command.env_remove(name);
     }
     let starting = runtime::spawn_blocking(move || {
-        // Old kernels have no such set, and then nothing is inherited.
+        // Old kernels have no ambient set, in which case nothing is inherited.
         if let Err(error) = clear_ambient_capability_set() {
             tracing::debug!("no capabilities to drop for a command: {error}");
         }
@@ -288,7 +291,7 @@ pub async fn start_unprivileged(mut command: std::process::Command) -> std::io::
     starting.await.map_err(std::io::Error::other)?
 }
 
-/// Starts a command for which nobody waits. It goes on when this process ends. Must be called inside the runtime.
+/// Starts a detached command, which keeps running after this process exits. Must be called inside the runtime.
 ///
 /// # Errors
 /// The operating system's error.
@@ -303,7 +306,7 @@ pub fn with_input(mut command: std::process::Command) -> std::process::Command {
     command
 }
 
-/// How a command failed, as Go says it: `exit status 3`; `None` if it did not.
+/// Describes a failed exit status in Go's words, such as `exit status 3`; `None` on success.
 pub fn failure(status: ExitStatus) -> Option<String> {
     if status.success() {
         return None;
@@ -337,7 +340,7 @@ mod tests {
     use super::{Handler, Line, failure, output, with_input};
 
     #[tokio::test]
-    async fn a_command_reads_its_input_and_tells_how_it_ended() {
+    async fn command_reads_its_input_and_reports_its_exit_status() {
         for (line, want) in [
             (Line::script("read word; test \"$word\" = hello"), None),
             (Line::script("exit 3"), Some("exit status 3")),
@@ -387,7 +390,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_shell_has_started_ends_with_it() {
+    async fn background_processes_are_killed_with_their_shell() {
         let folder = tempfile::tempdir().unwrap();
         let files = ["asked", "dropped"].map(|name| folder.path().join(name));
         let start = |file: &std::path::Path| {

@@ -51,7 +51,8 @@ pub fn causes(error: &anyhow::Error) -> String {
     texts.collect::<Vec<_>>().join(": ")
 }
 
-/// The error and its causes in one line, and the hint in another; for answers to programs that show them to users.
+/// The error and its causes on one line, and the hint on a second line. For responses that clients show to
+/// users.
 pub fn answer(error: &anyhow::Error) -> String {
     let advice = error.chain().map(ToString::to_string).find(|text| text.starts_with(HINT_PREFIX));
     let mut text = causes(error).trim_end().to_owned();
@@ -62,15 +63,15 @@ pub fn answer(error: &anyhow::Error) -> String {
     text
 }
 
-/// Splits such a text into error and hint.
+/// Splits the output of [`answer`] into error and hint.
 pub fn split_answer(text: &str) -> (&str, Option<&str>) {
     let start = format!("\n{HINT_PREFIX}");
     text.split_once(&start).map_or((text, None), |(error, advice)| (error, Some(advice)))
 }
 
 /// The error as it is shown to users: `error: …`, one line ` -> cause` for each cause, then `hint: …`. A cause is
-/// left out if the line before already ends with its text. Consul's own sentences (`Error! No key…`, `Error reloading: …`,
-/// `Failed to create new token: …`) already say that they are errors; scripts compare the whole line.
+/// left out if the line before already ends with its text. Consul's own messages (`Error! No key…`, `Error reloading: …`,
+/// `Failed to create new token: …`) get no `error:` prefix, because scripts compare the whole line.
 pub fn report(error: &anyhow::Error) -> String {
     let texts: Vec<String> = error.chain().map(ToString::to_string).collect();
     let (hints, mut causes): (Vec<_>, Vec<_>) =
@@ -96,7 +97,7 @@ mod tests {
     use super::{WithHint as _, advise_if_none, fault, report};
 
     #[test]
-    fn a_report_names_the_error_its_causes_and_ends_with_the_hint() {
+    fn report_lists_the_error_then_its_causes_then_the_hint() {
         let result: Result<(), std::io::Error> = Err(std::io::Error::other("address in use"));
         let error = result.hint("stop the other agent").context("cannot listen on 8500").unwrap_err();
         assert_eq!(

@@ -26,8 +26,8 @@ pub fn addresses() -> anyhow::Result<Vec<(String, IpAddr)>> {
     Ok(addresses)
 }
 
-/// The error of an address that could not be bound, with a hint: which addresses this machine has, if it is none of them,
-/// else `advice`.
+/// Adds a hint to a bind error. If `address` is not local, the hint lists this machine's addresses; otherwise
+/// it is `advice`.
 pub fn not_bound(address: IpAddr, error: std::io::Error, advice: &str) -> anyhow::Error {
     if error.kind() != ErrorKind::AddrNotAvailable {
         return advise(error.into(), advice);
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_binds_the_address_of_another_machine_is_told_the_own_ones() {
+    fn binding_a_foreign_address_lists_the_local_addresses() {
         let address = "192.0.2.1".parse().unwrap();
         let told = |kind: ErrorKind| report(&not_bound(address, kind.into(), "is it in use?"));
         assert!(told(ErrorKind::AddrInUse).ends_with("\nhint: is it in use?"));

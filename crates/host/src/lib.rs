@@ -51,10 +51,10 @@ pub fn name() -> anyhow::Result<String> {
     Ok(name.nodename().to_str().context("the host's name is not UTF-8")?.to_owned())
 }
 
-/// Makes the kernel send SIGTERM to this process when its parent ends.
+/// Makes the kernel send SIGTERM to this process when its parent exits.
 ///
 /// # Errors
 /// The kernel's error.
 pub fn end_with_parent() -> anyhow::Result<()> {
-    set_parent_process_death_signal(Some(Signal::TERM)).context("cannot follow the parent process")
+    set_parent_process_death_signal(Some(Signal::TERM)).context("cannot set the parent-death signal")
 }

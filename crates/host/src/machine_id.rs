@@ -17,7 +17,7 @@ const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
 /// # Errors
 /// If the file cannot be read or is invalid; names the file.
 pub fn read(path: &Path) -> anyhow::Result<MachineId> {
-    let advice = "give the id with --machine-id, or create the file with `systemd-machine-id-setup`";
+    let advice = "specify the id with --machine-id, or create the file with `systemd-machine-id-setup`";
     let text = std::fs::read_to_string(path)
         .with_context(|| format!("cannot read the machine-id from {}", path.display()))
         .hint(advice)?;

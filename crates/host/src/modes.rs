@@ -7,22 +7,22 @@ use std::path::{Path, PathBuf};
 
 use corediscover_model::host_facts::{Entry, Purpose};
 
-/// Most files that are checked in a data directory; a log has a few dozen.
+/// Maximum number of files checked in a data directory. A Raft log has a few dozen.
 const FILES_MAX: usize = 10_000;
 
 /// The files checked so far.
 #[derive(Debug, Default)]
 pub struct Modes {
     seen: BTreeSet<PathBuf>,
-    /// Files and folders with their permissions.
+    /// Files and directories with their permissions.
     pub entries: Vec<Entry>,
     /// Paths that could not be checked, with the reasons.
     pub unread: Vec<String>,
 }
 
 impl Modes {
-    /// Checks a file and the folders above it. For a symbolic link, the link's folders and its target are checked.
-    /// Missing files are skipped.
+    /// Checks a file and its parent directories. For a symbolic link, the link's parents and its target are
+    /// checked. Missing files are skipped.
     pub fn file(&mut self, path: &Path, purpose: Purpose) {
         for part in path.ancestors() {
             self.look(part, purpose);
@@ -36,7 +36,7 @@ impl Modes {
         }
     }
 
-    /// As [`Modes::file`], including everything in the folder.
+    /// Like [`Modes::file`], but also checks everything in the directory.
     pub fn tree(&mut self, path: &Path, purpose: Purpose) {
         self.file(path, purpose);
         let mut folders = vec![path.to_owned()];
@@ -92,7 +92,7 @@ mod tests {
     use crate::files::{MODE_PUBLIC, write_atomic};
 
     #[test]
-    fn files_folders_and_link_targets_are_checked_once() {
+    fn files_directories_and_link_targets_are_checked_once() {
         let root = tempfile::tempdir().unwrap();
         let real = root.path().join("real");
         std::fs::create_dir_all(real.join("deep")).unwrap();

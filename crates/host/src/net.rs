@@ -20,22 +20,22 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 #[cfg(any(test, feature = "simulation"))]
 use crate::simulation::network as simulated;
 
-/// Connections that may wait to be accepted. With the usual 128, a server that hundreds of agents join at once would seem to be
-/// off.
+/// The listen backlog. With the usual 128, a server that hundreds of agents join at once would appear to be
+/// down.
 const BACKLOG: u32 = 4096;
 /// Receive buffer of a UDP socket in bytes. When hundreds of agents start at once, more gossip arrives before it can be read
 /// than fits into the usual 208 KiB.
 const RECEIVE_BUFFER_BYTES: usize = 2 << 20;
 /// Idle time after which the kernel sends keep-alive probes. A machine that lost power sends nothing, and an idle
-/// connection to it would otherwise stay open for ever.
+/// connection to it would otherwise stay open forever.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Pause between two probes.
+/// Interval between keep-alive probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// Time without any reply after which the kernel closes the connection; long enough to plug a cable back in.
 const UNANSWERED_MAX: Duration = Duration::from_secs(30);
-/// The use of the value that TLS derives for both ends of a connection (RFC 8446, 7.5).
+/// The TLS exporter label for the channel binding (RFC 8446, 7.5).
 const BINDING_LABEL: &[u8] = b"EXPORTER-corediscover-rpc";
-/// Length of that value in bytes.
+/// Length of the channel binding in bytes.
 pub const BINDING_BYTES: usize = 32;
 
 /// A machine's access to a network.
@@ -54,7 +54,10 @@ impl Network {
     ///
     /// # Errors
     /// For this and all other methods: the operating system's errors.
-    #[allow(clippy::unused_async, reason = "as the other ways to open a socket; it needs the runtime too")]
+    #[allow(
+        clippy::unused_async,
+        reason = "consistent with the other socket constructors; it also needs the runtime"
+    )]
     pub async fn listen(&self, at: SocketAddr) -> io::Result<Listener> {
         match self {
             Self::Host => {
@@ -108,7 +111,7 @@ impl Network {
     }
 }
 
-/// The address of an IPv4 peer as such, though a socket for IPv6 reports it in another form.
+/// Converts an IPv4-mapped address, as an IPv6 socket reports it, to plain IPv4.
 fn canonical(from: SocketAddr) -> SocketAddr {
     if from.ip().to_canonical().is_ipv4() {
         SocketAddr::new(from.ip().to_canonical(), from.port())
@@ -117,7 +120,7 @@ fn canonical(from: SocketAddr) -> SocketAddr {
     }
 }
 
-/// Options of all connections between agents: send small writes at once, and detect a dead peer.
+/// Sets the options of all connections between agents: `TCP_NODELAY`, and timeouts that detect a dead peer.
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
@@ -126,8 +129,9 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
     socket.set_tcp_user_timeout(Some(UNANSWERED_MAX))
 }
 
-/// Gives a UDP socket room for [`RECEIVE_BUFFER_BYTES`], or as much as the kernel allows: only a privileged process gets more than
-/// `net.core.rmem_max`. What does not fit is lost, which gossip tolerates, so a refusal is no error.
+/// Grows a UDP socket's receive buffer to [`RECEIVE_BUFFER_BYTES`], or as far as the kernel allows: only a
+/// privileged process can exceed `net.core.rmem_max`. Gossip tolerates dropped datagrams, so a failure is not
+/// an error.
 fn enlarge_buffer(socket: &UdpSocket) {
     let options = SockRef::from(socket);
     // The system's default may be larger.
@@ -135,7 +139,7 @@ fn enlarge_buffer(socket: &UdpSocket) {
         && setsockopt(socket, RcvBufForce, &RECEIVE_BUFFER_BYTES).is_err()
         && let Err(error) = options.set_recv_buffer_size(RECEIVE_BUFFER_BYTES)
     {
-        tracing::debug!(%error, "the receive buffer for gossip stays small");
+        tracing::debug!(%error, "cannot enlarge the gossip receive buffer");
     }
 }
 
@@ -169,7 +173,7 @@ impl Listener {
         }
     }
 
-    /// The bound address; a port of 0 was replaced by a real one.
+    /// The bound address, with the actual port if port 0 was requested.
     ///
     /// # Errors
     /// The operating system's error.
@@ -189,7 +193,7 @@ pub enum Datagrams {
     Host {
         /// The socket.
         socket: UdpSocket,
-        /// Whether it is one for IPv6, which knows IPv4 addresses as `::ffff:10.0.0.1`.
+        /// Whether this is an IPv6 socket, which represents IPv4 addresses as `::ffff:10.0.0.1`.
         is_v6: bool,
     },
     /// In a simulation.
@@ -255,15 +259,15 @@ impl Datagrams {
 pub enum Stream {
     /// On this machine.
     Host(TcpStream),
-    /// The same, encrypted.
+    /// On this machine, with TLS.
     Encrypted(Box<TlsStream<TcpStream>>),
     /// In a simulation.
     #[cfg(any(test, feature = "simulation"))]
     Simulated(simulated::Stream),
 }
 
-/// An encrypted connection, with a value that nobody but its two ends knows. A proof about that value holds for this
-/// connection alone, so that whoever stands between the ends cannot pass it on.
+/// A TLS connection and its channel binding, a value that only the two endpoints know. A proof over that
+/// value is valid only for this connection, so a man in the middle cannot relay it.
 pub type Encrypted = (Stream, [u8; BINDING_BYTES]);
 
 impl Stream {
@@ -285,10 +289,10 @@ impl Stream {
         }
     }
 
-    /// Waits for the first byte from the other side. It stays there to be read.
+    /// Waits for the first byte from the peer, without consuming it.
     ///
     /// # Errors
-    /// The operating system's error, or that the other side has closed the connection.
+    /// The operating system's error, or `UnexpectedEof` if the peer has closed the connection.
     pub async fn first_byte(&mut self) -> io::Result<u8> {
         match self {
             Self::Host(stream) => {
@@ -304,10 +308,10 @@ impl Stream {
         }
     }
 
-    /// Encrypts the connection as the side that has connected. `name` is that in the other side's certificate.
+    /// Performs the client side of a TLS handshake. `name` must be in the peer's certificate.
     ///
     /// # Errors
-    /// If the other side does not speak TLS, or one does not accept the other's certificate.
+    /// If the peer does not speak TLS, or either side rejects the other's certificate.
     pub async fn encrypt(
         self,
         config: Arc<ClientConfig>,
@@ -328,7 +332,7 @@ impl Stream {
         }
     }
 
-    /// Encrypts the connection as the side that listens.
+    /// Performs the server side of a TLS handshake.
     ///
     /// # Errors
     /// As [`Stream::encrypt`].
@@ -354,7 +358,7 @@ impl Stream {
 pub enum ReadHalf {
     /// On this machine.
     Host(OwnedReadHalf),
-    /// The same, encrypted.
+    /// On this machine, with TLS.
     Encrypted(tokio::io::ReadHalf<TlsStream<TcpStream>>),
     /// In a simulation.
     #[cfg(any(test, feature = "simulation"))]
@@ -381,7 +385,7 @@ impl AsyncRead for ReadHalf {
 pub enum WriteHalf {
     /// On this machine.
     Host(OwnedWriteHalf),
-    /// The same, encrypted. What was written may wait here until it is flushed.
+    /// On this machine, with TLS. Written data may be buffered until it is flushed.
     Encrypted(tokio::io::WriteHalf<TlsStream<TcpStream>>),
     /// In a simulation.
     #[cfg(any(test, feature = "simulation"))]
@@ -424,7 +428,7 @@ mod tests {
     use super::{Datagrams, Network};
 
     #[tokio::test]
-    async fn datagrams_that_arrive_together_wait_until_they_are_read() {
+    async fn burst_of_datagrams_is_buffered_until_read() {
         // More than fit into a buffer of the usual size.
         const COUNT: usize = 400;
         let socket = Network::Host.datagrams("127.0.0.1:0".parse().unwrap()).await.unwrap();
@@ -446,11 +450,11 @@ mod tests {
                 }
             }
         };
-        tokio::time::timeout(Duration::from_mins(1), reading).await.expect("none is lost");
+        tokio::time::timeout(Duration::from_mins(1), reading).await.expect("no datagram is lost");
     }
 
     #[tokio::test]
-    async fn a_socket_for_ipv6_exchanges_datagrams_with_an_ipv4_peer() {
+    async fn ipv6_socket_exchanges_datagrams_with_an_ipv4_peer() {
         let socket = Network::Host.datagrams("[::]:0".parse().unwrap()).await.unwrap();
         let peer = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let address = peer.local_addr().unwrap();

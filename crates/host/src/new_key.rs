@@ -1,16 +1,16 @@
-//! New cluster keys, from the machine's source of randomness.
+//! Generates cluster encryption keys from the operating system's RNG.
 
 use anyhow::anyhow;
 use corediscover_model::key_ring::ClusterKey;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
-/// Length of a new key; Consul's too.
+/// Length of a new key, the same as in Consul.
 const KEY_BYTES: usize = 32;
 
-/// A key that nobody else has.
+/// Generates a random key.
 ///
 /// # Errors
-/// If the machine has no randomness.
+/// If the operating system's RNG fails.
 pub fn new_key() -> anyhow::Result<ClusterKey> {
     let mut bytes = [0; KEY_BYTES];
     SystemRandom::new().fill(&mut bytes).map_err(|_| anyhow!("Error reading random data"))?;

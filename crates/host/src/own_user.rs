@@ -1,5 +1,5 @@
-//! Changes from root to the user that a unit names. Units for old versions of systemd need this: `AmbientCapabilities` exists since
-//! 229, and without it no other user than root could listen on port 53.
+//! Drops root privileges by switching to the user that the systemd unit names. Old versions of systemd need
+//! this: `AmbientCapabilities` was added in 229, and without it only root can listen on port 53.
 
 use std::path::Path;
 
@@ -14,16 +14,16 @@ use rustix::thread::{
 use super::accounts;
 use crate::hint::{WithHint as _, fault};
 
-/// The only capability that is kept: to listen on port 53.
+/// The only capability that is kept, for listening on port 53.
 const KEPT: CapabilitySet = CapabilitySet::NET_BIND_SERVICE;
-/// The machine's own users. A static binary cannot ask other sources; the unit creates its user here.
+/// The local user database, where the unit creates its user. A static binary cannot use NSS.
 const USERS: &str = "/etc/passwd";
 
 /// Changes to the user in `COREDISCOVER_USER`, if root started this process. Only affects the calling thread and threads that it
 /// starts afterwards, so it must be called first.
 ///
 /// # Errors
-/// If the user does not exist, or this process may not change to it. Then it must not go on as root.
+/// If the user does not exist, or this process may not switch to it. The caller must not continue as root.
 pub fn become_it() -> anyhow::Result<()> {
     match std::env::var(USER_VARIABLE) {
         Ok(name) if !name.is_empty() && geteuid().is_root() => {
@@ -39,7 +39,7 @@ fn change_to(name: &str, users: &Path) -> anyhow::Result<()> {
         fault(
             format!("{} has no such user", users.display()),
             format!(
-                "`useradd --system {name}` creates it; or start this as another user, without {USER_VARIABLE}"
+                "create it with `useradd --system {name}`, or run as a non-root user without {USER_VARIABLE}"
             ),
         )
     })?;
@@ -47,7 +47,7 @@ fn change_to(name: &str, users: &Path) -> anyhow::Result<()> {
 }
 
 fn change(user: Uid, group: Gid) -> anyhow::Result<()> {
-    // The unit may have given further groups, such as Docker's.
+    // Keep the supplementary groups from the unit, such as Docker's.
     let groups: Vec<Gid> = getgroups()?.into_iter().filter(|group| !group.is_root()).collect();
     let kept = capabilities(None)?.permitted & KEPT;
     set_keep_capabilities(true)?;
@@ -59,11 +59,12 @@ fn change(user: Uid, group: Gid) -> anyhow::Result<()> {
         CapabilitySets { effective: kept, permitted: kept, inheritable: CapabilitySet::empty() },
     )?;
     set_keep_capabilities(false)?;
-    // The kernel hides a process in /proc from its new user, also from itself, until it is told otherwise.
+    // After a UID change, the process's `/proc` entries are inaccessible, even to itself, until it is made
+    // dumpable again.
     Ok(set_dumpable_behavior(DumpableBehavior::Dumpable)?)
 }
 
-/// The ids of a user and its group in the text of `/etc/passwd`.
+/// Finds a user's UID and GID in the content of `/etc/passwd`.
 fn ids(users: &str, name: &str) -> Option<(Uid, Gid)> {
     let fields = accounts::entry(users, name)?;
     let number = |at: usize| fields.get(at)?.parse::<u32>().ok();
@@ -92,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn root_becomes_the_user_and_keeps_only_the_right_to_low_ports() {
+    fn dropping_root_keeps_only_cap_net_bind_service() {
         let folder = tempfile::tempdir().unwrap();
         let users = folder.path().join("passwd");
         write_atomic(&users, USERS.as_bytes(), MODE_PUBLIC).unwrap();
@@ -105,14 +106,14 @@ mod tests {
         std::fs::create_dir(&mine).unwrap();
         std::os::unix::fs::chown(folder.path(), Some(998), None).unwrap();
         std::os::unix::fs::chown(&mine, Some(998), None).unwrap();
-        // Other tests go on as root: the change affects only this thread.
+        // Other tests keep running as root: the change affects only this thread.
         let changed = std::thread::spawn(move || {
             change_to("corediscover", &users).unwrap();
             let file = mine.join("file");
             write_atomic(&file, b"", MODE_PUBLIC).unwrap();
             let found = std::fs::metadata(file).unwrap();
-            assert!(std::fs::read("/etc/shadow").is_err(), "root's files are closed");
-            assert!(change_to("root", &users).is_err(), "there is no way back");
+            assert!(std::fs::read("/etc/shadow").is_err(), "root's files are unreadable");
+            assert!(change_to("root", &users).is_err(), "root cannot be regained");
             ((found.uid(), found.gid()), capabilities(None).unwrap())
         });
         let (owner, capabilities) = changed.join().unwrap();

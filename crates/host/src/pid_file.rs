@@ -1,4 +1,4 @@
-//! A file with the id of this process, for people and scripts that send it signals.
+//! A PID file, for users and scripts that send signals to this process.
 
 use std::path::{Path, PathBuf};
 
@@ -9,10 +9,10 @@ use super::files::{MODE_PUBLIC, remove_if_there, write_atomic};
 pub struct PidFile(PathBuf);
 
 impl PidFile {
-    /// Writes it.
+    /// Writes this process's PID to `path`.
     ///
     /// # Errors
-    /// Names the path.
+    /// If the file cannot be written; the error names the path.
     pub fn write(path: &Path) -> anyhow::Result<Self> {
         write_atomic(path, format!("{}\n", std::process::id()).as_bytes(), MODE_PUBLIC)?;
         Ok(Self(path.to_owned()))

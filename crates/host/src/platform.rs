@@ -1,4 +1,4 @@
-//! Randomness, the time of day and threads of an agent's machine.
+//! Abstracts an agent's access to randomness, the wall clock and threads.
 //!
 //! A simulation (in tests) derives them from a seed and uses a single thread, so that each run can be repeated
 //! exactly.
@@ -46,7 +46,7 @@ impl dyn Platform {
         if !self.threads() {
             return Ok(work());
         }
-        spawn_blocking(work).await.context("work on another thread has failed")
+        spawn_blocking(work).await.context("a blocking task failed")
     }
 
     /// As [`Self::blocking`], for async work that contains blocking steps.
@@ -62,7 +62,7 @@ impl dyn Platform {
         }
         let runtime = tokio::runtime::Handle::current();
         let done = spawn_blocking(move || runtime.block_on(work));
-        done.await.context("work on another thread has failed")
+        done.await.context("a blocking task failed")
     }
 }
 

@@ -1,4 +1,4 @@
-//! What this process uses, as the kernel counts it.
+//! This process's resource usage, as reported by the kernel.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use rustix::process::{Resource, getrlimit};
 /// Memory in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// What the program has allocated and touched.
+    /// Anonymous memory that the process has allocated and touched (`RssAnon`).
     pub allocated: u64,
-    /// All of the process that is in memory, files included.
+    /// The resident set size, including mapped files (`VmRSS`).
     pub resident: u64,
 }
 
@@ -26,17 +26,17 @@ fn kilobytes(status: &str, field: &str) -> u64 {
     value.and_then(|value| value.trim().trim_end_matches(" kB").parse().ok()).unwrap_or(0)
 }
 
-/// The processor time that it has used.
+/// The CPU time that this process has used.
 pub fn processor_time() -> Duration {
     let microseconds = getrusage(UsageWho::RUSAGE_SELF)
         .map_or(0, |usage| usage.user_time().num_microseconds() + usage.system_time().num_microseconds());
     Duration::from_micros(u64::try_from(microseconds).unwrap_or(0))
 }
 
-/// How many files and sockets it has open, and may have.
+/// The number of open file descriptors, and the limit.
 pub fn open_files() -> (usize, u64) {
     let open = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
-    // Without a limit, `None`.
+    // `None` means unlimited.
     (open, getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX))
 }
 
@@ -45,7 +45,7 @@ mod tests {
     use super::{kilobytes, memory, open_files};
 
     #[test]
-    fn fields_of_the_kernel_are_read_in_kilobytes() {
+    fn parses_proc_status_fields_in_kilobytes() {
         let status = "Name:\tx\nVmRSS:\t    8120 kB\nRssAnon:\t    2048 kB\n";
         assert_eq!((kilobytes(status, "VmRSS:"), kilobytes(status, "VmSwap:")), (8120, 0));
         let memory = memory();

@@ -158,7 +158,7 @@ struct Process {
     session: i32,
     start_time: u64,
     ignored_signals: u64,
-    /// Orphans stay zombies for ever in a container whose first process does not reap them.
+    /// Orphans stay zombies forever in a container whose first process does not reap them.
     has_exited: bool,
 }
 

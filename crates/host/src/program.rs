@@ -8,17 +8,17 @@ use tokio::sync::oneshot;
 
 use super::handler;
 
-/// The kernel appends this to the path of a program that was replaced while it runs, as an upgrade does.
+/// The kernel appends this to the path of a running binary that was replaced, for example by an upgrade.
 const REPLACED: &str = " (deleted)";
 
-/// The path of this program, to be shown in commands: its folder is often not in the shell's `PATH`.
+/// The path of this binary, for commands shown to users. Its directory is often not in the shell's `PATH`.
 pub fn own_path() -> String {
     let path = std::env::current_exe().ok().map(|path| path.display().to_string());
     let path = path.map(|path| quote(path.strip_suffix(REPLACED).unwrap_or(&path)));
     path.unwrap_or_else(|| "corediscover".to_owned())
 }
 
-/// Runs a program and returns its output. After `deadline` the program is killed, with all that it has started.
+/// Runs a program and returns its output. After `deadline`, the program and its descendants are killed.
 ///
 /// # Errors
 /// If it fails; names the program, its arguments and its error output.
@@ -28,7 +28,7 @@ pub async fn run(program: &str, arguments: &[&str], deadline: Duration) -> anyho
     command.args(arguments).env("LC_ALL", "C").env("SYSTEMD_COLORS", "0");
     let output = tokio::time::timeout(deadline, handler::output(command))
         .await
-        .with_context(|| format!("`{program} {}` takes longer than {deadline:?}", arguments.join(" ")))?
+        .with_context(|| format!("`{program} {}` took longer than {deadline:?}", arguments.join(" ")))?
         .with_context(|| format!("cannot start {program}"))?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
@@ -38,7 +38,7 @@ pub async fn run(program: &str, arguments: &[&str], deadline: Duration) -> anyho
 }
 
 /// Runs a call that may block forever, on its own thread. After a timeout the thread is left running; it does not
-/// keep the process from ending.
+/// keep the process from exiting.
 ///
 /// # Errors
 /// If the call fails or takes longer than `deadline`.
@@ -57,8 +57,8 @@ pub async fn within<T: Send + 'static>(
         .with_context(|| format!("cannot start a thread for: {what}"))?;
     match tokio::time::timeout(deadline, answer).await {
         Ok(Ok(given)) => given,
-        Ok(Err(_)) => bail!("{what}: it ended without an answer"),
-        Err(_) => bail!("{what}: no answer within {deadline:?}"),
+        Ok(Err(_)) => bail!("{what}: the thread exited without a result"),
+        Err(_) => bail!("{what}: no response within {deadline:?}"),
     }
 }
 
@@ -87,7 +87,7 @@ mod tests {
             std::thread::park_timeout(LONG);
             Ok(())
         });
-        assert!(hung.await.unwrap_err().to_string().contains("no answer within"));
+        assert!(hung.await.unwrap_err().to_string().contains("no response within"));
         assert_eq!(within("a sum", LONG, || Ok(1 + 1)).await.unwrap(), 2);
     }
 }

@@ -1,4 +1,4 @@
-//! The threads on which async code runs.
+//! Builds the Tokio runtime, and runs blocking or CPU-heavy work without stalling it.
 
 use std::any::Any;
 use std::num::NonZero;
@@ -11,26 +11,28 @@ use tokio::task::JoinError;
 
 /// Tokio's own variable, with which an operator sets the number of threads.
 const WORKERS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
-/// Most threads by default: one answers some 30,000 requests a second.
+/// Default maximum number of worker threads. One thread serves about 30,000 requests per second.
 const WORKERS_MAX: usize = 8;
 
-/// Builds the runtime of a command, on half of the cores. DNS and the log have threads of their own, and threads that wake each other
-/// for small tasks cost more than those tasks: on two cores, a single one needs a third less CPU for the same writes.
+/// Builds a command's runtime, with worker threads for half of the cores. DNS and the log have their own
+/// threads, and waking another thread costs more than a small task does: on two cores, a single worker needs
+/// a third less CPU for the same writes.
 ///
-/// Even a single thread is of the runtime for several, whose short local queue lets heartbeats pass a backlog of requests.
+/// The multi-threaded scheduler is used even for one worker, because its short local queue lets heartbeats
+/// overtake a backlog of requests.
 pub fn build() -> std::io::Result<Runtime> {
     let workers = workers(cores(), std::env::var(WORKERS_VARIABLE).ok().as_deref());
     Builder::new_multi_thread().worker_threads(workers).enable_all().build()
 }
 
-/// Runs a computation. If it is long, the other tasks of this thread go on on another one meanwhile, so that no heartbeat waits for
-/// it. No more of those run at once than there are cores.
+/// Runs a computation. If `is_long`, this thread's other tasks move to another thread in the meantime, so
+/// that heartbeats are not delayed. At most one long computation per core runs at a time.
 pub async fn compute<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
     static RUNNING: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores()));
     if !is_long || Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
         return work();
     }
-    // It is never closed.
+    // The semaphore is never closed.
     let _permit = RUNNING.acquire().await;
     tokio::task::block_in_place(work)
 }
@@ -43,7 +45,7 @@ pub async fn compute_each_poll<T>(future: impl Future<Output = T>) -> T {
     let is_multi_thread = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
     let mut future = std::pin::pin!(future);
     loop {
-        // It is never closed.
+        // The semaphore is never closed.
         let permit = if is_multi_thread { RUNNING.acquire().await.ok() } else { None };
         let polled = std::future::poll_fn(|context| {
             let mut poll = || future.as_mut().poll(context);
@@ -69,7 +71,7 @@ pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> {
     let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(|| Box::new(work()));
-    #[allow(clippy::disallowed_methods, reason = "the one place")]
+    #[allow(clippy::disallowed_methods, reason = "this is the wrapper that all other code must use")]
     let task = tokio::task::spawn_blocking(work);
     async { Ok(*task.await?.downcast().expect("the box holds what `work` returned")) }
 }
@@ -91,7 +93,7 @@ mod tests {
     use super::{compute, compute_each_poll, spawn_blocking, workers};
 
     #[tokio::test]
-    async fn blocking_work_gives_its_result_or_its_panic_and_runs_without_being_awaited() {
+    async fn spawn_blocking_returns_result_or_panic_and_runs_unawaited() {
         assert_eq!(spawn_blocking(|| "done").await.unwrap(), "done");
         assert!(spawn_blocking(|| panic!("broken")).await.unwrap_err().is_panic());
         let (tell, told) = mpsc::channel();
@@ -100,8 +102,8 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    #[allow(clippy::disallowed_methods, reason = "it is about the runtime itself")]
-    async fn other_tasks_go_on_during_a_long_computation() {
+    #[allow(clippy::disallowed_methods, reason = "this tests the runtime itself")]
+    async fn other_tasks_run_during_a_long_computation() {
         let (beat, heard) = mpsc::channel();
         let long = tokio::spawn(compute(true, move || {
             tokio::spawn(async move { beat.send(()) });
@@ -111,8 +113,8 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    #[allow(clippy::disallowed_methods, reason = "it is about the runtime itself")]
-    async fn other_tasks_go_on_while_a_future_computes_between_its_awaits() {
+    #[allow(clippy::disallowed_methods, reason = "this tests the runtime itself")]
+    async fn other_tasks_run_while_a_future_computes_between_awaits() {
         let long = tokio::spawn(compute_each_poll(async {
             tokio::time::sleep(Duration::from_millis(1)).await;
             compute(true, || ()).await;
@@ -124,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn half_of_the_cores_run_tasks_unless_a_number_is_given() {
+    fn worker_count_defaults_to_half_the_cores() {
         assert_eq!([1, 2, 3, 4, 16, 128].map(|cores| workers(cores, None)), [1, 1, 1, 2, 8, 8]);
         assert_eq!(["12", " 2 ", "0", ""].map(|wanted| workers(2, Some(wanted))), [12, 2, 1, 1]);
     }

@@ -1,4 +1,4 @@
-//! Starts command strings so that no shell stands between the program and its signals.
+//! Starts shell command strings in a way that lets signals reach the program rather than just the shell.
 //!
 //! dash, which is `/bin/sh` on Debian and Ubuntu, stays the parent of even a single program, and dies of any signal that is
 //! meant for that program. So plain words are started without it, and other commands get traps that keep it waiting.
@@ -21,7 +21,7 @@ const BUILTINS: [&str; 22] = [
     "alias", "bg", "cd", "command", "echo", "false", "fc", "fg", "getopts", "hash", "jobs", "kill", "printf",
     "pwd", "read", "test", "time", "true", "type", "ulimit", "umask", "wait",
 ];
-/// A shell reports a program that a signal has killed with this number plus the signal's.
+/// A shell reports a program that was killed by a signal with this exit status plus the signal number.
 const SIGNAL_BASE: i32 = 128;
 
 /// The signals that a long-running command may be sent.
@@ -115,8 +115,9 @@ fn kernel_can_run(program: &Path) -> bool {
     read.is_ok() && (magic.starts_with(b"#!") || &magic == b"\x7fELF")
 }
 
-/// A shell runs a trap only after its foreground program has ended, with that program's status in `$?`. The traps stand on
-/// the script's first line, so that line numbers in error messages stay right, and the script's own traps replace them.
+/// Builds the `trap` commands. A shell runs a trap only after its foreground program has exited, with that
+/// program's status in `$?`. The traps go on the script's first line, so that line numbers in error messages
+/// stay correct and the script's own traps replace them.
 fn traps(signals: Signals<'_>) -> String {
     let can_trap = |signal: &&Signal| ![Signal::KILL, Signal::STOP].contains(signal);
     let stopping = signals.stopping.iter().filter(can_trap);

@@ -71,12 +71,13 @@ fn parse_address(text: &str) -> Option<IpAddr> {
     Some(address.to_ipv4_mapped().map_or(IpAddr::V6(address), IpAddr::V4))
 }
 
-/// The process that holds each socket. If a socket was passed to another program, both hold it, and the receiving
-/// program is returned. Of several processes of the same program it is the oldest, since workers come and go.
+/// Maps each socket inode to the process that holds it. If a socket was passed to another program, both hold
+/// it, and the receiver is returned. Among processes of the same program the oldest is returned, since
+/// workers come and go.
 fn holders() -> anyhow::Result<BTreeMap<u64, u32>> {
     let mut found: BTreeMap<u64, (u32, Option<PathBuf>)> = BTreeMap::new();
     for pid in processes_by_age()? {
-        // The process may have ended, or belong to another user.
+        // The process may have exited, or belong to another user.
         let Ok(descriptors) = std::fs::read_dir(format!("/proc/{pid}/fd")) else { continue };
         let program = program(pid);
         for descriptor in descriptors.flatten() {
@@ -127,7 +128,7 @@ pub fn runs(name: &str) -> anyhow::Result<bool> {
 /// # Errors
 /// If `/proc` cannot be read.
 pub fn command_lines() -> anyhow::Result<Vec<Vec<String>>> {
-    // Without arguments if the process has ended, or is a thread of the kernel.
+    // Empty if the process has exited or is a kernel thread.
     let read = |pid| std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let split = |line: Vec<u8>| {
         let line = String::from_utf8_lossy(&line);
@@ -138,7 +139,7 @@ pub fn command_lines() -> anyhow::Result<Vec<Vec<String>>> {
 }
 
 fn process_name(pid: u32) -> String {
-    // Empty if the process has ended.
+    // Empty if the process has exited.
     std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default().trim_end().to_owned()
 }
 
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_passed_on_socket_belongs_to_the_receiving_programs_oldest_process() {
+    fn inherited_socket_belongs_to_the_receivers_oldest_process() {
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let here = socket.local_addr().unwrap();
         let pass = || {

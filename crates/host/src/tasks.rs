@@ -1,7 +1,7 @@
-//! The long-running tasks of a process. They have names and are supervised and stopped together.
+//! Supervises the named, long-running tasks of a process and stops them together.
 //!
 //! When a task fails, panics, or returns before a stop was requested, all others are stopped. All tasks are joined,
-//! and each must end within [`STOP_DEADLINE`].
+//! and each must finish within [`STOP_DEADLINE`].
 
 use std::future::Future;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long a task may take after a stop request before it is dropped. Longer than a transfer of the leadership and
-/// leaving gossip (together under 4 s), shorter than systemd's default of 90 s.
+/// How long a task may take after a stop request before it is dropped. Longer than a leadership transfer plus
+/// leaving gossip (together under 4 s), and shorter than systemd's default of 90 s.
 pub const STOP_DEADLINE: Duration = Duration::from_secs(8);
 
 /// How a process was asked to stop.
@@ -28,13 +28,13 @@ pub enum StopRequest {
     Terminate,
 }
 
-/// The name and the result of a task that has ended.
+/// The name and the result of a task that has finished.
 pub type Ended = (&'static str, anyhow::Result<()>);
 
 /// Runs the tasks of a simulated process.
 #[cfg(any(test, feature = "simulation"))]
 pub type Run = dyn Fn(Task) -> Task + Send + Sync;
-/// A task. In a box, so that the runtime's code for tasks is compiled once and not for each kind of them.
+/// A task. Boxed, so that the runtime's task code is compiled once rather than for every future type.
 pub type Task = std::pin::Pin<Box<dyn Future<Output = Ended> + Send>>;
 
 /// Starts tasks. Cheap to clone, so that components can start their own helpers.
@@ -45,7 +45,7 @@ pub struct Spawner {
     stop: CancellationToken,
     /// Tracks the tasks that this spawner and its clones have started.
     running: TaskTracker,
-    /// The names of the long tasks that have not ended.
+    /// The names of the long-running tasks that have not finished.
     unfinished: Arc<Mutex<Vec<&'static str>>>,
     #[cfg(any(test, feature = "simulation"))]
     run: Option<Arc<Run>>,
@@ -72,14 +72,14 @@ impl Spawner {
         }
     }
 
-    /// Stops the tasks of this spawner and its clones, and waits until they have ended.
+    /// Stops the tasks of this spawner and its clones, and waits until they have finished.
     pub async fn end(&self) {
         self.stop.cancel();
         self.running.close();
         self.running.wait().await;
     }
 
-    /// Starts a task that must run until the stop token is cancelled. If it ends earlier, the process stops.
+    /// Starts a task that must run until the stop token is cancelled. If it returns earlier, the process stops.
     pub fn start(&self, name: &'static str, task: impl Future<Output = anyhow::Result<()>> + Send + 'static) {
         self.start_boxed(name, Box::pin(task));
     }
@@ -113,8 +113,8 @@ impl Spawner {
         }));
     }
 
-    /// Starts a short task, such as for a connection or request, whose end does not affect the others. It is dropped
-    /// at the latest when the process stops.
+    /// Starts a short task, such as for a connection or request, which may finish without affecting the
+    /// others. It is dropped at the latest when the process stops.
     pub fn start_short(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
         self.put(Box::pin(async move {
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_early_end_is_a_failure_and_a_short_task_is_not() {
+    async fn early_return_is_a_failure_except_for_short_tasks() {
         let tasks = Tasks::default();
         tasks.spawner().start_short("short", async {});
         tasks.start("leaves", async { Ok(()) });
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_group_ends_alone_and_the_others_go_on() {
+    async fn stopping_a_child_spawner_leaves_other_tasks_running() {
         let tasks = Tasks::default();
         let group = tasks.spawner().child();
         let stop = group.stop_token();
@@ -282,18 +282,18 @@ mod tests {
         });
         group.end().await;
         assert!(!tasks.stop_token().is_cancelled());
-        tasks.run_until(async {}).await.expect("the end of the group was no failure");
+        tasks.run_until(async {}).await.expect("stopping the group is not a failure");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_cancellable_task_that_waits_for_ever_does_not_delay_a_stop() {
+    async fn pending_cancellable_task_does_not_delay_shutdown() {
         let tasks = Tasks::default();
         tasks.spawner().start_cancellable("waits", std::future::pending());
         tasks.run_until(tokio::task::yield_now()).await.expect("stops cleanly");
     }
 
     #[tokio::test]
-    async fn a_stop_request_ends_everything_without_an_error() {
+    async fn stop_request_stops_all_tasks_without_an_error() {
         let tasks = Tasks::default();
         let stop = tasks.stop_token();
         tasks.start("waits", async move {

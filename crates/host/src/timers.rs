@@ -1,32 +1,33 @@
-//! Ends of pauses at which the process wakes up only once.
+//! Aligns timer deadlines so that each timer wakes the process only once.
 //!
-//! Tokio sorts timers that are further away than [`COARSE`] by multiples of it since the start of its runtime. It wakes up at the
-//! last multiple before their end, to sort them anew, and again at the end. On an idle server, that would be most of its work. Where a
-//! pause need not have an exact length, it ends at such a multiple, together with others. Periodic work has common ticks.
+//! Tokio buckets timers that are more than [`COARSE`] away by multiples of `COARSE` since the start of its
+//! runtime. It wakes up at the last multiple before a deadline to re-bucket the timer, and again at the
+//! deadline. On an idle server these wake-ups would be most of the work. So a delay that need not be exact
+//! ends at such a multiple, together with other timers, and periodic work shares common ticks.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-/// The length of the first of Tokio's six wheels of timers.
+/// The span of the first of the six levels in Tokio's timer wheel.
 const COARSE: Duration = Duration::from_millis(64);
 
-/// Just before the start of the runtime.
+/// The instant just before the runtime started.
 static START: Mutex<Option<Instant>> = Mutex::new(None);
 
-/// Has to be called immediately before a runtime is built.
+/// Records the start time. Must be called immediately before a runtime is built.
 pub fn begin() {
     *START.lock() = Some(Instant::now());
 }
 
-/// The end of a pause that begins now and may be up to [`COARSE`] shorter.
+/// The deadline for a delay that starts now and may be shortened by up to [`COARSE`].
 pub fn end_about(pause: Duration) -> Instant {
     let now = Instant::now();
     START.lock().map_or(now + pause, |start| end_before(start, now, pause))
 }
 
-/// The latest multiple of `period` since the start, if the runtime has a known one.
+/// The latest multiple of `period` since the runtime's start, if the start was recorded.
 fn last_tick(period: Duration) -> Option<Instant> {
     START.lock().map(|start| multiple_before(start, Instant::now(), period))
 }
@@ -36,24 +37,25 @@ fn multiple_before(start: Instant, time: Instant, period: Duration) -> Instant {
     time - u64::try_from(surplus).map_or(Duration::ZERO, Duration::from_nanos)
 }
 
-/// The next multiple of `period`, which is [`COARSE`] times a power of two. So all periodic work is done at the same moments.
+/// The next multiple of `period`, which must be [`COARSE`] times a power of two so that all periodic work
+/// coincides.
 pub fn next_tick(period: Duration) -> Instant {
     last_tick(period).unwrap_or_else(Instant::now) + period
 }
 
-/// Ticks at once, and then as [`next_tick`].
+/// An interval that ticks immediately, and then at each [`next_tick`].
 pub fn ticks(period: Duration) -> Interval {
     let mut ticks = tokio::time::interval_at(last_tick(period).unwrap_or_else(Instant::now), period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     ticks
 }
 
-/// How long before `now` the latest tick of such a period was.
+/// The time from the latest tick of `period` until `now`.
 pub fn since_tick(now: Instant, period: Duration) -> Duration {
     START.lock().map_or(Duration::ZERO, |start| now - multiple_before(start, now, period))
 }
 
-/// The last multiple before the end of a pause, unless that leaves hardly anything of it.
+/// Rounds a deadline down to a multiple of [`COARSE`], unless that would leave a delay of less than `COARSE`.
 fn end_before(start: Instant, now: Instant, pause: Duration) -> Instant {
     let end = now + pause;
     let multiple = multiple_before(start, end, COARSE);
@@ -69,7 +71,7 @@ mod tests {
     use super::end_before;
 
     #[test]
-    fn pauses_end_together_and_not_much_too_early() {
+    fn deadlines_are_aligned_but_not_much_too_early() {
         let start = Instant::now();
         for (now, pause, end) in
             [(0, 130, 128), (3, 130, 128), (128, 130, 256), (50, 500, 512), (60, 65, 125), (0, 9, 9)]

@@ -1,4 +1,4 @@
-//! Reads the unit files of systemd on this machine.
+//! Reads the systemd unit files on this machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::DirEntry;
@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 
 use corediscover_model::unit_file::template_of;
 
-/// Units that last until the next boot. The folder exists where systemd is process 1 (`sd_booted(3)`).
+/// Units that last until the next boot. The directory exists if systemd is PID 1 (`sd_booted(3)`).
 const RUNTIME_FOLDER: &str = "/run/systemd/system";
 /// Where fleet puts the units that it runs.
 pub const FLEET_FOLDER: &str = "/run/fleet/units";
-/// Folders with units, by priority (systemd.unit(5)).
+/// Unit directories, in order of precedence (systemd.unit(5)).
 pub const FOLDERS: [&str; 8] = [
     "/etc/systemd/system",
     RUNTIME_FOLDER,
     FLEET_FOLDER,
-    // Made of other files, as those of Podman's Quadlet.
+    // Units generated from other files, for example by Podman's Quadlet.
     "/run/systemd/generator",
     "/usr/local/lib/systemd/system",
     "/usr/lib/systemd/system",
@@ -28,14 +28,14 @@ pub const FOLDERS: [&str; 8] = [
 pub struct UnitFile {
     /// The path of the unit file.
     pub path: PathBuf,
-    /// The text of the unit file.
+    /// The content of the unit file.
     pub text: String,
-    /// Paths and texts of the drop-ins, in the order in which systemd reads them.
+    /// Paths and contents of the drop-ins, in the order in which systemd reads them.
     pub drop_ins: Vec<(PathBuf, String)>,
 }
 
 impl UnitFile {
-    /// The texts of the unit file and its drop-ins; later ones take precedence.
+    /// The contents of the unit file and its drop-ins; later ones take precedence.
     pub fn texts(&self) -> Vec<&str> {
         let drop_ins = self.drop_ins.iter().map(|(_, text)| text.as_str());
         std::iter::once(self.text.as_str()).chain(drop_ins).collect()
@@ -48,7 +48,7 @@ impl UnitFile {
     }
 }
 
-/// Whether systemd runs this machine. In a container it does not.
+/// Whether this machine was booted with systemd. False in a container.
 pub fn systemd_runs() -> bool {
     Path::new(RUNTIME_FOLDER).is_dir()
 }
@@ -59,12 +59,13 @@ pub fn find(name: &str) -> Option<UnitFile> {
 }
 
 fn find_in(folders: &[&Path], name: &str) -> Option<UnitFile> {
-    // An instance has the file of its template, unless it has one of its own, and the drop-ins of both.
+    // An instance uses its template's file unless it has its own, and gets the drop-ins of both.
     let names: Vec<String> = std::iter::once(name.to_owned()).chain(template_of(name)).collect();
     let in_folders = |file: &str| folders.iter().map(|folder| folder.join(file)).collect::<Vec<PathBuf>>();
     let mut files = names.iter().flat_map(|name| in_folders(name));
     let (path, text) = files.find_map(|path| Some((path.clone(), std::fs::read_to_string(path).ok()?)))?;
-    // Of drop-ins with the same name, the first folder's counts. All are read in the order of their names.
+    // Among drop-ins with the same name, the first directory takes precedence. Drop-ins are applied in name
+    // order.
     let mut drop_ins: BTreeMap<String, (PathBuf, String)> = BTreeMap::new();
     for folder in names.iter().flat_map(|name| in_folders(&format!("{name}.d"))) {
         for (path, text) in texts(&folder, "conf") {
@@ -75,7 +76,7 @@ fn find_in(folders: &[&Path], name: &str) -> Option<UnitFile> {
     Some(UnitFile { path, text, drop_ins: drop_ins.into_values().collect() })
 }
 
-/// The services in these folders that have `word` in their file or in a drop-in, by name.
+/// The services in these directories whose unit file or drop-ins contain `word`, by name.
 pub fn services_with(word: &str, folders: &[&Path]) -> BTreeMap<String, UnitFile> {
     let entries = folders.iter().filter_map(|folder| std::fs::read_dir(folder).ok());
     let found = entries.flatten().flatten().filter_map(|entry| service_of(&entry));
@@ -84,7 +85,8 @@ pub fn services_with(word: &str, folders: &[&Path]) -> BTreeMap<String, UnitFile
     names.into_iter().filter_map(|name| Some((name.clone(), find_in(folders, &name)?))).collect()
 }
 
-/// The name of a service, with the text of its file or those of the drop-ins in its folder.
+/// The name of the service that a directory entry belongs to, with the content of its unit file or its
+/// drop-ins.
 fn service_of(entry: &DirEntry) -> Option<(String, Vec<String>)> {
     let (name, path) = (entry.file_name().into_string().ok()?, entry.path());
     if name.ends_with(".service") {
@@ -94,12 +96,12 @@ fn service_of(entry: &DirEntry) -> Option<(String, Vec<String>)> {
     Some((name.to_owned(), texts(&path, "conf").into_iter().map(|(_, text)| text).collect()))
 }
 
-/// Units with this file extension, such as `socket`, with their texts.
+/// The paths and contents of all units with this file extension, such as `socket`.
 pub fn all(ending: &str) -> Vec<(PathBuf, String)> {
     FOLDERS.iter().flat_map(|folder| texts(Path::new(folder), ending)).collect()
 }
 
-/// The readable files with this extension in a folder; none if the folder does not exist.
+/// The readable files with this extension in a directory; empty if the directory does not exist.
 fn texts(folder: &Path, ending: &str) -> Vec<(PathBuf, String)> {
     let Ok(entries) = std::fs::read_dir(folder) else { return Vec::new() };
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
@@ -114,7 +116,7 @@ mod tests {
     use crate::files::{MODE_PUBLIC, write_atomic};
 
     #[test]
-    fn the_first_folder_has_priority_and_drop_ins_are_sorted() {
+    fn first_directory_takes_precedence_and_drop_ins_are_sorted() {
         let root = tempfile::tempdir().unwrap();
         let (one, two) = (root.path().join("one"), root.path().join("two"));
         for (folder, file, text) in [

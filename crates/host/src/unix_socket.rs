@@ -1,4 +1,4 @@
-//! Who may connect to a unix socket: the owner and the permissions of its file.
+//! Controls access to a Unix socket through the owner and mode of its file.
 
 use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::Path;
@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use super::accounts;
 use crate::hint::WithHint as _;
 
-/// The owner and the permissions of a socket's file; what is `None` stays as the system makes it.
+/// The owner and mode of a socket file. Fields that are `None` keep the system's default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rights {
     /// Permissions, as with `chmod`.
@@ -20,7 +20,7 @@ pub struct Rights {
 }
 
 impl Rights {
-    /// Gives them to the file.
+    /// Applies the owner and mode to the file.
     ///
     /// # Errors
     /// If a name does not exist, or this process may not change the owner.
@@ -30,7 +30,7 @@ impl Rights {
         if user.is_some() || group.is_some() {
             chown(path, user, group)
                 .with_context(|| format!("cannot change the owner of {}", path.display()))
-                .hint("only root gives files away; a group must be one of the agent's own")?;
+                .hint("only root can change a file's owner, and the group must be one that the agent belongs to")?;
         }
         if let Some(mode) = self.mode {
             std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
@@ -49,7 +49,7 @@ mod tests {
     use crate::hint::causes;
 
     #[test]
-    fn a_socket_gets_its_permissions_and_an_unknown_user_is_named() {
+    fn applies_socket_permissions_and_reports_an_unknown_user() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("socket");
         let _listener = UnixListener::bind(&path).unwrap();

@@ -32,7 +32,7 @@ pub struct Format {
 pub enum VersionedError {
     /// The file is newer than this program. It must not be overwritten, since it may contain data that this version
     /// does not know.
-    #[error("it has format {found}; this program reads {known}")]
+    #[error("it has format {found}; this version reads formats up to {known}")]
     Newer {
         /// The file's format number.
         found: u64,
@@ -56,7 +56,8 @@ impl VersionedError {
         }
     }
 
-    /// The same about a file with secrets: where it is damaged is not told, because the words for it could show one.
+    /// Like [`VersionedError::about`], for a file with secrets. Omits the parse error, which could quote a
+    /// secret.
     pub fn about_secrets(self, path: &std::path::Path, advice: &str) -> anyhow::Error {
         match self {
             Self::Newer { .. } => self.about(path, advice),
@@ -142,11 +143,11 @@ mod tests {
     }
 
     #[test]
-    fn newer_and_damaged_files_are_refused_with_different_hints() {
+    fn rejects_newer_and_damaged_files_with_different_hints() {
         let refused = FORMAT.decode::<Vec<String>>(br#"{"format": 2, "other": true}"#).unwrap_err();
         assert!(matches!(refused, VersionedError::Newer { found: 2, known: 1 }));
         let report = crate::hint::report(&refused.about(Path::new("/data/peers.json"), "mend it"));
-        for word in ["/data/peers.json", "format 2", "reads 1", "hint: ", "newer version"] {
+        for word in ["/data/peers.json", "format 2", "up to 1", "hint: ", "newer version"] {
             assert!(report.contains(word), "{report}");
         }
         let damaged = FORMAT.decode::<Vec<String>>(b"{").unwrap_err();

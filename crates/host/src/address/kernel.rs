@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use corediscover_model::address::{Flags, InterfaceAddress};
 use nix::net::if_::InterfaceFlags;
 
-/// Folder with one subfolder per interface.
+/// Directory with one subdirectory per interface.
 const INTERFACES: &str = "/sys/class/net";
 /// The IPv4 routing table, one route per line.
 const ROUTES_V4: &str = "/proc/net/route";
@@ -89,8 +89,8 @@ fn default_of_v4(table: &str) -> Option<String> {
     routes.min_by_key(|(metric, _)| *metric).map(|(_, name)| name)
 }
 
-/// The same for IPv6. Columns: destination, its prefix length, source, its prefix length, next hop, metric,
-/// references, uses, flags, interface.
+/// The interface of the IPv6 default route with the lowest metric. Columns: destination, its prefix length,
+/// source, its prefix length, next hop, metric, references, uses, flags, interface.
 fn default_of_v6(table: &str) -> Option<String> {
     let routes = table.lines().filter_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
@@ -124,7 +124,7 @@ mod tests {
     use super::{default_of_v4, default_of_v6};
 
     #[test]
-    fn the_default_route_with_the_lowest_metric_counts() {
+    fn default_route_with_the_lowest_metric_is_chosen() {
         let table = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n\
                      eth1\t00000000\t0180A8C0\t0003\t0\t0\t200\t00000000\t0\t0\t0\n\
                      eth0\t00000000\t0200000A\t0003\t0\t0\t100\t00000000\t0\t0\t0\n\

@@ -18,7 +18,7 @@ use crate::hint::fault;
 const FILES: [&str; 4] =
     ["/etc/environment", "/run/metadata/coreos", "/run/metadata/flatcar", "/run/metadata/afterburn"];
 
-/// Reads all facts.
+/// Collects the interfaces, routes and address files that the choice of an address depends on.
 ///
 /// # Errors
 /// If the interfaces cannot be listed, or an existing file cannot be read.
@@ -46,7 +46,7 @@ pub fn resolve(source: &AddressSource) -> anyhow::Result<Choice> {
     choose(source, &facts()?).map_err(refused)
 }
 
-/// Converts a refusal into an error with a hint.
+/// Converts a [`Refusal`] into an error with a hint.
 pub fn refused(refusal: Refusal) -> anyhow::Error {
     fault(&refusal, &refusal.advice)
 }

@@ -18,14 +18,14 @@ pub struct Faults {
     pub fail_writes: bool,
     /// Whether removing files fails because it needs free space (btrfs, or a quota).
     pub full_for_removing: bool,
-    /// Whether syncing folders fails because it needs free space.
+    /// Whether syncing directories fails because it needs free space.
     pub full_for_names: bool,
     /// Whether the free space cannot be determined.
     pub free_unknown: bool,
     /// Files that cannot be read.
     pub unreadable: BTreeSet<PathBuf>,
-    /// The machine stops during the change with this number, counted from now; see `SimulatedDisk::has_stopped`.
+    /// Halts the machine during the nth change from now; see `SimulatedDisk::has_stopped`.
     pub stop_in: Option<u64>,
-    /// Duration of a write with its sync; the caller has to wait for it, see `SimulatedDisk::delay`.
+    /// Duration of a write and its sync. The caller must sleep for it; see `SimulatedDisk::delay`.
     pub delay: Option<Range<Duration>>,
 }

@@ -18,12 +18,13 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-/// A disk with folders and files.
+/// A disk with directories and files.
 ///
-/// Written data is durable once the file is synced; a created, renamed or removed name is durable once its folder is
-/// synced. After a failed sync, the data written before it may be lost, even if a second sync succeeds.
+/// Written data is durable once the file is synced. A created, renamed or removed entry is durable once its
+/// directory is synced. After a failed sync, the data written before it may be lost, even if a second sync
+/// succeeds.
 pub trait Disk: Debug + Send + Sync {
-    /// Creates a folder and its parents, accessible only to the owner; succeeds if it exists.
+    /// Creates a directory and its parents, accessible only to the owner; succeeds if it exists.
     ///
     /// # Errors
     /// For this and all other methods: the operating system's errors.
@@ -38,35 +39,35 @@ pub trait Disk: Debug + Send + Sync {
     /// Reads a whole file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
 
-    /// Whether a file or folder exists.
+    /// Whether a file or directory exists.
     fn exists(&self, path: &Path) -> io::Result<bool>;
 
-    /// Renames a file or a folder. An existing file of the new name is replaced.
+    /// Renames a file or directory, replacing any existing file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Removes a file; succeeds if it does not exist.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Removes a folder with its contents.
+    /// Removes a directory with its contents.
     fn remove_folder(&self, folder: &Path) -> io::Result<()>;
 
-    /// Locks a file, which is created if necessary. The lock ends when the result is dropped or the process ends.
-    /// `None` if another process holds it.
+    /// Locks a file, creating it if necessary. The lock is released when the result is dropped or the process
+    /// exits. Returns `None` if another process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn Held>>>;
 
-    /// The files and folders in a folder, sorted.
+    /// The entries of a directory, sorted.
     fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>>;
 
-    /// Makes created, renamed and removed names in a folder durable.
+    /// Makes created, renamed and removed entries of a directory durable.
     fn sync_folder(&self, folder: &Path) -> io::Result<()>;
 
-    /// Free bytes on the disk that holds a folder.
+    /// Free bytes on the disk that holds a directory.
     fn free(&self, folder: &Path) -> io::Result<u64>;
 
     /// An unpredictable number.
     fn random(&self) -> u64;
 
-    /// Whether blocking operations may run on other threads. A simulation must be deterministic and says no.
+    /// Whether blocking operations may run on other threads. False in simulations, which must be deterministic.
     fn threads(&self) -> bool;
 
     /// Time to wait for the next write with its sync, for disks that only simulate the duration.
@@ -90,7 +91,9 @@ impl Drop for LockedFile {
     /// program, and would keep the lock.
     fn drop(&mut self) {
         if let Err(error) = self.0.unlock() {
-            tracing::debug!("a lock ends only when its file is closed everywhere: {error}");
+            tracing::debug!(
+                "cannot unlock a file; it stays locked until all its descriptors are closed: {error}"
+            );
         }
     }
 }
@@ -202,10 +205,11 @@ impl DiskFile for File {
     }
 }
 
-/// Replaces `path` atomically: writes and syncs `temporary` beside it, renames that, and syncs the folder.
+/// Replaces `path` atomically: writes and syncs `temporary` beside it, renames `temporary`, and syncs the
+/// directory.
 ///
 /// # Errors
-/// Errors of the disk. The old file remains until the rename; after a failed sync of the folder, either version may
+/// The disk's errors. The old file remains until the rename. If syncing the directory fails, either version may
 /// remain.
 pub fn replace(disk: &dyn Disk, path: &Path, temporary: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -215,14 +219,14 @@ pub fn replace(disk: &dyn Disk, path: &Path, temporary: &Path, bytes: &[u8], mod
         .and_then(|()| disk.rename(temporary, path))
         .and_then(|()| disk.sync_folder(folder));
     if written.is_err() {
-        // Report the first error, not one of the clean-up.
+        // Report the original error, not an error from the cleanup.
         drop(disk.remove(temporary));
     }
     written
 }
 
-/// Whether this many bytes may fit on the disk. If the free space is unknown, the answer is yes and the write will
-/// tell.
+/// Whether this many bytes may fit on the disk. Returns `true` if the free space is unknown, leaving it to
+/// the write to fail.
 pub fn may_fit(disk: &dyn Disk, folder: &Path, bytes: u64) -> bool {
     !disk.free(folder).is_ok_and(|free| free < bytes)
 }
@@ -239,7 +243,7 @@ mod tests {
     use super::{Disk as _, HostDisk, LockedFile};
 
     #[test]
-    fn a_lock_ends_although_a_child_process_still_has_the_file_open() {
+    fn lock_is_released_while_a_child_still_has_the_file_open() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("lock");
         let file = File::create(&path).unwrap();

@@ -1,4 +1,4 @@
-//! The names of files and folders on a simulated disk, and changes of them.
+//! The directory tree of a simulated disk, and changes to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ pub(super) enum NameChange {
     RemoveFolder(PathBuf),
 }
 
-/// The files and folders of a disk by name.
+/// The files and directories of a disk by name.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tree {
     pub(super) names: BTreeMap<PathBuf, FileId>,
@@ -53,7 +53,7 @@ impl NameChange {
         }
     }
 
-    /// Adjusts the change after its folder was renamed.
+    /// Adjusts the change after its directory was renamed.
     pub(super) fn follow(&mut self, from: &Path, to: &Path) {
         let paths: &mut [&mut PathBuf] = match self {
             Self::Set(path, _) | Self::Remove(path) | Self::RemoveFolder(path) => &mut [path],

@@ -2,10 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "only tests run this code")]
 
-/// Bytes that are written completely or not at all.
+/// The size of an atomic write.
 pub const SECTOR_BYTES: usize = 512;
 
-/// The next random number of a seed (splitmix64).
+/// Advances the seed and returns the next random number (splitmix64).
 pub fn mix(seed: &mut u64) -> u64 {
     *seed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut mixed = *seed;

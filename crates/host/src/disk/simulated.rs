@@ -1,8 +1,9 @@
 //! A disk in memory with simulated faults, determined by a seed.
 //!
-//! Every write is split into sectors. A power failure keeps any subset of the unsynced sectors and names. A failed
-//! sync writes only some of the data; the process can still read all of it, although it is not on the disk. The disk
-//! can be full (with or without overwriting in place), read-only, partly unreadable or slow, and its data can decay.
+//! Every write is split into sectors. A power failure keeps any subset of the unsynced sectors and directory
+//! entries. A failed sync writes only some of the data; the process can still read all of it, although it is
+//! not on the disk. The disk can be full (with or without overwriting in place), read-only, partly unreadable
+//! or slow, and can suffer bit rot.
 
 #![allow(clippy::unwrap_used, reason = "only tests run this code")]
 
@@ -21,7 +22,7 @@ pub use super::sectors::{SECTOR_BYTES, mix};
 use super::sectors::{put, sectors};
 use super::{Disk, DiskFile, Held};
 
-/// A change of the disk, or a note by its user, for the journal.
+/// A journal entry: a change to the disk, or a note from the disk's user.
 #[derive(Debug, Clone)]
 pub enum Event {
     /// An empty file was created.
@@ -30,13 +31,13 @@ pub enum Event {
     Write(FileId, u64, Vec<u8>),
     /// The file's data became durable.
     Sync(FileId),
-    /// A file or folder was renamed.
+    /// A file or directory was renamed.
     Rename(PathBuf, PathBuf),
     /// A file was removed.
     Remove(PathBuf),
-    /// A folder was removed with its contents.
+    /// A directory was removed with its contents.
     RemoveFolder(PathBuf),
-    /// The names in a folder became durable.
+    /// A directory's entries became durable.
     SyncFolder(PathBuf),
     /// See [`SimulatedDisk::note`].
     Note(u64),
@@ -56,7 +57,7 @@ struct State {
     files: BTreeMap<FileId, Content>,
     now: Tree,
     durable: Tree,
-    /// Changes of names that are not durable yet. New folders are durable at once.
+    /// Changes to directory entries that are not durable yet. New directories are durable immediately.
     unsynced_names: Vec<NameChange>,
     next_file: FileId,
     /// Whether the machine has stopped during a change ([`Faults::stop_in`]).
@@ -118,17 +119,17 @@ impl SimulatedDisk {
         self.0.lock().log(|| Event::Note(note));
     }
 
-    /// Repeats a change from a journal.
+    /// Replays a change from a journal.
     pub fn apply(&self, event: &Event) {
         self.0.lock().apply(event);
     }
 
-    /// Number of sectors and names that a power failure may lose.
+    /// Number of sectors and directory entries that a power failure may lose.
     pub fn unsynced(&self) -> usize {
         self.0.lock().unsynced()
     }
 
-    /// Simulates a power failure. Of the unsynced changes, only those remain for whose number `keep` returns true.
+    /// Simulates a power failure. An unsynced change survives only if `keep` returns true for its index.
     pub fn lose_power(&self, mut keep: impl FnMut(usize) -> bool) {
         self.0.lock().lose_power(&mut keep);
     }
@@ -225,7 +226,7 @@ impl State {
                     }
                     change.apply(&mut self.durable);
                     if let NameChange::Rename(from, to) = &change {
-                        // Pending changes inside the folder now belong to its new name.
+                        // Pending changes inside the directory now belong to its new name.
                         self.unsynced_names.iter_mut().for_each(|earlier| earlier.follow(from, to));
                     }
                 }
@@ -463,7 +464,7 @@ impl Held for Lock {}
 impl Drop for Lock {
     fn drop(&mut self) {
         let mut state = self.disk.0.lock();
-        // The lock of a process that has ended was already released and may belong to the next process.
+        // The lock of a process that has exited was already released and may belong to the next process.
         if state.life == self.life {
             state.locked.remove(&self.path);
         }
@@ -512,7 +513,7 @@ mod tests {
         file.sync_all().unwrap();
         let unnamed = disk.copy();
         unnamed.lose_power(|_| false);
-        assert!(unnamed.read(&path).is_err(), "the folder was not synced");
+        assert!(unnamed.read(&path).is_err(), "the directory was not synced");
         disk.sync_folder(folder).unwrap();
         file.write_at(&[2; 1000], 100).unwrap();
         assert_eq!(disk.unsynced(), 3);
@@ -523,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renamed_folder_is_durable_once_its_parent_is_synced() {
+    fn renamed_directory_is_durable_once_its_parent_is_synced() {
         let disk = SimulatedDisk::new(1);
         let (old, new) = (Path::new("/data/raft"), Path::new("/data/raft.retired-0"));
         disk.create_folder(old).unwrap();
@@ -543,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_ends_when_dropped_or_with_its_process() {
+    fn lock_is_released_on_drop_or_process_exit() {
         let disk = SimulatedDisk::new(1);
         let held = disk.lock(Path::new("/lock")).unwrap().unwrap();
         assert!(disk.lock(Path::new("/lock")).unwrap().is_none());
@@ -572,7 +573,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_refuses_what_does_not_fit() {
+    fn full_disk_rejects_writes_that_do_not_fit() {
         let disk = SimulatedDisk::new(5);
         disk.create_folder(Path::new("/d")).unwrap();
         disk.set(|faults| faults.capacity = Some(1000));

@@ -1,5 +1,5 @@
-//! A log file that is replaced when it is large or old. Names are Consul's: `consul.log` is the present one, and
-//! `consul-1797822158000000000.log` was renamed at that time.
+//! A log file that is rotated by size or age. File names follow Consul: `consul.log` is the current file, and
+//! `consul-1797822158000000000.log` was rotated at that timestamp.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -9,21 +9,21 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 
-/// The name of a file in a folder that was given without one.
+/// The file name to use if the configured path is a directory.
 const NAME_DEFAULT: &str = "consul.log";
-/// Its group may read it, as that of other logs.
+/// Group-readable, like other log files.
 const MODE: u32 = 0o640;
 
-/// A log file and when it is replaced.
+/// A log file's path and rotation settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileSettings {
-    /// The file, or a folder.
+    /// The file, or a directory.
     pub path: PathBuf,
-    /// Size in bytes from which on it is replaced; `None` for any size.
+    /// Size in bytes at which the file is rotated; `None` for no limit.
     pub bytes_max: Option<u64>,
-    /// Age from which on it is replaced.
+    /// Age at which the file is rotated.
     pub age_max: Duration,
-    /// How many replaced files are kept; `None` for all.
+    /// How many rotated files are kept; `None` for all.
     pub kept_max: Option<usize>,
 }
 
@@ -37,14 +37,14 @@ pub(super) struct RotatingFile {
 }
 
 impl RotatingFile {
-    /// Opens the file, or creates it and its folder.
+    /// Opens the file, or creates it and its directory.
     pub(super) fn open(settings: FileSettings) -> anyhow::Result<Self> {
         let given = &settings.path;
         let is_folder = given.is_dir() || given.as_os_str().as_encoded_bytes().ends_with(b"/");
         let path = if is_folder { given.join(NAME_DEFAULT) } else { given.clone() };
         if let Some(folder) = path.parent() {
             std::fs::create_dir_all(folder)
-                .with_context(|| format!("cannot create the folder {}", folder.display()))?;
+                .with_context(|| format!("cannot create the directory {}", folder.display()))?;
         }
         let (file, bytes, since) = open(&path).with_context(|| format!("cannot write {}", path.display()))?;
         Ok(Self { settings, path, file, bytes, since })
@@ -63,7 +63,7 @@ impl RotatingFile {
         self.remove_old()
     }
 
-    /// What stands before and after the time in the name of a replaced file.
+    /// The prefix and suffix around the timestamp in the name of a rotated file.
     fn name_parts(&self) -> (String, String) {
         let text = |part: Option<&std::ffi::OsStr>| part.unwrap_or_default().to_string_lossy().into_owned();
         let extension = self.path.extension().map_or_else(|| "log".to_owned(), |ending| text(Some(ending)));
@@ -99,7 +99,8 @@ fn open(path: &Path) -> io::Result<(File, u64, SystemTime)> {
 impl Write for RotatingFile {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.is_due() && self.replace().is_err() {
-            // Where nothing can be renamed, the same file goes on: no line is lost, and it is tried again when it has grown as much.
+            // If rotation fails, keep writing to the same file so that no line is lost. Retry once it has
+            // grown by the limit again.
             (self.bytes, self.since) = (0, SystemTime::now());
         }
         self.file.write_all(line)?;
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_file_is_renamed_and_the_oldest_ones_are_removed() {
+    fn rotates_a_full_file_and_removes_the_oldest_files() {
         let folder = tempfile::tempdir().unwrap();
         let mut file = RotatingFile::open(settings(&folder.path().join("a.log"), Some(2))).unwrap();
         for line in ["first line\n", "second line\n", "third line\n", "fourth\n", "5\n"] {
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_gets_a_file_with_consuls_name_that_goes_on_after_a_restart() {
+    fn directory_path_uses_consul_log_and_appends_after_a_restart() {
         let folder = tempfile::tempdir().unwrap();
         for line in ["one\n", "two\n"] {
             RotatingFile::open(settings(folder.path(), None)).unwrap().write_all(line.as_bytes()).unwrap();

@@ -1,7 +1,8 @@
-//! The journal's own protocol, by which each field of an event can be searched for: `journalctl MEMBER=web-1`.
+//! Logs through journald's native protocol, which makes each field of an event searchable:
+//! `journalctl MEMBER=web-1`.
 //!
-//! A datagram holds lines `NAME=value`. For a value with a line end the name stands alone, followed by the length in eight bytes and
-//! the value.
+//! A datagram holds `NAME=value` lines. If a value contains a newline, the name is on a line of its own,
+//! followed by the length in eight bytes and the value.
 //!
 //! tracing-journald 0.3.2 cannot replace this writer. Its `MESSAGE` is the event's message without the fields
 //! (`EventVisitor` in its `src/lib.rs`), it has no option to format that field, and `journalctl` prints no other field
@@ -22,9 +23,10 @@ use super::IDENTIFIER;
 use super::syslog::severity;
 
 const SOCKET: &str = "/run/systemd/journal/socket";
-/// Device and inode of the standard error that systemd made, as `device:inode`.
+/// The variable in which systemd passes the `device:inode` of the stderr stream that it connected to the
+/// journal.
 const STREAM: &str = "JOURNAL_STREAM";
-/// Longest value in bytes. The kernel takes datagrams of about 200 KiB.
+/// Maximum length of a value in bytes. The kernel accepts datagrams of up to about 200 KiB.
 const VALUE_BYTES_MAX: usize = 48 << 10;
 
 /// The connection to the journal.
@@ -46,7 +48,7 @@ impl Journal {
 
 impl<S: Subscriber> Layer<S> for Journal {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        // A journal that is being restarted loses the line, as it would lose standard error.
+        // The line is lost while journald restarts, as it would be on standard error.
         drop(self.0.send(&entry(event)));
     }
 }
@@ -84,7 +86,7 @@ impl Entry {
         self.0.push(b'\n');
     }
 
-    /// A field of the event, whose name gets the letters that the journal allows.
+    /// Adds a field of the event, converting its name to the characters that the journal allows.
     fn put_field(&mut self, field: &Field, value: &str) {
         if field.name() == "message" {
             return;
@@ -115,7 +117,7 @@ mod tests {
     use super::Journal;
 
     #[test]
-    fn an_entry_has_the_text_and_each_field() {
+    fn entry_contains_the_message_and_every_field() {
         let (journal, reader) = UnixDatagram::pair().unwrap();
         let log = tracing_subscriber::registry().with(Journal(journal));
         tracing::subscriber::with_default(log, || {

@@ -1,4 +1,4 @@
-//! Lines as JSON, with the keys that Consul's have.
+//! Formats log lines as JSON, with the same keys as Consul.
 
 use std::fmt;
 

@@ -1,7 +1,7 @@
-//! The log of this process: from which level on, in which form, and where its lines go.
+//! Configures this process's logging: level, format and outputs.
 //!
-//! Lines go to standard error, or to the journal with their fields if that is where standard error goes; also to a file, to syslog
-//! and to those who follow the log by HTTP, as far as they are asked for.
+//! Lines go to standard error or, if standard error is connected to the journal, directly to the journal with
+//! their fields. On request they also go to a file, to syslog, and to HTTP clients that stream the log.
 
 mod file;
 mod journal;
@@ -26,12 +26,12 @@ pub use self::monitor::{Monitor, follow};
 pub use self::syslog::Facility;
 use self::syslog::Syslog;
 
-/// How this program calls itself in the journal and in syslog.
+/// This program's identifier in the journal and in syslog.
 const IDENTIFIER: &str = "corediscover";
-/// The beginning of the names of this program's modules.
+/// The common prefix of this program's module paths.
 const OWN_MODULES: &str = "corediscover";
 
-/// The form of the log, and where it goes besides standard error.
+/// The log format, and the outputs besides standard error.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Outputs {
     /// Lines are JSON objects.
@@ -45,20 +45,20 @@ pub struct Outputs {
 /// How much is logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verbosity {
-    /// Errors alone.
+    /// Errors only.
     Error,
-    /// Warnings too.
+    /// Errors and warnings.
     Warn,
-    /// What operators want to know.
+    /// Information for operators.
     Info,
-    /// What developers want to know.
+    /// Details for developers.
     Debug,
     /// Everything, from all libraries as well.
     Trace,
 }
 
 impl Verbosity {
-    /// Reads a level as Consul does, in any case.
+    /// Parses a level as Consul does, ignoring case.
     pub fn parse(text: &str) -> Option<Self> {
         match text.to_ascii_lowercase().as_str() {
             "error" | "err" => Some(Self::Error),
@@ -80,7 +80,7 @@ impl Verbosity {
         }
     }
 
-    /// Messages of libraries appear from level `warn` on, or all with `trace`.
+    /// Libraries log only warnings and errors, except at level `trace`.
     fn filter(self) -> EnvFilter {
         if self == Self::Trace {
             return EnvFilter::new("trace");
@@ -88,7 +88,7 @@ impl Verbosity {
         EnvFilter::new(format!("warn,openraft=error,{OWN_MODULES}={}", self.name()))
     }
 
-    /// Whether the line of an event belongs to a log of this level.
+    /// Whether an event is logged at this level.
     fn includes(self, metadata: &Metadata<'_>) -> bool {
         let is_ours = metadata.target().starts_with(OWN_MODULES);
         let most = match self {
@@ -118,7 +118,7 @@ impl Level {
     }
 }
 
-/// Starts logging at `level` (`trace` to `error`). An output that cannot be used is named in the log, which goes on without it.
+/// Starts logging at `level` (`trace` to `error`). An output that cannot be opened is skipped with a warning.
 ///
 /// # Errors
 /// If the level does not exist, or logging was started before.
@@ -172,7 +172,7 @@ mod tests {
     use super::Verbosity;
 
     #[test]
-    fn levels_are_read_in_any_case_and_ordered() {
+    fn levels_are_case_insensitive_and_ordered() {
         assert_eq!(Verbosity::parse("WARN"), Some(Verbosity::Warn));
         assert_eq!(Verbosity::parse("err"), Some(Verbosity::Error));
         assert_eq!(Verbosity::parse("zz"), None);

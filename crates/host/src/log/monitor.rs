@@ -1,4 +1,4 @@
-//! Who follows the log while it is written (`/v1/agent/monitor`). Without anybody, nothing is formatted for it.
+//! Streams the log to clients of `/v1/agent/monitor`. Nothing is formatted while there are no clients.
 
 use std::io::{self, Write};
 use std::task::{Context, Poll};
@@ -12,13 +12,14 @@ use tracing_subscriber::{EnvFilter, Layer as _, Registry, reload};
 
 use super::{Output, Verbosity, lines};
 
-/// Lines that wait for a slow reader; any more are lost for it (Consul's number).
+/// Maximum number of lines queued for a slow reader, which misses any further lines (the same as in Consul).
 const LINES_WAITING_MAX: usize = 512;
 
-/// The readers of one form of lines. There is one log in a process, so there is one list for each form.
+/// The readers of one log format. A process has one log, so there is one global list per format.
 struct Readers {
     all: Mutex<List>,
-    /// Formats what the most curious reader wants. Held while it is changed, so that changes take effect in their order.
+    /// The filter, set to the level of the most verbose reader. Locked during updates, so that they apply in
+    /// order.
     filter: Mutex<Option<reload::Handle<EnvFilter, Registry>>>,
 }
 
@@ -64,7 +65,7 @@ impl Readers {
         let Some(handle) = &*filter else { return };
         let most = self.all.lock().readers.iter().map(|reader| reader.verbosity).max();
         let wanted = most.map_or_else(nothing, Verbosity::filter);
-        // Fails only when the log has ended, and then there is nothing to follow.
+        // Fails only if logging has shut down, and then there is nothing to stream.
         drop(handle.reload(wanted));
     }
 }
@@ -73,7 +74,7 @@ fn nothing() -> EnvFilter {
     EnvFilter::new("off")
 }
 
-/// The lines of the log from now on, for one reader. Dropping it ends that.
+/// A subscription to new log lines. Dropping it unsubscribes.
 pub struct Monitor {
     readers: &'static Readers,
     number: u64,
@@ -81,7 +82,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// The next line with its end.
+    /// Polls for the next line, including its newline.
     pub fn poll_line(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
         self.lines.poll_recv(context)
     }
@@ -99,33 +100,33 @@ impl Drop for Monitor {
     }
 }
 
-/// Follows the log at any level, whatever the log's own is.
+/// Subscribes to the log at the given level, independently of the configured log level.
 pub fn follow(verbosity: Verbosity, json: bool) -> Monitor {
     if json { JSON.add(verbosity) } else { TEXT.add(verbosity) }
 }
 
-/// The parts of the log that serve readers.
+/// The tracing layers that feed the readers.
 pub(super) fn layers() -> Vec<Output> {
     [(&TEXT, false), (&JSON, true)]
         .map(|(readers, json)| {
             let (filter, handle) = reload::Layer::new(nothing());
             *readers.filter.lock() = Some(handle);
-            lines(json, To(readers)).with_filter(filter).boxed()
+            lines(json, Fanout(readers)).with_filter(filter).boxed()
         })
         .into()
 }
 
 /// Writes to all readers.
-struct To(&'static Readers);
+struct Fanout(&'static Readers);
 
-impl To {
+impl Fanout {
     fn line(&self, wants: impl Fn(&Reader) -> bool) -> Line {
         let all = self.0.all.lock();
         Line(all.readers.iter().filter(|reader| wants(reader)).map(|reader| reader.lines.clone()).collect())
     }
 }
 
-impl<'a> MakeWriter<'a> for To {
+impl<'a> MakeWriter<'a> for Fanout {
     type Writer = Line;
 
     fn make_writer(&'a self) -> Line {
@@ -144,7 +145,7 @@ impl Write for Line {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let bytes = Bytes::copy_from_slice(line);
         for reader in &self.0 {
-            // A reader that is too slow or gone misses the line; the log waits for nobody.
+            // A slow or disconnected reader misses the line; logging never blocks.
             drop(reader.try_send(bytes.clone()));
         }
         Ok(line.len())

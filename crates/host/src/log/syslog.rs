@@ -1,4 +1,4 @@
-//! Lines for the machine's syslog daemon.
+//! Sends log lines to the local syslog daemon.
 
 use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
@@ -13,15 +13,15 @@ use super::IDENTIFIER;
 
 /// The daemon's socket.
 const SOCKET: &str = "/dev/log";
-/// Errors of a connection whose daemon has ended. When it starts again, it has a new socket.
+/// Errors that mean that the daemon has exited. A restarted daemon has a new socket.
 const GONE: [io::ErrorKind; 2] = [io::ErrorKind::ConnectionRefused, io::ErrorKind::NotConnected];
-/// The names of facilities, by their numbers; those without a name are not for programs.
+/// Facility names, indexed by number. The unnamed facilities are not for applications.
 const FACILITIES: [&str; 24] = [
     "KERN", "USER", "MAIL", "DAEMON", "AUTH", "SYSLOG", "LPR", "NEWS", "UUCP", "CRON", "AUTHPRIV", "FTP", "",
     "", "", "", "LOCAL0", "LOCAL1", "LOCAL2", "LOCAL3", "LOCAL4", "LOCAL5", "LOCAL6", "LOCAL7",
 ];
 
-/// By which syslog sorts its lines.
+/// A syslog facility.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Facility(u8);
 
@@ -32,7 +32,7 @@ impl Default for Facility {
     }
 }
 
-/// There is no such facility.
+/// The error for an unknown facility name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid syslog facility: {0}")]
 pub struct NoFacility(String);
@@ -48,7 +48,7 @@ impl FromStr for Facility {
     }
 }
 
-/// The severity of a level, as syslog and the journal number them.
+/// The numeric severity of a level in syslog and the journal.
 pub(super) fn severity(level: Level) -> u8 {
     match level {
         Level::ERROR => 3,
@@ -71,9 +71,9 @@ impl Syslog {
     }
 
     fn open_at(path: &Path, facility: Facility) -> anyhow::Result<Self> {
-        let socket = UnixDatagram::unbound().context("cannot make a socket")?;
+        let socket = UnixDatagram::unbound().context("cannot create a socket")?;
         socket.connect(path).with_context(|| format!("no syslog daemon listens on {}", path.display()))?;
-        // A daemon that hangs must not hold up the agent.
+        // A hung daemon must not block the agent.
         socket.set_nonblocking(true).context("cannot set up the socket")?;
         Ok(Self { socket, path: path.to_owned(), facility })
     }
@@ -126,7 +126,7 @@ mod tests {
     use super::{Facility, Syslog};
 
     #[test]
-    fn the_daemon_gets_priority_program_and_message() {
+    fn message_contains_priority_program_and_text() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log");
         let daemon = UnixDatagram::bind(&path).unwrap();
@@ -143,14 +143,14 @@ mod tests {
     }
 
     #[test]
-    fn a_daemon_that_was_started_again_gets_the_next_line() {
+    fn reconnects_after_the_daemon_restarts() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log");
         let first = UnixDatagram::bind(&path).unwrap();
         let syslog = Syslog::open_at(&path, Facility::default()).unwrap();
         drop(first);
         std::fs::remove_file(&path).unwrap();
-        assert!(syslog.make_writer().write_all(b"lost").is_err(), "nobody listens");
+        assert!(syslog.make_writer().write_all(b"lost").is_err(), "no daemon is listening");
         let second = UnixDatagram::bind(&path).unwrap();
         syslog.make_writer().write_all(b"back").unwrap();
         let mut buffer = [0; 64];

@@ -70,7 +70,7 @@ pub(super) async fn find(host: &str, configurations: &[ResolvConf]) -> Result<Ve
     Err(last.map_or_else(|| Error::new(ErrorKind::InvalidInput, "it is not a valid host name"), Error::from))
 }
 
-/// Takes the labels as they are, because hickory's parsers refuse some that glibc accepts, such as `web_1`.
+/// Takes the labels as they are, because hickory's parsers reject some that glibc accepts, such as `web_1`.
 fn parse(name: &str) -> Option<Name> {
     let is_printable = name.bytes().all(|byte| byte.is_ascii_graphic() && !b":%[]/".contains(&byte));
     is_printable.then(|| Name::from_labels(name.split('.').map(str::as_bytes)).ok())?
@@ -111,7 +111,8 @@ async fn query(name: &Name, server: SocketAddr, configuration: &ResolvConf) -> O
         if kind == RecordType::AAAA && configuration.ipv4_only {
             return Err(Failure::NotFound(server));
         }
-        // Some servers send more than 512 bytes unasked, which hickory only receives with EDNS. Old ones refuse EDNS.
+        // Some servers send more than 512 bytes regardless, which hickory only receives with EDNS. Old
+        // servers reject EDNS.
         let response = match lookup(kind, true).await {
             Err(NetError::Dns(DnsError::ResponseCode(ResponseCode::FormErr | ResponseCode::NotImp))) => {
                 lookup(kind, false).await

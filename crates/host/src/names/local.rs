@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn all_matching_lines_of_hosts_count_and_bad_lines_are_skipped() {
+    fn uses_all_matching_hosts_lines_and_skips_malformed_lines() {
         let hosts =
             "# 10.0.0.9 db_1\nnonsense db_1\n10.0.0.1\tdb.example DB_1 # web\r\n\nfd00::1 db_1.\n10.0.0.2\n";
         let found: Vec<String> = in_hosts(hosts, "db_1").iter().map(|found| found.ip().to_string()).collect();

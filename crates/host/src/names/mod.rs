@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn both_forms_work_inside_a_runtime_and_a_port_is_required() {
+    async fn async_and_blocking_lookups_work_in_a_runtime_and_require_a_port() {
         let found = resolve_address("LocalHost.:80").await.unwrap();
         assert!(found[0].ip().is_loopback() && found[0].port() == 80, "{found:?}");
         assert_eq!(resolve_blocking("localhost", 80).unwrap(), found);

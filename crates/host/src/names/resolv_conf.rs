@@ -114,7 +114,7 @@ mod tests {
     use super::{ResolvConf, prefers_resolved};
 
     #[test]
-    fn an_empty_file_means_the_local_server_and_the_domain_of_the_host_name() {
+    fn empty_file_defaults_to_localhost_and_the_host_domain() {
         let parsed = ResolvConf::parse("", "one.example.org");
         assert_eq!(parsed.servers, ["127.0.0.1:53".parse().unwrap()]);
         assert_eq!(parsed.candidates("db"), ["db.example.org", "db"]);

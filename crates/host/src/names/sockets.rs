@@ -70,7 +70,7 @@ impl DnsUdpSocket for ConnectedUdp {
         DnsUdpSocket::poll_recv_from(&self.0, context, buffer)
     }
 
-    // Tokio wakes this form for an ICMP error, but not the polling form.
+    // Tokio wakes `recv_from` on an ICMP error, but not `poll_recv_from`.
     async fn recv_from(&self, buffer: &mut [u8]) -> Result<(usize, SocketAddr)> {
         self.0.recv_from(buffer).await
     }

@@ -1,4 +1,4 @@
-//! Prints the agents' log messages during a history, with the simulated time and the process.
+//! Prints the agents' log messages during a simulation run, with the simulated time and the process.
 
 use std::fmt;
 use std::sync::Once;

@@ -1,4 +1,5 @@
-//! For tests: a simulated network, clock and processes, on which whole agents play the histories of the crate [`histories`].
+//! A simulated network, clock and processes, on which tests run whole agents through the simulations of the
+//! [`histories`] crate.
 
 mod log;
 pub mod network;

@@ -22,7 +22,7 @@ pub use super::streams::{Reading, Stream, Writing};
 
 /// The first port assigned for port 0.
 const PORT_FIRST: u16 = 40_000;
-/// Pause before an unanswered connection attempt is repeated, as in TCP.
+/// Delay before an unanswered connection attempt is retried, as in TCP.
 const CONNECT_RETRY: Duration = Duration::from_secs(1);
 
 /// The quality of the network.
@@ -44,7 +44,7 @@ impl Default for Weather {
 
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Machine {
-    /// Increases whenever its process starts or ends, to recognise sockets of earlier processes.
+    /// Incremented whenever the machine's process starts or stops, to recognise sockets of earlier processes.
     pub(super) life: u64,
     pub(super) up: bool,
 }
@@ -93,8 +93,8 @@ impl Net {
         Host { net: self.clone(), ip, life }
     }
 
-    /// Ends a process. If its machine still runs, the other sides of its connections are notified. Must be called
-    /// before the process is dropped.
+    /// Stops a process. If its machine is still running, its peers are notified. Must be called before the
+    /// process is dropped.
     pub fn stop(&self, ip: IpAddr, machine_lives: bool) {
         let mut state = self.0.lock();
         let delay = state.delay();

@@ -12,11 +12,11 @@ pub struct SimulatedPlatform {
 
 impl Platform for SimulatedPlatform {
     fn random_bits(&self) -> u128 {
-        running::bits().expect("a simulation")
+        running::bits().expect("a simulation is running")
     }
 
     fn wall_seconds(&self) -> u64 {
-        running::wall_seconds(self.process).expect("a simulation")
+        running::wall_seconds(self.process).expect("a simulation is running")
     }
 
     fn threads(&self) -> bool {

@@ -1,6 +1,6 @@
 //! The state of the simulation on this thread, if there is one: random numbers, clocks, and a record of events.
 //!
-//! Agents access it through their `host::site` (see `platform.rs`), and raft through its runtime.
+//! Agents access it through their `host::site` (see `platform.rs`), and Raft through its runtime.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,28 +27,28 @@ pub struct Applied {
     pub index: u64,
     /// The term of the leader that wrote it.
     pub term: u64,
-    /// The cluster of the state machine; `None` before the cluster is founded.
+    /// The cluster of the state machine; `None` before the cluster has formed.
     pub cluster: Option<ClusterId>,
     /// The state machine within the process. A machine that becomes a server again has a new one.
     pub machine: u64,
-    /// The command; `None` for raft's own entries.
+    /// The command; `None` for Raft's own entries.
     pub command: Option<Bytes>,
     /// The voters, if the entry changes them; two sets during a change.
     pub voters: Option<Vec<BTreeSet<u64>>>,
 }
 
-/// The initial data of a successor, created after a quorum was lost for good.
+/// The initial state of a successor cluster, created after a permanent loss of quorum.
 #[derive(Debug, Clone)]
 pub struct Founded {
-    /// The raft id of its first server.
+    /// The Raft id of the successor's initial server.
     pub founder: u64,
-    /// The catalog that it begins with.
+    /// The catalog that the successor starts with.
     pub catalog: Catalog,
-    /// Index of the last entry in the founder's log.
+    /// Index of the last entry in the initial server's log.
     pub last: u64,
-    /// Index of the founder's last snapshot, which only contains committed entries.
+    /// Index of the initial server's last snapshot, which only contains committed entries.
     pub from: u64,
-    /// The founder's entries after the snapshot, committed or not: index, term, command.
+    /// The initial server's entries after the snapshot, committed or not: index, term, command.
     pub tail: Vec<(u64, u64, Option<Bytes>)>,
 }
 
@@ -57,23 +57,23 @@ pub struct Founded {
 pub enum Seen {
     /// A state machine applied an entry.
     Applied(Applied),
-    /// A successor cluster was founded.
+    /// A successor cluster was formed.
     Founded(Box<Founded>),
 }
 
-/// 2023-11-14, the beginning of all histories, in seconds since 1970.
+/// 2023-11-14, the start time of every simulation run, in seconds since 1970.
 const WALL_BEGIN: u64 = 1_700_000_000;
 
 struct Running {
     chance: Chance,
     /// A hash of all events.
     hash: DefaultHasher,
-    /// Entries applied and successors founded since the last check.
+    /// Entries applied and successors formed since the last check.
     seen: Vec<Seen>,
-    /// Tasks that raft started, by process.
+    /// Tasks that Raft started, by process.
     tasks: BTreeMap<u64, Vec<AbortHandle>>,
     begun: Instant,
-    /// Error of each process's clock in seconds.
+    /// The offset of each process's wall clock in seconds.
     wall_errors: BTreeMap<u64, i64>,
     machines: u64,
     /// Paused processes, with the tasks that are due.
@@ -108,7 +108,7 @@ pub fn begin(seed: u64) -> Guard {
         machines: 0,
         paused: BTreeMap::new(),
     };
-    assert!(RUNNING.replace(Some(running)).is_none(), "one simulation on a thread");
+    assert!(RUNNING.replace(Some(running)).is_none(), "this thread is already running a simulation");
     Guard
 }
 
@@ -174,7 +174,7 @@ pub(super) fn elapsed() -> Option<Duration> {
     with(|running| running.begun.elapsed())
 }
 
-/// The entries applied and successors founded since the last call, in order.
+/// The entries applied and successors formed since the last call, in order.
 pub fn take_seen() -> Vec<Seen> {
     with(|running| std::mem::take(&mut running.seen)).unwrap_or_default()
 }
@@ -189,7 +189,7 @@ pub fn process() -> Option<u64> {
     PROCESS.get()
 }
 
-/// Runs a future as a part of a process, together with everything that raft starts in it.
+/// Runs a future as a part of a process, together with everything that Raft starts in it.
 pub fn within<F: Future>(process: u64, future: F) -> Within<F> {
     Within { process, future: Box::pin(future) }
 }
@@ -224,7 +224,7 @@ fn waits(process: u64, waker: &Waker) -> bool {
     held.flatten().is_some()
 }
 
-/// Pauses a process as SIGSTOP does: time goes on, and events for it wait.
+/// Pauses a process as SIGSTOP does: time passes, and the process's events are queued.
 pub fn pause(process: u64) {
     with(|running| {
         running.paused.entry(process).or_default();
@@ -242,23 +242,23 @@ pub fn is_paused(process: u64) -> bool {
     with(|running| running.paused.contains_key(&process)).unwrap_or_default()
 }
 
-/// Sets the error of a process's clock in seconds.
+/// Sets the offset of a process's wall clock in seconds.
 pub fn set_wall_error(process: u64, seconds: i64) {
     with(|running| running.wall_errors.insert(process, seconds));
 }
 
-/// Starts a task that ends with the current process.
+/// Starts a task that is aborted when the current process is killed.
 pub fn spawn_within(task: impl Future<Output = ()> + Send + 'static) {
-    let process = process().expect("a process");
+    let process = process().expect("called within a simulated process");
     own(process, spawn(within(process, task)).abort_handle());
 }
 
-/// Makes a task end with a process.
+/// Registers a task to be aborted when a process is killed.
 pub fn own(process: u64, task: AbortHandle) {
     with(|running| running.tasks.entry(process).or_default().push(task));
 }
 
-/// Ends all tasks that raft started in a process.
+/// Aborts all tasks that Raft started in a process.
 pub fn kill(process: u64) {
     let tasks = with(|running| running.tasks.remove(&process)).flatten().unwrap_or_default();
     tasks.iter().for_each(AbortHandle::abort);
@@ -266,7 +266,7 @@ pub fn kill(process: u64) {
 }
 
 /// Starts a task outside of all simulated processes. It is boxed, so that tokio's code is compiled once for each `T`.
-#[allow(clippy::disallowed_methods, reason = "it ends with the runtime of its history")]
+#[allow(clippy::disallowed_methods, reason = "the task is dropped with the runtime of its simulation run")]
 pub fn spawn<T: Send + 'static>(
     task: impl Future<Output = T> + Send + 'static,
 ) -> tokio::task::JoinHandle<T> {

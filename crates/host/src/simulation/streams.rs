@@ -17,7 +17,7 @@ use super::network::Net;
 use super::running;
 use crate::tls::HANDSHAKE_RECORD;
 
-/// Unread bytes in one direction; when there are more, the writer waits.
+/// Maximum number of unread bytes in one direction before the writer blocks.
 const WINDOW_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,14 +91,14 @@ impl Stream {
         }
     }
 
-    /// Stands for the client's side of a TLS handshake. Ciphers draw random numbers, and a history with them could not be
-    /// played again; nobody listens here.
+    /// Stands in for the client side of a TLS handshake. Real TLS draws random numbers, which would make a
+    /// simulation run irreproducible, and the simulation has no eavesdroppers.
     pub async fn pretend_to_encrypt(mut self) -> io::Result<Self> {
         self.writing.write_u8(HANDSHAKE_RECORD).await?;
         Ok(self)
     }
 
-    /// Stands for the server's side of it.
+    /// Stands in for the server side of a TLS handshake.
     pub async fn pretend_to_decrypt(mut self) -> io::Result<Self> {
         match self.reading.read_u8().await? {
             HANDSHAKE_RECORD => Ok(self),
@@ -113,12 +113,12 @@ pub struct Reading {
     net: Net,
     pipe: Arc<Pipe>,
     alarm: Option<Pin<Box<Sleep>>>,
-    /// A byte that was looked at and is read again.
+    /// A byte that was peeked and is returned by the next read.
     returned: Option<u8>,
 }
 
 impl Reading {
-    /// The first byte, which stays to be read.
+    /// Returns the first byte without consuming it.
     pub async fn first_byte(&mut self) -> io::Result<u8> {
         let first = self.read_u8().await?;
         self.returned = Some(first);

@@ -1,4 +1,4 @@
-//! TLS of a client: whose certificates it trusts, and its own.
+//! TLS client configuration: which servers are trusted, and the client certificate.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,27 +29,28 @@ const CERTIFICATE_FILES: [&str; 4] = [
 /// Which servers are trusted.
 #[derive(Debug)]
 pub enum Trust {
-    /// Those whose certificate the machine trusts; none if it has no trusted certificates.
+    /// Servers that the system's CA bundle trusts; none if the machine has no bundle.
     Machine,
-    /// Those with one of these certificates, or with one that they have signed, for the name by which they are called.
+    /// Servers whose certificate is one of these or is signed by one of these, and is valid for the server
+    /// name.
     Authorities(Authorities),
-    /// The same, whatever name is in their certificate.
+    /// Like `Authorities`, without verifying the server name.
     AnyNameOf(Authorities),
-    /// All, whatever their certificate says.
+    /// Any server; certificates are not verified.
     Anybody,
-    /// None: for connections without TLS. Needs no files, which a container may not have.
+    /// No server, for connections without TLS. Needs no CA bundle, which a container may lack.
     Nobody,
 }
 
-/// The configuration of a client, which shows `identity` to servers that ask for a certificate.
+/// Builds a client configuration that presents `identity` to servers that request a certificate.
 ///
 /// # Errors
-/// If the machine's certificates cannot be read, or `identity` does not fit together.
+/// If the machine's certificates cannot be read, or the certificate and key in `identity` do not match.
 pub fn client(trust: Trust, identity: Option<Identity>) -> anyhow::Result<ClientConfig> {
     client_speaking(DEFAULT_VERSIONS, trust, identity)
 }
 
-/// The same for these versions of TLS.
+/// Like [`client`], restricted to the given TLS versions.
 pub(super) fn client_speaking(
     versions: &[&'static SupportedProtocolVersion],
     trust: Trust,
@@ -82,27 +83,27 @@ fn machines() -> anyhow::Result<RootCertStore> {
         let certificates = CertificateDer::pem_slice_iter(&bytes).filter_map(Result::ok);
         let (_, ignored) = roots.add_parsable_certificates(certificates);
         if ignored > 0 {
-            tracing::debug!("{ignored} certificates of {path} are not usable");
+            tracing::debug!("{ignored} certificates in {path} are unusable and were ignored");
         }
         break;
     }
     Ok(roots)
 }
 
-/// Decides about the certificates of servers.
+/// Verifies server certificates.
 #[derive(Debug)]
 pub(super) struct Verifier {
     provider: Arc<CryptoProvider>,
-    /// `None` trusts everybody.
+    /// `None` accepts any certificate.
     trusted: Option<Trusted>,
 }
 
 #[derive(Debug)]
 struct Trusted {
     authorities: Authorities,
-    /// Checks what they have signed.
+    /// Verifies certificates that `authorities` have signed.
     signed: Arc<WebPkiServerVerifier>,
-    /// Whether the name in a certificate counts.
+    /// Whether the server name is verified.
     names_count: bool,
 }
 
@@ -128,8 +129,9 @@ impl ServerCertVerifier for Verifier {
             return Ok(ServerCertVerified::assertion());
         };
         match signed.verify_server_cert(certificate, intermediates, name, ocsp, now) {
-            // The certificate itself is trusted. The check refuses it only after it has found the dates right: because no
-            // authority signed it, or because it is one, as those that `openssl req -x509` makes.
+            // The certificate itself is trusted. webpki has already checked the validity period when it
+            // rejects a certificate for having no known issuer or for being a CA certificate, like those from
+            // `openssl req -x509`.
             Err(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_)))
                 if own.contains(certificate) =>
             {
@@ -138,7 +140,7 @@ impl ServerCertVerifier for Verifier {
                 }
                 Ok(ServerCertVerified::assertion())
             }
-            // The name is looked at last, when all else is right.
+            // webpki checks the name last, so all other checks have passed.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) if !names_count => Ok(ServerCertVerified::assertion()),

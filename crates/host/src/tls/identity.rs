@@ -1,4 +1,4 @@
-//! Certificates and private keys: read from PEM files, or made for one run.
+//! Certificates and private keys, read from PEM files or generated for one run.
 
 use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt as _;
@@ -17,14 +17,14 @@ use x509_parser::time::ASN1Time;
 use super::client::Verifier;
 use crate::hint::{WithHint as _, fault};
 
-/// Permission of all other users to read a file.
+/// The mode bit that makes a file world-readable.
 const OTHERS_READ: u32 = 0o004;
 
 /// A certificate with its chain, and its private key.
 pub struct Identity {
     pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) key: PrivateKeyDer<'static>,
-    /// Where they are from, for messages.
+    /// Describes the source of the certificate and key, for messages.
     pub(super) origin: String,
 }
 
@@ -35,28 +35,28 @@ impl Clone for Identity {
 }
 
 impl Identity {
-    /// Reads both from PEM files. Logs a warning if every user may read the key.
+    /// Reads the certificate and key from PEM files. Logs a warning if the key is world-readable.
     ///
     /// # Errors
-    /// Names the file and what it lacks.
+    /// If a file is unreadable or invalid; the error names the file and the problem.
     pub fn read(certificate: &Path, key: &Path) -> anyhow::Result<Self> {
         let origin =
             format!("the certificate {} and the private key {}", certificate.display(), key.display());
         Ok(Self { chain: certificates(certificate)?, key: private_key(key)?, origin })
     }
 
-    /// Makes a certificate that nobody has signed, for these names and IP addresses.
+    /// Generates a self-signed certificate for these DNS names and IP addresses.
     ///
     /// # Errors
-    /// If one of them cannot stand in a certificate.
+    /// If a name is not valid in a certificate.
     pub fn throw_away(names: Vec<String>) -> anyhow::Result<Self> {
         let made = || -> Result<_, rcgen::Error> {
             let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
             let certificate = rcgen::CertificateParams::new(names)?.self_signed(&key)?;
             Ok((certificate.der().clone(), key.serialize_der()))
         };
-        let (certificate, key) = made().context("cannot make a certificate")?;
-        let origin = "the certificate made at the start".to_owned();
+        let (certificate, key) = made().context("cannot generate a certificate")?;
+        let origin = "the certificate generated at startup".to_owned();
         Ok(Self { chain: vec![certificate], key: PrivatePkcs8KeyDer::from(key).into(), origin })
     }
 
@@ -72,15 +72,15 @@ impl Identity {
     }
 }
 
-/// Certificates that are trusted, and with them all that they have signed.
+/// Trusted CA certificates.
 #[derive(Debug, Clone)]
 pub struct Authorities(pub(super) Vec<CertificateDer<'static>>);
 
 impl Authorities {
-    /// Reads these PEM files, and all files of these folders.
+    /// Reads these PEM files, and all files in these directories.
     ///
     /// # Errors
-    /// Names the file that cannot be read or has no certificate.
+    /// If a file cannot be read or has no certificate; the error names the file.
     pub fn read(paths: &[PathBuf]) -> anyhow::Result<Self> {
         let mut found = Vec::new();
         for path in paths {
@@ -91,11 +91,11 @@ impl Authorities {
         Ok(Self(found))
     }
 
-    /// Why somebody who trusts these authorities would not accept this certificate; `None` if all is right. With `name`, that
-    /// must be in it.
+    /// Returns why a peer that trusts these CAs would reject the certificate, or `None` if it would accept
+    /// it. If `name` is given, the certificate must be valid for it.
     ///
     /// # Errors
-    /// If the certificate of an authority cannot be used.
+    /// If a CA certificate cannot be used.
     pub fn objection(
         &self,
         identity: &Identity,
@@ -107,7 +107,7 @@ impl Authorities {
         let verified =
             verifier.verify_server_cert(own, between, name.unwrap_or(&any_name), &[], UnixTime::now());
         Ok(match verified {
-            // Those of clients alone are not for servers.
+            // A client-only certificate is fine here, although it fails verification as a server certificate.
             Ok(_) | Err(Error::InvalidCertificate(CertificateError::InvalidPurposeContext { .. })) => None,
             Err(error) => Some(error.to_string()),
         })
@@ -116,13 +116,13 @@ impl Authorities {
     pub(super) fn roots(&self) -> anyhow::Result<Arc<RootCertStore>> {
         let mut roots = RootCertStore::empty();
         for certificate in &self.0 {
-            roots.add(certificate.clone()).context("the certificate of an authority cannot be used")?;
+            roots.add(certificate.clone()).context("cannot use a CA certificate")?;
         }
         Ok(Arc::new(roots))
     }
 }
 
-/// The file itself, or the files of a folder.
+/// The file itself, or the files in a directory.
 fn files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
@@ -131,7 +131,7 @@ fn files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
         let entries = std::fs::read_dir(path)?.map(|entry| Ok(entry?.path()));
         entries.filter(|entry| entry.as_ref().map_or(true, |file| file.is_file())).collect()
     };
-    listed().with_context(|| format!("cannot read the folder {}", path.display()))
+    listed().with_context(|| format!("cannot read the directory {}", path.display()))
 }
 
 pub(super) fn certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
@@ -150,10 +150,10 @@ pub(super) fn private_key(path: &Path) -> anyhow::Result<PrivateKeyDer<'static>>
     if text.contains("ENCRYPTED") {
         return Err(fault(
             format!(
-                "the private key {} is protected by a passphrase, which nobody enters here",
+                "the private key {} is protected by a passphrase, which is not supported",
                 path.display()
             ),
-            "write it without one, readable only by the agent's user: `openssl pkey -in OLD -out NEW`",
+            "remove the passphrase and let only the agent's user read the key: `openssl pkey -in OLD -out NEW`",
         ));
     }
     let key = sections(path, &text)?.into_iter().next();
@@ -162,15 +162,12 @@ pub(super) fn private_key(path: &Path) -> anyhow::Result<PrivateKeyDer<'static>>
         .hint("a PEM file is expected, with a line such as `-----BEGIN PRIVATE KEY-----`")?;
     let mode = std::fs::metadata(path).map_or(0, |file| file.permissions().mode());
     if mode & OTHERS_READ != 0 {
-        tracing::warn!(
-            "every user of this machine can read the private key {0}: `chmod o-r {0}`",
-            path.display()
-        );
+        tracing::warn!("the private key {0} is world-readable; run `chmod o-r {0}`", path.display());
     }
     Ok(key)
 }
 
-/// All parts of a PEM text that are of this type.
+/// All PEM sections of type `T`.
 fn sections<T: PemObject>(path: &Path, text: &str) -> anyhow::Result<Vec<T>> {
     let found: Result<_, _> = T::pem_slice_iter(text.as_bytes()).collect();
     found.with_context(|| format!("{} is damaged", path.display()))
@@ -180,6 +177,6 @@ fn pem(path: &Path) -> anyhow::Result<String> {
     let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     let text = text::decode(&bytes).ok();
     text.map(std::borrow::Cow::into_owned)
-        .with_context(|| format!("{} is not a PEM file, which is a text", path.display()))
-        .hint("convert it: `openssl x509 -inform der -in OLD -out NEW`, for a key `openssl pkey` with the same options")
+        .with_context(|| format!("{} is not a PEM file: it contains binary data", path.display()))
+        .hint("convert it with `openssl x509 -inform der -in OLD -out NEW`; for a key, use `openssl pkey` instead")
 }

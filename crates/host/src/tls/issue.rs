@@ -1,4 +1,4 @@
-//! Makes authorities, and certificates that they sign, in the form of Consul's `tls` command.
+//! Generates CAs and the certificates that they sign, in the same form as Consul's `tls` command.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -18,17 +18,17 @@ use super::identity::{certificates, private_key};
 use super::{Authorities, Identity};
 use crate::hint::{WithHint as _, fault};
 
-/// Certificates hold from this long ago, because the clocks of machines differ.
+/// How far certificates are backdated, to allow for clock skew.
 const BACKDATED: Duration = Duration::from_hours(1);
 /// Characters in a line of a PEM file.
 const PEM_LINE: usize = 64;
-/// What stands before a P-256 key in PKCS #8: the version, and the names of the algorithm and the curve.
+/// The PKCS #8 header of a P-256 key: the version, and the OIDs of the algorithm and the curve.
 const PKCS8_HEAD_P256: &[u8] =
     b"\x02\x01\x00\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
 const DER_OCTETS: u8 = 0x04;
 const DER_SEQUENCE: u8 = 0x30;
 
-/// A certificate and its private key, as texts of PEM files.
+/// A certificate and its private key, PEM-encoded.
 pub struct Issued {
     /// The certificate.
     pub certificate: String,
@@ -36,29 +36,29 @@ pub struct Issued {
     pub key: String,
 }
 
-/// A certificate that is to be made.
+/// The parameters of a certificate to issue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
-    /// Its common name.
+    /// The common name.
     pub name: String,
-    /// The DNS names for which it holds.
+    /// The DNS names that the certificate is valid for.
     pub names: Vec<String>,
-    /// The addresses for which it holds.
+    /// The IP addresses that the certificate is valid for.
     pub addresses: Vec<IpAddr>,
-    /// For how long it holds.
+    /// The validity period in days.
     pub days: u32,
 }
 
-/// An authority that signs certificates.
+/// A CA that signs certificates.
 pub struct Authority {
     certificate: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// Makes an authority. If there are `domains`, certificates for other names are not accepted.
+/// Generates a CA. If `domains` is not empty, name constraints restrict the CA to those domains.
 ///
 /// # Errors
-/// If a name cannot stand in a certificate.
+/// If a name is not valid in a certificate.
 pub fn new_authority(name: &str, days: u32, domains: &[String]) -> anyhow::Result<Issued> {
     let mut wanted = lasting(days)?;
     wanted.distinguished_name = named(name);
@@ -70,30 +70,30 @@ pub fn new_authority(name: &str, days: u32, domains: &[String]) -> anyhow::Resul
         let permitted_subtrees = domains.iter().cloned().map(GeneralSubtree::DnsName).collect();
         wanted.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
     }
-    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("cannot make a private key")?;
-    let made = wanted.self_signed(&key).context("cannot make the authority's certificate")?;
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("cannot generate a private key")?;
+    let made = wanted.self_signed(&key).context("cannot generate the CA certificate")?;
     Ok(issued(made.der(), &key))
 }
 
 impl Authority {
-    /// Reads it from its PEM files.
+    /// Reads a CA from its PEM files.
     ///
     /// # Errors
-    /// Names the file and what is wrong with it.
+    /// If a file is unreadable or invalid; the error names the file and the problem.
     pub fn read(certificate: &Path, key: &Path) -> anyhow::Result<Self> {
         let own = certificates(certificate)?.swap_remove(0);
         let pair = key_pair(&private_key(key)?)
-            .with_context(|| format!("the private key {} is in a form that is not read here", key.display()))
-            .hint(format!("`openssl pkey -in {} -out NEW` writes another one", key.display()))?;
+            .with_context(|| format!("the private key {} has an unsupported format", key.display()))
+            .hint(format!("convert it with `openssl pkey -in {} -out NEW`", key.display()))?;
         let issuer = Issuer::from_ca_cert_der(&own, pair)
-            .with_context(|| format!("{} cannot be used as an authority", certificate.display()))?;
+            .with_context(|| format!("{} cannot be used as a CA certificate", certificate.display()))?;
         Ok(Self { certificate: own, issuer })
     }
 
-    /// Makes a certificate, for the server's side of connections and the client's.
+    /// Issues a certificate for both server and client authentication.
     ///
     /// # Errors
-    /// If a name cannot stand in a certificate, or this authority may not sign it.
+    /// If a name is not valid in a certificate, or this CA may not sign it.
     pub fn sign(&self, wanted: &Wanted) -> anyhow::Result<Issued> {
         let mut params = lasting(wanted.days)?;
         params.distinguished_name = named(&wanted.name);
@@ -108,14 +108,14 @@ impl Authority {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("cannot make a private key")?;
-        let made = params.signed_by(&key, &self.issuer).context("cannot make the certificate")?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("cannot generate a private key")?;
+        let made = params.signed_by(&key, &self.issuer).context("cannot generate the certificate")?;
         self.verify(made.der(), &key)?;
         Ok(issued(made.der(), &key))
     }
 
-    /// Whether those who trust this authority accept the certificate. They do not if the private key is another one's, if the
-    /// authority has expired, or if it may not sign such names.
+    /// Checks that peers that trust this CA will accept the certificate. They will not if the CA's private
+    /// key does not match, the CA has expired, or its name constraints exclude the names.
     fn verify(&self, made: &CertificateDer<'static>, key: &KeyPair) -> anyhow::Result<()> {
         let identity = Identity {
             chain: vec![made.clone()],
@@ -125,14 +125,14 @@ impl Authority {
         match Authorities(vec![self.certificate.clone()]).objection(&identity, None)? {
             None => Ok(()),
             Some(objection) => Err(fault(
-                format!("who trusts this authority would not accept the certificate: {objection}"),
-                "give the authority's own private key, and names that it may sign",
+                format!("peers that trust this CA would not accept the certificate: {objection}"),
+                "use the CA's own private key, and only names that the CA may sign",
             )),
         }
     }
 }
 
-/// A certificate that holds from now on.
+/// Parameters for a certificate that is valid for `days` from now.
 fn lasting(days: u32) -> anyhow::Result<CertificateParams> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).context("this machine's clock is wrong")?;
     let now = date_time_ymd(1970, 1, 1) + Duration::from_secs(now.as_secs());
@@ -148,14 +148,14 @@ fn named(name: &str) -> DistinguishedName {
     distinguished
 }
 
-/// The key pair of an authority. Consul writes keys in a form that the library does not read by itself.
+/// Parses a CA's private key. Consul writes SEC1 keys, which rcgen reads only after conversion to PKCS #8.
 fn key_pair(key: &PrivateKeyDer<'static>) -> Result<KeyPair, rcgen::Error> {
     let PrivateKeyDer::Sec1(older) = key else { return KeyPair::try_from(key) };
     let content = [PKCS8_HEAD_P256, &der(DER_OCTETS, older.secret_sec1_der())].concat();
     KeyPair::try_from(&PrivatePkcs8KeyDer::from(der(DER_SEQUENCE, &content)))
 }
 
-/// A value with its tag and length before it.
+/// Encodes a DER tag, length and value.
 fn der(tag: u8, content: &[u8]) -> Vec<u8> {
     let length = content.len().to_be_bytes();
     let zeros = length.iter().take_while(|byte| **byte == 0).count();
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_accepted_for_its_names_by_those_who_trust_its_authority() {
+    fn issued_certificate_is_valid_only_for_its_names_and_ca() {
         let folder = tempfile::tempdir().unwrap();
         let (certificate, key) = write(folder.path(), "ca", &new_authority("Test CA", 30, &[]).unwrap());
         let signed =
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_signs_only_what_others_accept() {
+    fn ca_does_not_issue_certificates_that_peers_would_reject() {
         let folder = tempfile::tempdir().unwrap();
         let domains = ["consul".to_owned(), "localhost".to_owned()];
         let (certificate, key) = write(folder.path(), "ca", &new_authority("A", 30, &domains).unwrap());
@@ -233,15 +233,15 @@ mod tests {
         let refused = authority.sign(&wanted(&["www.example.org"])).err().unwrap();
         assert!(report(&refused).contains("would not accept"), "{refused:#}");
         let wrong = Authority::read(&certificate, &other_key).unwrap().sign(&wanted(&["localhost"]));
-        assert!(report(&wrong.err().unwrap()).contains("the authority's own private key"));
+        assert!(report(&wrong.err().unwrap()).contains("the CA's own private key"));
     }
 
     #[test]
-    fn an_authority_with_a_key_in_consuls_form_signs_too() {
+    fn ca_with_a_consul_sec1_key_can_sign() {
         let folder = tempfile::tempdir().unwrap();
         let (certificate, key) = write(folder.path(), "ca", &new_authority("A", 30, &[]).unwrap());
         let newer = private_key(&key).unwrap();
-        // The older form is the end of the newer one.
+        // The SEC1 encoding is a suffix of the PKCS #8 encoding.
         let (_, older) = newer.secret_der().split_last_chunk::<SEC1_BYTES>().unwrap();
         write_atomic(&key, pem("EC PRIVATE KEY", older).as_bytes(), MODE_PRIVATE).unwrap();
         Authority::read(&certificate, &key).unwrap().sign(&wanted(&["server.dc1.consul"])).unwrap();

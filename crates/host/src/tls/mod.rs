@@ -1,7 +1,7 @@
-//! TLS for all that this program serves and asks, with one provider of cryptography: ring.
+//! TLS configuration for all of this program's servers and clients, with ring as the only crypto provider.
 //!
-//! The configurations are always built here: those that libraries build by default look for the system's certificates,
-//! and fail in a container that has none.
+//! Configurations are always built here, because the libraries' defaults look for the system's CA
+//! certificates and fail in a container that has none.
 
 mod client;
 mod identity;
@@ -21,7 +21,7 @@ pub use self::issue::{Authority, Issued, Wanted, new_authority};
 pub use self::peers::{connecting, listening};
 pub use self::server::{Requirements, Served, cipher_suite, server};
 
-/// The first byte that a client of TLS sends: the type of a handshake record.
+/// The first byte that a TLS client sends: the content type of a handshake record.
 pub const HANDSHAKE_RECORD: u8 = 22;
 
 fn provider() -> Arc<CryptoProvider> {
@@ -37,7 +37,8 @@ pub fn is_cause(error: &(dyn Error + 'static)) -> bool {
         || error.source().is_some_and(is_cause)
 }
 
-/// Whether a handshake failed because one side does not accept the other's certificate, or misses one.
+/// Whether a handshake failed because one side rejected the other's certificate, or a required certificate
+/// was missing.
 pub fn is_about_certificates(error: &std::io::Error) -> bool {
     use AlertDescription::{
         BadCertificate, CertificateExpired, CertificateRequired, CertificateRevoked, CertificateUnknown,
@@ -60,7 +61,7 @@ pub fn is_about_certificates(error: &std::io::Error) -> bool {
     }
 }
 
-/// Whether a handshake failed because the other side has answered something else than TLS.
+/// Whether a handshake failed because the peer responded with something other than TLS.
 pub fn is_about_plain_answer(error: &std::io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     matches!(cause, Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)))
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_trusts_those_it_is_told_to_under_their_names() {
+    async fn client_verifies_the_issuer_and_server_name() {
         let served = Served::new(server(identity("server"), Requirements::default(), "http/1.1").unwrap());
         let trusts = |name| Trust::Authorities(authorities(name));
         for (trust, name, fits) in [
@@ -115,17 +116,17 @@ mod tests {
             let told = format!("{trust:?} {name}");
             assert_eq!(meet(&served, trust, None, name).await, fits, "{told}");
         }
-        // New connections use what replaces it.
+        // New connections use the replaced configuration.
         let made = Identity::throw_away(vec!["localhost".to_owned()]).unwrap();
         served.replace(server(made, Requirements::default(), "http/1.1").unwrap());
         assert!(!meet(&served, trusts("ca.pem"), None, "localhost").await);
     }
 
     #[tokio::test]
-    async fn a_certificate_that_is_its_own_authority_can_be_trusted() {
+    async fn self_signed_ca_certificate_can_be_trusted_directly() {
         let key = rcgen::KeyPair::generate().unwrap();
         let mut wanted = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
-        // As `openssl req -x509` makes them.
+        // Like the certificates from `openssl req -x509`.
         wanted.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let made = wanted.self_signed(&key).unwrap().der().clone();
         let own = Authorities(vec![made.clone()]);
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_can_ask_for_certificates_of_its_clients() {
+    async fn server_can_require_client_certificates() {
         let wanted = Requirements { authorities: Some(authorities("ca.pem")), ..Requirements::default() };
         let served = Served::new(server(identity("server"), wanted, "http/1.1").unwrap());
         let stranger = Identity::throw_away(vec!["client".to_owned()]).unwrap();
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_cannot_be_used_are_named_with_what_is_wrong() {
+    fn errors_for_unusable_files_name_the_problem() {
         let folder = tempfile::tempdir().unwrap();
         let write = |name: &str, bytes: &[u8]| {
             let path = folder.path().join(name);
@@ -170,7 +171,7 @@ mod tests {
             let told = causes(&used.unwrap_err());
             assert!(told.contains(words), "{told}");
         }
-        // Windows' editors begin a file with a byte-order mark and end lines with two characters.
+        // Windows editors add a byte-order mark and use CRLF line endings.
         let text = std::fs::read_to_string(&certificate).unwrap().replace('\n', "\r\n");
         Identity::read(&write("c.pem", format!("\u{feff}{text}").as_bytes()), &key).unwrap();
     }

@@ -1,5 +1,5 @@
-//! TLS between agents. Both sides are this program, so there is one version, no session is resumed, and nothing is sent
-//! before the handshake has ended.
+//! TLS between agents. Both sides are this program, so only TLS 1.3 is used, sessions are never resumed, and
+//! no data is sent before the handshake completes.
 
 use std::sync::Arc;
 
@@ -11,10 +11,11 @@ use rustls::{ClientConfig, ServerConfig};
 use super::client::client_speaking;
 use super::{Authorities, Identity, Requirements, Trust, server};
 
-/// The protocol's name, without which a certificate for it could be used to lead a connection to another service.
+/// The ALPN protocol name. It prevents redirecting a connection to another service that uses the same
+/// certificate.
 const PROTOCOL: &str = "corediscover-rpc";
 
-/// The configuration of an agent that connects.
+/// The TLS configuration for an agent's outgoing connections.
 ///
 /// # Errors
 /// As [`super::client`].
@@ -25,7 +26,8 @@ pub fn connecting(trust: Trust, identity: Option<Identity>) -> anyhow::Result<Ar
     Ok(Arc::new(config))
 }
 
-/// The configuration of an agent that listens. With `authorities`, only certificates that those have signed are let in.
+/// The TLS configuration for an agent's incoming connections. With `authorities`, clients must present a
+/// certificate signed by one of them.
 ///
 /// # Errors
 /// As [`super::server`].

@@ -1,4 +1,4 @@
-//! TLS of a server. Its configuration can be replaced while it runs.
+//! TLS server configuration, which can be replaced while the server runs.
 
 use std::sync::Arc;
 
@@ -14,19 +14,20 @@ use tokio_rustls::server::TlsStream;
 
 use super::{Authorities, Identity, provider};
 
-/// What a server requires of its clients.
+/// The requirements that a server places on its clients.
 #[derive(Debug, Default)]
 pub struct Requirements {
-    /// Every client needs a certificate that one of these authorities has signed.
+    /// If set, every client must present a certificate signed by one of these CAs.
     pub authorities: Option<Authorities>,
-    /// TLS 1.3 and no earlier version.
+    /// Whether to accept only TLS 1.3.
     pub newest_only: bool,
-    /// The only cipher suites beside those of TLS 1.3, which are always offered; `None` for all good ones.
+    /// The allowed cipher suites besides those of TLS 1.3, which are always offered; `None` for all secure
+    /// suites.
     pub cipher_suites: Option<Vec<CipherSuite>>,
 }
 
-/// The cipher suite with this name, as the IANA or Go spells it. `None` for one that is never offered, because it is weak or
-/// unknown.
+/// Looks up a cipher suite by its IANA or Go name. `None` if the suite is weak or unknown, and so never
+/// offered.
 pub fn cipher_suite(name: &str) -> Option<CipherSuite> {
     let is_meant = |known: &str| {
         let known = known.replacen("TLS13_", "TLS_", 1);
@@ -37,10 +38,10 @@ pub fn cipher_suite(name: &str) -> Option<CipherSuite> {
     suites.find(|suite| suite.as_str().is_some_and(is_meant))
 }
 
-/// The configuration of a server that speaks `protocol` (its name in ALPN).
+/// Builds the configuration of a server for the ALPN protocol `protocol`.
 ///
 /// # Errors
-/// If certificate and key do not belong together, or there is no authority.
+/// If the certificate and key do not match, or the list of CAs is empty.
 pub fn server(
     identity: Identity,
     requirements: Requirements,
@@ -60,8 +61,7 @@ pub fn server(
     let builder = match requirements.authorities {
         Some(authorities) => {
             let verifier = WebPkiClientVerifier::builder_with_provider(authorities.roots()?, provider());
-            builder
-                .with_client_cert_verifier(verifier.build().context("cannot verify certificates of clients")?)
+            builder.with_client_cert_verifier(verifier.build().context("cannot verify client certificates")?)
         }
         None => builder.with_no_client_auth(),
     };
@@ -77,20 +77,19 @@ pub fn server(
 pub struct Served(Arc<ArcSwap<ServerConfig>>);
 
 impl Served {
-    /// Begins with this configuration.
     pub fn new(config: ServerConfig) -> Self {
         Self(Arc::new(ArcSwap::from_pointee(config)))
     }
 
-    /// Uses another configuration for all connections from now on.
+    /// Replaces the configuration for all new connections.
     pub fn replace(&self, config: ServerConfig) {
         self.0.store(Arc::new(config));
     }
 
-    /// The handshake with a client that has connected.
+    /// Performs the TLS handshake with a client.
     ///
     /// # Errors
-    /// If the client does not speak TLS, does not trust the certificate, or has none although it needs one.
+    /// If the client does not speak TLS, does not trust the certificate, or lacks a required client certificate.
     pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
