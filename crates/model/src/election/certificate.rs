@@ -1,5 +1,6 @@
-//! The birth certificate and its transitions. Each transition is a pure function from the old certificate to the new one.
-//! `bootstrap` writes the result by compare-and-swap; if another machine was faster, it reads the store again and decides anew.
+//! The bootstrap certificate and its transitions. Each transition is a pure function from the old certificate
+//! to the new one. `bootstrap` writes the result by compare-and-swap; if another machine was faster, it
+//! rereads the store and decides again.
 
 use std::collections::BTreeSet;
 
@@ -9,18 +10,17 @@ use super::claim::{Claim, Incarnation, View};
 use crate::key_ring::{ClusterKey, KeyRing};
 use crate::names::{ClusterId, MachineId};
 
-/// Most replacements of one birth. Each takes a stall of several seconds, so after this many something else is wrong.
-/// Also limits the certificate's list of closed clusters (36 bytes each).
+/// Maximum number of bootstrap attempts. Each replacement follows a stall of several seconds, so after this
+/// many something else is wrong. Also limits the certificate's list of closed clusters (36 bytes each).
 pub const EPOCHS_MAX: u64 = 1000;
 
-/// One of the first servers.
+/// One of the initial servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InitialMember {
-    /// Its machine-id.
     pub machine_id: MachineId,
-    /// Identifies its data directory; the raft node id derives from it.
+    /// Identifies the server's data directory; the Raft node id derives from it.
     pub incarnation: Incarnation,
-    /// Its advertised address.
+    /// The server's advertised address.
     pub address: String,
 }
 
@@ -34,25 +34,26 @@ impl InitialMember {
     }
 }
 
-/// The birth certificate: the JSON value of `<prefix>/cluster`.
+/// The bootstrap certificate: the JSON value of `<prefix>/cluster`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
     /// The cluster's id.
     pub cluster_id: ClusterId,
-    /// 1 for the first list; each replacement of a stalled birth adds one.
+    /// 1 for the first list; each replacement of a stalled bootstrap attempt adds one.
     pub epoch: u64,
-    /// The expected number of first servers.
+    /// The expected number of initial servers.
     pub expect: usize,
-    /// The first servers. Only they may initialise raft, all with this same list.
+    /// The initial servers. Only they may initialise Raft, all with this same list.
     pub initial: Vec<InitialMember>,
-    /// The incarnations that have promised to initialise raft with this list. Before the cluster has formed, only these run raft.
+    /// The incarnations that have promised to initialise Raft with this list. Until the cluster has formed,
+    /// only these run Raft.
     pub bound: BTreeSet<Incarnation>,
-    /// Whether the cluster has committed a log entry. From then on, the list of first servers no longer matters.
+    /// Whether the cluster has committed a log entry. From then on, the list of initial servers no longer matters.
     pub formed: bool,
     /// Clusters of earlier epochs. They can never commit a log entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub closed: Vec<ClusterId>,
-    /// The cluster's keys. Only in the store: on disk they have a file of their own.
+    /// The cluster's encryption keys. Present only in the store; on disk they are kept in a separate file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_ring: Option<KeyRing>,
 }
@@ -68,14 +69,14 @@ pub enum Impossible {
         /// Number of machines needed.
         expect: usize,
     },
-    /// The incarnation is not one of the first servers.
-    #[error("not on the birth list")]
+    /// The incarnation is not one of the initial servers.
+    #[error("not on the list of initial servers")]
     NotInitial,
     /// The cluster has formed, so its list cannot change any more.
     #[error("the cluster has formed")]
     Formed,
     /// A majority of the list is bound. It may commit at any time, so it cannot be closed.
-    #[error("{bound} of {members} machines of the birth list are bound, which is a majority")]
+    #[error("{bound} of {members} initial servers are bound, which is a majority")]
     MayCommit {
         /// Number of bound machines.
         bound: usize,
@@ -83,22 +84,22 @@ pub enum Impossible {
         members: usize,
     },
     /// See [`EPOCHS_MAX`].
-    #[error("the birth was replaced {EPOCHS_MAX} times")]
+    #[error("the list of initial servers was replaced {EPOCHS_MAX} times")]
     TooManyEpochs,
 }
 
 impl Certificate {
-    /// Number of first servers that make a majority.
+    /// Number of initial servers that make a majority.
     pub fn majority(&self) -> usize {
         self.initial.len() / 2 + 1
     }
 
-    /// The first server with this incarnation.
+    /// The initial server with this incarnation.
     pub fn member(&self, incarnation: &Incarnation) -> Option<&InitialMember> {
         self.initial.iter().find(|member| member.incarnation == *incarnation)
     }
 
-    /// The first servers that have a claim now.
+    /// The initial servers that currently have a claim.
     pub fn alive<'a>(&'a self, view: &'a View) -> impl Iterator<Item = &'a InitialMember> {
         self.initial.iter().filter(|member| view.is_alive(&member.incarnation))
     }
@@ -114,14 +115,14 @@ impl Certificate {
         Ok(())
     }
 
-    /// Gives the cluster a key, if all machines that claim know what to do with it.
+    /// Adds an encryption key, provided that all machines with a claim support keys in certificates.
     #[must_use]
     pub fn with_key(self, claims: &[Claim], key: Option<&ClusterKey>) -> Self {
         let key = key.filter(|_| claims.iter().all(Claim::knows_keys));
         Self { key_ring: key.cloned().map(KeyRing::new), ..self }
     }
 
-    /// The certificate as it is kept on disk and shown.
+    /// The certificate without its encryption keys, for storing on disk and for display.
     #[must_use]
     pub fn without_keys(&self) -> Self {
         Self { key_ring: None, ..self.clone() }
@@ -152,10 +153,10 @@ pub fn freeze(claims: &[Claim], expect: usize, fresh: ClusterId) -> Result<Certi
     })
 }
 
-/// *bind*: a machine promises to initialise raft with this list and no other.
+/// *bind*: a machine promises to initialise Raft with this list and no other.
 ///
 /// # Errors
-/// When the machine is not on the list, or when the cluster has formed: then it may no longer initialise raft.
+/// When the machine is not on the list, or when the cluster has formed, after which Raft must not be initialised.
 pub fn bind(certificate: &Certificate, incarnation: &Incarnation) -> Result<Certificate, Impossible> {
     if certificate.formed {
         return Err(Impossible::Formed);
@@ -175,7 +176,7 @@ pub fn form(certificate: &Certificate) -> Certificate {
 
 /// *replace*: closes a stalled list and opens the next one, with a new cluster id.
 ///
-/// Safe, because a list without a bound majority cannot commit: unbound machines do not run raft for it, and after this
+/// Safe, because a list without a bound majority cannot commit: unbound machines do not run Raft for it, and after this
 /// compare-and-swap no machine can bind to it.
 ///
 /// # Errors
@@ -189,7 +190,7 @@ pub fn replace(
     if certificate.epoch >= EPOCHS_MAX {
         return Err(Impossible::TooManyEpochs);
     }
-    // The list of a cluster with a key has no machines that could not use it.
+    // If the cluster has an encryption key, exclude machines that do not support keys in certificates.
     let claims = claims.iter().filter(|claim| certificate.key_ring.is_none() || claim.knows_keys());
     let candidates = claims.filter(|claim| match &claim.details.cluster {
         None => true,
@@ -228,8 +229,8 @@ pub fn restore(stored: Option<&Certificate>, own: &Certificate) -> Result<Certif
 
 /// *reopen*: a machine that is bound to a list writes its certificate again, because the store lost it before the cluster formed.
 ///
-/// It is not known any more which machines were bound. A machine that claims without a cluster was not. All others count as
-/// bound, so that a list which may have committed is not closed.
+/// The set of bound machines was lost with the certificate. A machine whose claim names no cluster was not
+/// bound. All others are assumed to be bound, so that a list that may have committed is not closed.
 pub fn reopen(own: &Certificate, view: &View) -> Certificate {
     let is_blank = |member: &&InitialMember| {
         let mut claims = view.claims.iter().filter(|claim| claim.details.incarnation == member.incarnation);
@@ -239,8 +240,8 @@ pub fn reopen(own: &Certificate, view: &View) -> Certificate {
     Certificate { bound: bound.map(|member| member.incarnation.clone()).collect(), ..own.clone() }
 }
 
-/// *succeed*: the cluster lost its quorum for good, and an operator founded its successor with a surviving server. The old id
-/// is closed, so that servers which come back with it learn that they are outdated.
+/// *succeed*: the cluster permanently lost its quorum, and an operator formed a successor from a surviving
+/// server. The old id is closed, so that servers that come back with it learn that they are outdated.
 pub fn succeed(stored: &Certificate, successor: &ClusterId) -> Certificate {
     Certificate {
         cluster_id: successor.clone(),
@@ -250,8 +251,9 @@ pub fn succeed(stored: &Certificate, successor: &ClusterId) -> Certificate {
     }
 }
 
-/// Whether `successor` and the cluster of `own` succeed the same cluster: two survivors have founded one successor each, and the
-/// agent has joined the other one. Clusters that `own` has closed do not count, because they are older.
+/// Whether `successor` and the cluster of `own` succeed the same cluster: two survivors have each formed a
+/// successor, and the agent has joined the other one. Clusters that `own` has closed are excluded, because
+/// they are older.
 pub fn has_twin(own: &Certificate, successor: &ClusterId, predecessors: &[ClusterId]) -> bool {
     !own.closed.contains(successor) && own.closed.iter().any(|closed| predecessors.contains(closed))
 }
@@ -274,7 +276,7 @@ mod tests {
     use crate::names::ClusterId;
 
     #[test]
-    fn two_successors_of_one_cluster_are_twins_unless_one_has_closed_the_other() {
+    fn sibling_successors_are_twins_unless_one_closed_the_other() {
         let [first, ours, twin, stranger] = [1, 2, 3, 4].map(ClusterId::from_random);
         let born = Certificate {
             cluster_id: first.clone(),

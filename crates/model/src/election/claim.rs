@@ -11,9 +11,10 @@ use crate::protocol;
 
 /// Step of the Weyl sequence of `SplitMix64`.
 const WEYL_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
-/// The file in the data directory that has the [`Incarnation`]. `bootstrap` and the agent both read and make it.
+/// The file in the data directory that holds the [`Incarnation`]. Both `bootstrap` and the agent read and
+/// create it.
 pub const INCARNATION_FILE: &str = "incarnation";
-/// First protocol whose machines take the cluster's key from a certificate.
+/// The first protocol version in which machines take the cluster's encryption key from the certificate.
 const PROTOCOL_WITH_KEYS: u32 = 2;
 
 /// The store's version number of a key. Compare for equality only.
@@ -21,28 +22,27 @@ pub type Revision = i64;
 
 /// Identifies a machine's data directory: a UUID that is created with it and lost with it.
 ///
-/// A machine that lost its disk comes back with another incarnation, and so with another raft node id.
+/// A machine that lost its disk comes back with another incarnation, and so with another Raft node id.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Incarnation(String);
 
-/// The text is not a UUID: its file or key was damaged, or written by another program.
+/// The string is not a UUID: the file or key was damaged, or written by another program.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not an incarnation (a UUID is expected)")]
 pub struct NotAnIncarnation(String);
 
 impl Incarnation {
-    /// Makes an incarnation from 128 random bits (a version 4 UUID).
+    /// Creates an incarnation from 128 random bits (a version 4 UUID).
     pub fn from_random(bits: u128) -> Self {
         Self(uuid_text(bits))
     }
 
-    /// The incarnation as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The raft node id of this incarnation; never 0.
+    /// The Raft node id of this incarnation; never 0.
     pub fn node_id(&self) -> u64 {
         let hex: String = self.0.chars().filter(char::is_ascii_hexdigit).collect();
         let (high, low) = hex.split_at(hex.len() / 2);
@@ -54,13 +54,14 @@ impl Incarnation {
 }
 
 impl Incarnation {
-    /// The raft node id after `life` planned losses of the raft log. A server that becomes a client deletes its log and votes; if
-    /// it becomes a server again, it needs a new node id.
+    /// The Raft node id for the server generation `life`, which counts deliberate deletions of the Raft log.
+    /// A server that becomes a client deletes its log and votes, so it needs a new node id if it becomes a
+    /// server again.
     pub fn node_id_in_life(&self, life: u32) -> u64 {
         if life == 0 {
             return self.node_id();
         }
-        // A Weyl sequence, mixed: the ids of one machine's lives never collide.
+        // A mixed Weyl sequence, so that the ids of one machine's generations never collide.
         node_id_of(self.node_id().wrapping_add(u64::from(life).wrapping_mul(WEYL_STEP)))
     }
 }
@@ -122,10 +123,10 @@ pub struct ClaimDetails {
     pub boot_id: String,
     /// Version of corediscover that wrote the claim.
     pub version: String,
-    /// The protocol number that it speaks; release 0.1 does not say.
+    /// The machine's protocol version. Release 0.1 omits it.
     #[serde(default = "first_protocol", skip_serializing_if = "is_first_protocol")]
     pub protocol: u32,
-    /// The machine's cluster. A machine that has one cannot found another.
+    /// The machine's cluster. A machine that has one cannot bootstrap another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterTag>,
 }
@@ -142,11 +143,11 @@ fn is_first_protocol(number: &u32) -> bool {
 /// A claim whose lease has not expired.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
-    /// The machine that claims; the last element of the key.
+    /// The machine that holds the claim; the last element of the key.
     pub machine_id: MachineId,
     /// The advertised address in plain text, as older bootstrap scripts write it.
     pub address: String,
-    /// The other key of the claim.
+    /// The value of the claim's `incarnations` key.
     pub details: ClaimDetails,
     /// The store's revision at which the key was created, for the order of claims.
     pub created: Revision,
@@ -155,12 +156,12 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// Whether this machine may become one of the first servers, because its disk belongs to no cluster.
+    /// Whether this machine may become one of the initial servers, because its disk belongs to no cluster.
     pub fn is_blank(&self) -> bool {
         self.details.cluster.is_none()
     }
 
-    /// Whether this machine could be given the cluster's key.
+    /// Whether this machine supports taking the cluster's encryption key from the certificate.
     pub fn knows_keys(&self) -> bool {
         self.details.protocol >= PROTOCOL_WITH_KEYS
     }
@@ -178,7 +179,7 @@ pub struct View {
     pub claims: Vec<Claim>,
     /// Machines whose key was written by another program, and so has no details.
     pub strangers: Vec<MachineId>,
-    /// The birth certificate and its revision, if there is one.
+    /// The bootstrap certificate and its revision, if there is one.
     pub certificate: Option<(Certificate, Revision)>,
 }
 
@@ -201,7 +202,7 @@ mod tests {
     #[test]
     fn node_ids_are_unique_and_never_change() {
         let mut ids: Vec<u64> = (0..10_000).map(|bits| Incarnation::from_random(bits).node_id()).collect();
-        assert_eq!(ids[1], 4_219_653_895_735_454_446, "raft logs on disk hold node ids");
+        assert_eq!(ids[1], 4_219_653_895_735_454_446, "Raft logs on disk hold node ids");
         ids.sort_unstable();
         ids.dedup();
         assert_eq!(ids.len(), 10_000);

@@ -1,12 +1,13 @@
-//! Founding a cluster: which machines may do it, and when. This code only decides. Time, random numbers and the store's content
-//! come in as values.
+//! Cluster bootstrap: decides which machines may form a cluster, and when. This code performs no I/O; time,
+//! random numbers and the store's content are passed in as values.
 //!
-//! * [`certificate`]: the birth certificate and its transitions, such as freeze, bind, form and replace.
-//! * [`birth`]: decides what one machine does next. `bootstrap` carries it out.
-//! * [`gossip_birth`]: the same without etcd: servers that see each other by gossip agree on one certificate.
+//! * [`certificate`]: the bootstrap certificate and its transitions, such as freeze, bind, form and replace.
+//! * [`birth`]: decides what one machine does next. `bootstrap` executes the decisions.
+//! * [`gossip_birth`]: bootstrap without etcd, in which servers agree on one certificate over gossip.
 //! * [`record`]: the state that a machine keeps on disk, and the plan for its agent.
 //!
-//! The central rule (I1): a list of first servers can either still commit, or is closed for good. It is never both.
+//! The central invariant (I1): a list of initial servers can either still commit or is permanently closed,
+//! never both.
 
 pub mod birth;
 pub mod certificate;

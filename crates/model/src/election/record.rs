@@ -1,4 +1,4 @@
-//! The founding state that a machine keeps on disk, and the plan for its agent.
+//! The bootstrap state that a machine keeps on disk, and the plan for its agent.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,7 @@ use super::claim::{ClusterTag, Incarnation};
 use crate::key_ring::KeyRing;
 use crate::names::ClusterId;
 
-/// Most addresses to remember and to join. One living member is enough for gossip to find the others.
+/// Maximum number of addresses to remember and join. One live member is enough for gossip to find the others.
 pub const JOIN_ADDRESSES_MAX: usize = 64;
 
 /// The content of `<data-dir>/birth.json`.
@@ -16,7 +16,7 @@ pub struct LocalState {
     /// The cluster that this disk belongs to, or is bound to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record: Option<Record>,
-    /// Addresses of other machines. If the store is empty, they are asked for an existing cluster first.
+    /// Addresses of other machines. If the store is empty, they are first queried for an existing cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub peers: Vec<String>,
 }
@@ -26,7 +26,7 @@ pub struct LocalState {
 pub struct Record {
     /// The cluster's id.
     pub cluster_id: ClusterId,
-    /// The machine's role when it joined. Its current role is known only from the raft log (I3).
+    /// The machine's role when it joined. Its current role is known only from the Raft log (I3).
     pub role: RecordedRole,
     /// Whether the cluster is known to have formed. Until then it may still be closed, and this record removed.
     pub formed: bool,
@@ -36,7 +36,8 @@ pub struct Record {
 }
 
 impl Record {
-    /// The role in which the agent starts with such a disk. Nobody initialises a cluster that has formed (I2).
+    /// The role in which the agent starts with this record. A cluster that has formed is never initialised
+    /// again (I2).
     pub(super) fn role_at_start(&self) -> Role {
         match self.role {
             RecordedRole::Client => Role::Client,
@@ -46,13 +47,13 @@ impl Record {
     }
 }
 
-/// The role in which a machine came into its cluster.
+/// The role in which a machine joined its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RecordedRole {
-    /// One of the first servers.
+    /// One of the initial servers.
     Server,
-    /// It joined later.
+    /// Joined after the cluster had formed.
     Client,
 }
 
@@ -72,19 +73,20 @@ pub struct Plan {
     pub join: Vec<String>,
     /// The only cluster that the agent may join; `None`: whichever formed cluster the members at these addresses have.
     pub cluster_id: Option<ClusterId>,
-    /// Identifies the data directory; the raft node id derives from it.
+    /// Identifies the data directory; the Raft node id derives from it.
     pub incarnation: Incarnation,
-    /// The cluster's keys, for a machine that has just entered it. Later they are in the data directory.
+    /// The cluster's encryption keys, for a machine that has just joined. On later starts they are in the
+    /// data directory.
     pub keys: Option<KeyRing>,
 }
 
 /// The role in which the agent starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::large_enum_variant, reason = "an agent has one of them")]
+#[allow(clippy::large_enum_variant, reason = "there is only one value per agent")]
 pub enum Role {
-    /// A raft node. Without `initial` it never initialises a cluster: it continues with its log, or waits for a leader to add it.
+    /// A Raft node. Without `initial` it never initialises a cluster: it continues with its log, or waits for a leader to add it.
     Server {
-        /// If the raft log is empty, initialise the cluster with exactly this list.
+        /// If the Raft log is empty, initialise the cluster with exactly this list.
         initial: Option<Certificate>,
     },
     /// Joins as a client. The leader may make it a server later.

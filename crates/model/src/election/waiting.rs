@@ -33,7 +33,7 @@ pub enum Waiting {
         /// Expected number.
         expect: usize,
     },
-    /// Known peers are being asked for an existing cluster.
+    /// Known peers are being probed for an existing cluster.
     Probe {
         /// Number of peers.
         peers: usize,
@@ -43,21 +43,21 @@ pub enum Waiting {
         /// The claim of that machine.
         member: Claim,
     },
-    /// The first servers are founding the cluster.
+    /// The initial servers are forming the cluster.
     Birth {
         /// Their certificate.
         certificate: Certificate,
-        /// Number of first servers with a claim.
+        /// Number of initial servers with a claim.
         alive: usize,
     },
-    /// A majority of the first servers is bound, but most are down. Only they can form the cluster.
+    /// A majority of the initial servers is bound, but most are down. Only they can form the cluster.
     Stuck {
         /// Their certificate.
         certificate: Certificate,
-        /// The first servers without a claim.
+        /// The initial servers without a claim.
         missing: Vec<MachineId>,
     },
-    /// This machine's disk belongs to another cluster than the certificate in the store.
+    /// This machine's disk and the certificate in the store name different clusters.
     Conflict {
         /// This machine's cluster.
         own: ClusterId,
@@ -117,8 +117,8 @@ impl fmt::Display for Waiting {
                 let tie = if *formed { "belongs" } else { "is assigned" };
                 write!(
                     f,
-                    "this machine {tie} to cluster {own}, but the store names cluster {stored}; it stays in its own (to move \
-                     it, use `corediscover operator export` and `operator reset`)"
+                    "this machine {tie} to cluster {own}, but the store names cluster {stored}; the machine stays in its \
+                     own cluster (to move it, use `corediscover operator export` and `operator reset`)"
                 )
             }
         }

@@ -1,5 +1,5 @@
-//! Lifeguard's local health score: a member that misses answers from several others is probably slow itself, and waits longer
-//! for answers.
+//! Lifeguard's local health score: a member that misses acks from several other members is probably slow
+//! itself, and so extends its timeouts.
 
 use std::time::Duration;
 
@@ -26,13 +26,14 @@ impl Awareness {
         self.score = self.score.saturating_sub(1);
     }
 
-    /// A member of a large cluster is short of processor time, as others then often are. For a while it has the worst score, which
-    /// slows its gossip and its suspicions too. Otherwise false suspicions and their refutations would keep all of them busy.
+    /// Marks this member of a large cluster as starved of CPU, which often affects other members too. For a
+    /// while it has the worst score, which also slows its gossip and its suspicions. Otherwise false
+    /// suspicions and their refutations would keep all members busy.
     pub(super) fn starve(&mut self, now: Duration) {
         self.starved_until = Some(now + STARVED_FOR);
     }
 
-    /// Ends that state when its time is over.
+    /// Clears the starved state once it has expired.
     pub(super) fn advance(&mut self, now: Duration) {
         self.starved_until.take_if(|until| *until <= now);
     }
@@ -41,7 +42,7 @@ impl Awareness {
         self.starved_until.is_some()
     }
 
-    /// How many times longer gossip and suspicions take.
+    /// The factor by which gossip intervals and suspicion timeouts are stretched.
     pub(super) fn slowdown(self) -> u32 {
         if self.is_starved() { SCORE_MAX + 1 } else { 1 }
     }

@@ -1,35 +1,37 @@
-//! Claims that wait to be sent with other datagrams: least-sent first, each a limited number of times.
+//! The queue of claims to piggyback on datagrams: least-transmitted first, each a limited number of times.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::codec::{Datagram, encode_claim};
 use super::message::Claim;
 
-/// Most claims waiting. Beyond it the most-sent one is dropped, and the next full exchange repairs that.
+/// Maximum queue length. Beyond it the most-transmitted claim is dropped, and the next push/pull repairs the
+/// loss.
 const NEWS_MAX: usize = 20_000;
 
 #[derive(Debug)]
-struct News {
+struct QueuedClaim {
     name: String,
-    /// Set for suspicions: those by different members are kept side by side, any other claim replaces the one before.
+    /// Set for suspicions. Suspicions from different accusers are kept side by side; any other claim replaces
+    /// its predecessors.
     accuser: Option<String>,
     bytes: Vec<u8>,
 }
 
-/// Where a claim waits: how often it was sent, and its order among those.
+/// A claim's position in the queue: its transmit count, and its order among claims with that count.
 type Place = (u32, u64);
 
-/// The claims that were sent equally often.
+/// The claims with the same transmit count.
 #[derive(Debug, Default)]
 struct Level {
-    news: BTreeMap<u64, News>,
-    /// The orders of the claims of each length, to find the next one that fits into what is left of a datagram.
+    news: BTreeMap<u64, QueuedClaim>,
+    /// The order keys by claim length, for finding the next claim that fits into the rest of a datagram.
     lengths: BTreeMap<usize, BTreeSet<u64>>,
 }
 
 impl Level {
     /// The first claim from `start` on that has at most `room` bytes.
-    fn next_within(&self, start: u64, room: usize) -> Option<(u64, &News)> {
+    fn next_within(&self, start: u64, room: usize) -> Option<(u64, &QueuedClaim)> {
         let (order, news) = self.news.range(start..).next()?;
         if news.bytes.len() <= room {
             return Some((*order, news));
@@ -39,12 +41,12 @@ impl Level {
         self.news.get(&order).map(|news| (order, news))
     }
 
-    fn insert(&mut self, order: u64, news: News) {
+    fn insert(&mut self, order: u64, news: QueuedClaim) {
         self.lengths.entry(news.bytes.len()).or_default().insert(order);
         self.news.insert(order, news);
     }
 
-    fn remove(&mut self, order: u64) -> Option<News> {
+    fn remove(&mut self, order: u64) -> Option<QueuedClaim> {
         let news = self.news.remove(&order)?;
         if let Some(orders) = self.lengths.get_mut(&news.bytes.len()) {
             orders.remove(&order);
@@ -56,13 +58,14 @@ impl Level {
     }
 }
 
-/// The queue. While a large cluster starts it has thousands of claims, so nothing here goes through all of them.
+/// The broadcast queue. It holds thousands of claims while a large cluster starts, so no operation scans all
+/// of them.
 #[derive(Debug, Default)]
 pub(super) struct Broadcasts {
     levels: BTreeMap<u32, Level>,
     by_name: BTreeMap<String, Vec<Place>>,
     count: usize,
-    /// Counted up with each claim that comes to a level. Later ones are sent first.
+    /// Incremented whenever a claim enters a level. Later arrivals are sent first.
     arrivals: u64,
 }
 
@@ -71,12 +74,12 @@ impl Broadcasts {
         self.count == 0
     }
 
-    /// Whether a claim about `name` still waits.
+    /// Whether a claim about `name` is queued.
     pub(super) fn mentions(&self, name: &str) -> bool {
         self.by_name.contains_key(name)
     }
 
-    /// Adds a claim in place of older ones about the same member.
+    /// Adds a claim, replacing older claims about the same member.
     pub(super) fn add(&mut self, claim: &Claim) {
         let accuser = match claim {
             Claim::Suspect { accuser, .. } => Some(accuser.clone()),
@@ -97,7 +100,7 @@ impl Broadcasts {
                 self.take(place);
             }
         }
-        let news = News { name: claim.name().to_owned(), accuser, bytes: encode_claim(claim) };
+        let news = QueuedClaim { name: claim.name().to_owned(), accuser, bytes: encode_claim(claim) };
         let place = self.first_of(0);
         self.put(place, news);
     }
@@ -116,7 +119,7 @@ impl Broadcasts {
         if sent.is_empty() {
             return;
         }
-        // From the last to the first, so that they keep their order.
+        // Iterate in reverse, so that the claims keep their order.
         for place in sent.into_iter().rev() {
             self.count_sending(place);
         }
@@ -131,13 +134,14 @@ impl Broadcasts {
         }
     }
 
-    /// A new place in front of the claims that were sent this often.
+    /// A new position at the front of the claims with this transmit count.
     fn first_of(&mut self, told: u32) -> Place {
         self.arrivals += 1;
         (told, u64::MAX - self.arrivals)
     }
 
-    /// Moves a claim to those that were sent once more. Each datagram does that with all it carries, so the name stays where it is.
+    /// Moves a claim to the next transmit count. This runs for every claim in every datagram, so `by_name` is
+    /// updated in place.
     fn count_sending(&mut self, from: Place) {
         let Some(news) = self.remove(from) else { return };
         let to = self.first_of(from.0 + 1);
@@ -148,7 +152,7 @@ impl Broadcasts {
         self.levels.entry(to.0).or_default().insert(to.1, news);
     }
 
-    fn put(&mut self, place: Place, news: News) {
+    fn put(&mut self, place: Place, news: QueuedClaim) {
         match self.by_name.get_mut(&news.name) {
             Some(places) => places.push(place),
             None => _ = self.by_name.insert(news.name.clone(), vec![place]),
@@ -158,7 +162,7 @@ impl Broadcasts {
     }
 
     /// Removes a claim from its level only.
-    fn remove(&mut self, place: Place) -> Option<News> {
+    fn remove(&mut self, place: Place) -> Option<QueuedClaim> {
         let level = self.levels.get_mut(&place.0)?;
         let news = level.remove(place.1)?;
         if level.news.is_empty() {
@@ -167,7 +171,7 @@ impl Broadcasts {
         Some(news)
     }
 
-    fn take(&mut self, place: Place) -> Option<News> {
+    fn take(&mut self, place: Place) -> Option<QueuedClaim> {
         let news = self.remove(place)?;
         self.count -= 1;
         if let Some(places) = self.by_name.get_mut(&news.name) {
@@ -184,16 +188,16 @@ impl Broadcasts {
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::{Broadcasts, News};
+    use super::{Broadcasts, QueuedClaim};
     use crate::membership::chance::Chance;
     use crate::membership::codec::{Datagram, encode_claim};
     use crate::membership::message::{Claim, Evidence, Message};
 
-    /// The same rules on a plain list, which is sorted after each datagram.
+    /// A reference implementation: a plain list that is sorted after each datagram.
     #[derive(Default)]
-    struct Plain(Vec<(u32, News)>);
+    struct SortedList(Vec<(u32, QueuedClaim)>);
 
-    impl Plain {
+    impl SortedList {
         fn add(&mut self, claim: &Claim) {
             let accuser = match claim {
                 Claim::Suspect { accuser, .. } => Some(accuser.clone()),
@@ -202,7 +206,7 @@ mod tests {
             self.0.retain(|(_, news)| {
                 news.name != claim.name() || (accuser.is_some() && news.accuser != accuser)
             });
-            let news = News { name: claim.name().to_owned(), accuser, bytes: encode_claim(claim) };
+            let news = QueuedClaim { name: claim.name().to_owned(), accuser, bytes: encode_claim(claim) };
             self.0.insert(0, (0, news));
         }
 
@@ -237,9 +241,9 @@ mod tests {
     }
 
     #[test]
-    fn claims_are_sent_in_the_same_order_as_from_a_list_that_is_sorted_each_time() {
+    fn send_order_matches_the_sorted_list_reference() {
         let mut chance = Chance::new(8);
-        let (mut news, mut plain) = (Broadcasts::default(), Plain::default());
+        let (mut news, mut plain) = (Broadcasts::default(), SortedList::default());
         for round in 0..3000 {
             if chance.below(3) == 0 {
                 let claim = claim(&mut chance);

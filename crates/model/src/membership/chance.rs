@@ -1,6 +1,6 @@
-//! A small generator of pseudo-random numbers: the same seed gives the same run.
+//! A small deterministic pseudo-random number generator: the same seed gives the same run.
 
-/// `SplitMix64` (Steele, Lea, Flood 2014): not for secrets.
+/// `SplitMix64` (Steele, Lea, Flood 2014). Not cryptographically secure.
 #[derive(Debug, Clone)]
 pub(crate) struct Chance(u64);
 
@@ -14,7 +14,7 @@ fn mix(value: u64) -> u64 {
     value ^ (value >> 31)
 }
 
-/// A hash of a text that is the same on every machine.
+/// A string hash that is the same on every machine.
 pub(super) fn scatter(text: &str) -> u64 {
     text.bytes().fold(0, |sum, byte| mix(sum.wrapping_add(STEP).wrapping_add(u64::from(byte))))
 }
@@ -34,13 +34,13 @@ impl Chance {
         mix(self.0)
     }
 
-    /// A number from 0 to `end` - 1; 0 when `end` is 0.
+    /// A random number in `0..end`; 0 when `end` is 0.
     pub(crate) fn below(&mut self, end: usize) -> usize {
         let end = u64::try_from(end).unwrap_or(u64::MAX);
         if end == 0 { 0 } else { usize::try_from(self.next() % end).unwrap_or(0) }
     }
 
-    /// A number from 0 to 1, without 1.
+    /// A random number in `0.0..1.0`.
     pub(crate) fn fraction(&mut self) -> f64 {
         let bits = u32::try_from(self.next() >> 32).unwrap_or(0);
         f64::from(bits) / (f64::from(u32::MAX) + 1.0)
@@ -54,10 +54,10 @@ impl Chance {
         }
     }
 
-    /// Up to `count` of `items`, each at most once: the first ones after a shuffle that stops there.
+    /// Picks up to `count` distinct items with a partial Fisher-Yates shuffle.
     pub(super) fn choose<'a, T>(&mut self, items: &'a [T], count: usize) -> Vec<&'a T> {
         let mut chosen = Vec::with_capacity(count);
-        // Where the shuffle has put which item; all others are in their own place.
+        // The swaps so far, as (position, item). All other items are in their original position.
         let mut moved: Vec<(usize, usize)> = Vec::new();
         for place in 0..count.min(items.len()) {
             let other = place + self.below(items.len() - place);
@@ -78,7 +78,7 @@ mod tests {
     use super::Chance;
 
     #[test]
-    fn a_choice_is_the_beginning_of_a_shuffled_list() {
+    fn choose_returns_the_prefix_of_a_shuffle() {
         for (seed, length, count) in [(1, 0, 3), (2, 1, 3), (3, 3, 3), (4, 5, 9), (5, 900, 3), (6, 40, 35)] {
             let mut items: Vec<usize> = (0..length).collect();
             let mut chance = Chance::new(seed);

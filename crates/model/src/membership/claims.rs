@@ -1,9 +1,10 @@
-//! How claims of other members change the member list.
+//! Applies claims (SWIM's alive, suspect and dead messages) from other members to the member list.
 //!
-//! Of two claims about a member at one address, the higher incarnation wins, and at equal incarnations the later of alive,
-//! suspect, failed, left, pruned. So all members agree in the end, whatever the order in which claims arrive. Two exceptions
-//! protect living members: only a member itself can raise its incarnation, and a member that is alive here becomes at most
-//! suspected by a claim that it is dead.
+//! Of two claims about a member at one address, the higher incarnation takes precedence. At equal
+//! incarnations the later state in the order alive, suspect, failed, left, pruned does. So all members
+//! converge, whatever the order in which claims arrive. Two exceptions protect live members: only a member
+//! itself can raise its incarnation, and a claim that a locally alive member is dead makes it at most a
+//! suspect.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use super::swim::Swim;
 use super::tags::Tags;
 
 impl Swim {
-    /// Takes in one claim from gossip.
+    /// Applies one claim received through gossip.
     pub(super) fn hear(&mut self, claim: Claim) {
         match claim {
             Claim::Alive { name, address, incarnation, tags, leaving } => {
@@ -53,7 +54,7 @@ impl Swim {
             self.refuse(name, at, Refusal::Address);
             return;
         }
-        // Members are of this cluster, so these tags need no second look.
+        // Known members belong to this cluster, so unchanged tags need not be checked again.
         let says_nothing_new =
             |known: &Record| known.address == at && incarnation <= known.incarnation && known.tags == tags;
         if self.members.get(name).is_some_and(says_nothing_new) {
@@ -99,8 +100,8 @@ impl Swim {
         }
     }
 
-    /// A claim that this member is alive. It is outdated if it is from before a restart, and wrong if another machine has
-    /// the same name.
+    /// Handles a claim that this member is alive. The claim is outdated if it predates a restart, and wrong
+    /// if another machine has the same name.
     fn alive_self(&mut self, at: SocketAddr, incarnation: u64, tags: &Tags) {
         if at != self.address {
             self.refuse(&self.name.clone(), at, Refusal::OwnName);
@@ -145,8 +146,9 @@ impl Swim {
         }
     }
 
-    /// Another address may take a name when its holder has left, or failed [`Config::name_kept`](super::Config) ago. The same
-    /// machine may take its name to another address as soon as it is known as failed.
+    /// Whether another address may take over a name: when its holder has left, or has been failed for
+    /// [`Config::name_kept`](super::Config). The same machine may move its name to another address as soon as
+    /// it is marked as failed.
     fn may_take_over(&self, holder: &Record, tags: &Tags) -> bool {
         match holder.state {
             State::Alive | State::Suspect => false,
@@ -157,11 +159,11 @@ impl Swim {
         }
     }
 
-    /// A suspicion, raised here or by another member.
+    /// Handles a suspicion raised locally or by another member.
     pub(super) fn suspect(&mut self, claim: &Claim) {
         let Claim::Suspect { name, incarnation, accuser, evidence } = claim else { return };
         if *name == self.name {
-            // Others did not get an answer in time, so this member may be slow.
+            // Other members did not get an ack in time, so this member may be slow.
             if *incarnation >= self.incarnation && *accuser != self.name {
                 self.awareness.worsen(1);
             }
@@ -188,7 +190,7 @@ impl Swim {
             known.since = now;
         });
         self.suspicions.insert(name.clone(), Suspicion::new(self.now, accuser.clone(), *evidence));
-        // Its neighbours may have died with it.
+        // The suspect's ring neighbours may have failed with it.
         self.probe_at = self.probe_at.min(self.next_turn());
         self.tell(claim);
         if *accuser == self.name {
@@ -209,7 +211,7 @@ impl Swim {
         }
     }
 
-    /// Declares suspects dead that did not refute in time.
+    /// Declares dead any suspect that did not refute in time.
     pub(super) fn run_suspicions(&mut self) {
         if self.suspicions.is_empty() {
             return;
@@ -227,8 +229,9 @@ impl Swim {
         }
     }
 
-    /// Another member declared this one dead. That is accepted if it is suspected here too, for long enough to refute.
-    /// Otherwise the other member may have been cut off itself, so the suspicion starts anew here.
+    /// Handles another member's claim that `name` is dead. The claim is accepted if `name` has also been
+    /// suspected locally for long enough to refute. Otherwise the sender may itself have been partitioned, so
+    /// a new suspicion starts here.
     fn hear_of_death(&mut self, name: &str, incarnation: u64) {
         if name == self.name {
             self.refute(incarnation);
@@ -269,7 +272,8 @@ impl Swim {
         let by_itself = incarnation > known.incarnation || known.leaving;
         match known.state {
             State::Left | State::Pruned => {}
-            // A force-leave by a member that could not reach it. It is reachable from here and may refute.
+            // A force-leave from a member that could not reach the target. The target is reachable from here
+            // and may refute.
             State::Alive | State::Suspect if !by_itself => self.doubt(name, incarnation),
             State::Failed | State::Alive | State::Suspect => {
                 self.members.change(name, |known| known.incarnation = incarnation);
@@ -290,7 +294,7 @@ impl Swim {
         }
     }
 
-    /// Suspects and probes a member that another one believes to be dead.
+    /// Suspects and probes a member that another member believes to be dead.
     pub(super) fn doubt(&mut self, name: &str, incarnation: u64) {
         let claim = Claim::Suspect {
             name: name.to_owned(),

@@ -1,8 +1,9 @@
-//! Which cluster a member belongs to, by its tags, and whether two members can be in the same one.
+//! Derives a member's cluster from its tags, and decides whether two members can be in the same cluster.
 //!
-//! Two clusters are never merged: their keys and logs would contradict each other. Gossip keeps them apart, so that no agent
-//! becomes a member of a cluster whose servers would refuse it. A cluster that was recovered after the loss of its quorum has
-//! a new id. Its members still have to find those with the old id; the common origin shows that they belong together.
+//! Two clusters are never merged, because their KV entries and logs would conflict. Gossip keeps them apart,
+//! so that no agent becomes a member of a cluster whose servers would reject it. A cluster that was recovered
+//! after losing its quorum has a new id, but its members still have to find those with the old id; the common
+//! origin shows that they belong together.
 
 use std::net::SocketAddr;
 
@@ -18,42 +19,45 @@ pub const TAG_CLUSTER: &str = "cluster";
 pub const TAG_BOUND: &str = "bound";
 /// Tag with the number of times that a member's cluster was recovered; absent for 0.
 pub const TAG_EPOCH: &str = "epoch";
-/// Tag with the first of the clusters that a recovered one is the successor of. Release 0.1 does not have it.
+/// Tag with the id of the original cluster that a recovered cluster descends from. Release 0.1 does not set it.
 pub const TAG_ORIGIN: &str = "origin";
 
-/// An agent that this one was to join, and that is in another cluster.
+/// A join target that belongs to another cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct OtherCluster {
-    /// Where its gossip answers.
+    /// The target's gossip address.
     pub address: SocketAddr,
-    /// Its cluster.
+    /// The target's cluster.
     pub cluster: String,
-    /// How many living members that has.
+    /// Number of live members in that cluster.
     pub members: usize,
-    /// RPC addresses of its servers.
+    /// RPC addresses of that cluster's servers.
     pub servers: Vec<SocketAddr>,
     /// This agent's own cluster.
     pub own: String,
-    /// How many members that has, also those that are down just now.
+    /// Number of members in this agent's cluster, including those that are currently down.
     pub own_members: usize,
-    /// What `operator reset --encrypt` needs so that this machine can speak to that cluster: never a key itself.
+    /// The value that `operator reset --encrypt` needs for this machine to talk to that cluster. Never an
+    /// actual key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encrypt: Option<String>,
 }
 
-/// An agent that this one was to join, and that it cannot speak to: only one of the two has a key, or each another.
+/// A join target that this agent cannot talk to, because only one side has an encryption key or their keys
+/// differ.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Locked {
-    /// Where its gossip answers.
+    /// The target's gossip address.
     pub address: SocketAddr,
-    /// Whether it has a key, which this agent lacks. Otherwise it has none, and this agent speaks to nobody without.
+    /// Whether the target has a key that this agent lacks. If false, the target has no key and this agent
+    /// requires encryption.
     pub has_key: bool,
-    /// Its cluster, if it tells strangers.
+    /// The target's cluster, if it discloses that to non-members.
     pub cluster: Option<String>,
     /// This agent's own cluster, if it is in one.
     pub own: Option<String>,
-    /// How many members that has, also those that are down just now.
+    /// Number of members in this agent's cluster, including those that are currently down.
     pub own_members: usize,
 }
 
@@ -73,15 +77,15 @@ impl Tags {
         self.tag(TAG_ORIGIN).or_else(|| self.cluster().filter(|_| never_recovered))
     }
 
-    /// The datacenter, if the members are configured for different ones.
+    /// The datacenter in `others`, if it differs from ours.
     pub fn other_datacenter<'a>(&self, others: &'a Self) -> Option<&'a str> {
         let theirs = others.tag(TAG_DATACENTER)?;
         self.tag(TAG_DATACENTER).is_some_and(|ours| ours != theirs).then_some(theirs)
     }
 
-    /// Whether the two members are certainly in different clusters. A member without a cluster can join any of its datacenter,
-    /// and a recovered cluster without an origin tag may be the same one. Members that already share a cluster stay together
-    /// whatever their datacenters are called.
+    /// Whether the two members are certainly in different clusters. A member without a cluster can join any
+    /// cluster in its datacenter, and a recovered cluster without an origin tag may be the same cluster.
+    /// Members that already share a cluster stay together whatever their datacenters are called.
     pub fn are_of_another_cluster(&self, others: &Self) -> bool {
         let has_none = self.cluster().is_none() || others.cluster().is_none();
         if has_none {
@@ -104,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn clusters_are_different_unless_one_may_be_the_recovered_other() {
+    fn clusters_differ_unless_one_may_be_a_recovery_of_the_other() {
         let blank = tags(&[]);
         let (first, other) = (tags(&[(TAG_CLUSTER, "a")]), tags(&[(TAG_CLUSTER, "b")]));
         let starting = tags(&[(TAG_BOUND, "a")]);

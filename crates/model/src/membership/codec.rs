@@ -1,4 +1,4 @@
-//! Format 1 of datagrams and TCP frames: a version byte, then `MessagePack`. No input makes it panic.
+//! Wire format 1 for datagrams and TCP frames: a version byte, then `MessagePack`. Decoding never panics.
 //!
 //! Release 0.1 drops whole datagrams with an unknown message or field, so this format stays as it is; see `format_2`.
 
@@ -15,24 +15,25 @@ pub const PROTOCOL_VERSION: u8 = 1;
 pub const DATAGRAM_BYTES_MAX: usize = 1400;
 /// Longest frame in bytes: [`MEMBERS_MAX`] members with the longest tags.
 pub const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Room for a member in a frame, with the usual tags.
+/// Typical size of a member's entry in a frame.
 const ENTRY_BYTES_USUAL: usize = 256;
-/// How deep values may nest; ours have five levels. Deeper ones could overflow the stack of the decoder.
+/// Maximum nesting depth; our values have five levels. Deeper nesting could overflow the decoder's stack.
 const DEPTH_MAX: usize = 16;
-/// Most members that are kept; ten times the size that the design is made for.
+/// Maximum number of members; ten times the design target.
 pub(super) const MEMBERS_MAX: usize = 10_000;
-/// Highest incarnation that is accepted. Real ones count refutations and stay small; the limit leaves room to refute a made-up
-/// one.
+/// Highest accepted incarnation. Real incarnations count refutations and stay small; the limit leaves room to
+/// refute a forged one.
 const INCARNATION_MAX: u64 = 1 << 48;
-/// How an encoded [`Claim::Alive`] begins, up to the name: a map with the entry "a", whose value has five parts.
+/// The prefix of an encoded [`Claim::Alive`], up to the name: a map with the key "a", whose value has five
+/// elements.
 const ALIVE_START: [u8; 4] = [0x81, 0xa1, b'a', 0x95];
-/// The same for [`Frame::Sync`], up to its sender.
+/// The prefix of an encoded [`Frame::Sync`], up to its sender.
 const SYNC_START: [u8; 5] = [PROTOCOL_VERSION, 0x81, 0xa1, b's', 0x92];
-/// How a list of 16 to 65,535 values begins, before their number.
+/// The marker of an array of 16 to 65,535 elements, which is followed by the length.
 const LONG_LIST_START: u8 = 0xdc;
-/// How an [`Entry`] begins: it has seven parts.
+/// The marker of an [`Entry`]: an array of seven elements.
 const ENTRY_START: u8 = 0x97;
-/// The state of an entry that is alive, and that it is not leaving.
+/// The encoded `state` and `leaving` fields of an entry that is alive and not leaving.
 const ALIVE_AND_STAYING: [u8; 3] = [0xa1, b'a', 0xc2];
 
 /// Why bytes cannot be decoded.
@@ -41,7 +42,7 @@ pub(super) enum CodecError {
     /// Another program, or another version of this one.
     #[error("not a message of protocol version {PROTOCOL_VERSION}")]
     Version,
-    /// Damaged or made up.
+    /// Corrupt or forged.
     #[error("malformed message: {0}")]
     Malformed(String),
     /// Well-formed, but beyond what any member would send.
@@ -60,7 +61,7 @@ fn decode<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, CodecError> {
     T::deserialize(&mut decoder).map_err(|error| CodecError::Malformed(error.to_string()))
 }
 
-/// A claim as it is appended to a datagram.
+/// Encodes a claim for appending to a datagram.
 pub(super) fn encode_claim(claim: &Claim) -> Vec<u8> {
     encode(claim)
 }
@@ -78,7 +79,7 @@ impl Datagram {
         Self { bytes, length_max: DATAGRAM_BYTES_MAX }
     }
 
-    /// Leaves room for what encryption adds.
+    /// Lowers the size limit, to leave room for the encryption overhead.
     pub(super) fn within(self, length_max: usize) -> Self {
         Self { length_max, ..self }
     }
@@ -102,21 +103,21 @@ impl Datagram {
     }
 }
 
-/// The mark of a [`Claim::Alive`]. Its fields are encoded alike in an [`Entry`].
+/// The [`Mark`] of a [`Claim::Alive`]. An [`Entry`] encodes the same fields in the same way.
 pub(super) fn mark_of(claim: &Claim) -> Option<Mark> {
     let bytes = encode_claim(claim);
     let (_leaving, fields) = bytes.strip_prefix(&ALIVE_START)?.split_last()?;
     Some(Mark::of(fields))
 }
 
-/// What follows the claim that `bytes` begin with, if it only repeats what is known of a member.
+/// Skips the claim at the start of `bytes` if it only repeats a member's current record, and returns the rest.
 fn behind_known_claim<'a>(bytes: &'a [u8], members: &Roster) -> Option<&'a [u8]> {
     let fields = bytes.strip_prefix(&ALIVE_START)?;
     let mut rest = members.behind_known(first_string(fields)?, fields)?;
     decode::<bool>(&mut rest).ok().map(|_leaving| rest)
 }
 
-/// The same for an entry of a list, unless it is that of the sender.
+/// Like [`behind_known_claim`], for a member list entry. The sender's own entry is never skipped.
 fn behind_known_entry<'a>(bytes: &'a [u8], from: &str, members: &Roster) -> Option<&'a [u8]> {
     let fields = bytes.strip_prefix(&[ENTRY_START])?;
     let name = first_string(fields).filter(|name| *name != from)?;
@@ -135,7 +136,7 @@ fn first_string(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(rest.get(..usize::from(length))?).ok()
 }
 
-/// The head of a datagram and its claims, without those that only repeat what is known of `members`.
+/// Decodes a datagram's head and claims, skipping claims that only repeat a record in `members`.
 pub(super) fn decode_datagram(bytes: &[u8], members: &Roster) -> Result<(Head, Vec<Claim>), CodecError> {
     let (Some(&PROTOCOL_VERSION), true) = (bytes.first(), bytes.len() <= DATAGRAM_BYTES_MAX) else {
         return Err(CodecError::Version);
@@ -157,20 +158,20 @@ pub(super) fn decode_datagram(bytes: &[u8], members: &Roster) -> Result<(Head, V
     Ok((head, claims))
 }
 
-/// One side of a conversation over TCP.
+/// Encodes a TCP request or reply.
 pub(super) fn encode_frame(frame: &Frame) -> Vec<u8> {
     let mut bytes = vec![PROTOCOL_VERSION];
     if let Frame::Sync { entries, .. } = frame {
         bytes.reserve(entries.len() * ENTRY_BYTES_USUAL);
     }
-    rmp_serde::encode::write(&mut bytes, frame).expect("as in `encode`");
+    rmp_serde::encode::write(&mut bytes, frame).expect("encoding into memory cannot fail");
     bytes
 }
 
-/// The opposite of [`encode_frame`].
+/// Decodes a TCP request or reply.
 pub(super) fn decode_frame(bytes: &[u8]) -> Result<Frame, CodecError> {
     let Some((&PROTOCOL_VERSION, rest)) = bytes.split_first() else { return Err(CodecError::Version) };
-    // Unlike `decode`, this copies no string before it is read.
+    // Unlike `decode`, this borrows strings from the input instead of copying them first.
     let mut decoder = rmp_serde::Deserializer::from_read_ref(rest);
     decoder.set_max_depth(DEPTH_MAX);
     let frame = Frame::deserialize(&mut decoder).map_err(|error| CodecError::Malformed(error.to_string()))?;
@@ -184,8 +185,8 @@ pub(super) fn decode_frame(bytes: &[u8]) -> Result<Frame, CodecError> {
     Ok(frame)
 }
 
-/// As [`decode_frame`], but a long list lacks the entries that only repeat what is known of `members`. Those are nearly all, and
-/// to recognise one takes a tenth of the time of decoding it.
+/// Like [`decode_frame`], but in a long list skips the entries that only repeat a record in `members`. That
+/// is nearly all entries, and recognising one takes a tenth of the time of decoding it.
 pub(super) fn decode_frame_for(bytes: &[u8], members: &Roster) -> Result<Frame, CodecError> {
     let list = bytes.strip_prefix(&SYNC_START).and_then(|mut rest| {
         let from: String = decode(&mut rest).ok()?;
@@ -217,14 +218,14 @@ fn check_entry(entry: &Entry) -> Result<(), CodecError> {
 
 pub(super) fn check_name(name: &str) -> Result<(), CodecError> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
-        return Err(CodecError::Implausible("a name that no member has"));
+        return Err(CodecError::Implausible("invalid member name"));
     }
     Ok(())
 }
 
 fn check_incarnation(incarnation: u64) -> Result<(), CodecError> {
     if incarnation > INCARNATION_MAX {
-        return Err(CodecError::Implausible("an incarnation that no member reaches"));
+        return Err(CodecError::Implausible("incarnation number too large"));
     }
     Ok(())
 }
@@ -247,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_sender_and_entries_that_say_something_new_are_decoded_of_a_long_list() {
+    fn long_list_decodes_only_the_sender_and_changed_entries() {
         let entry = |number: usize| Entry {
             name: format!("n{number}"),
             address: Simulation::address(number),
@@ -275,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn only_claims_that_say_something_new_are_decoded() {
+    fn skips_claims_that_repeat_a_known_record() {
         let address = Simulation::address(1);
         let mut swim = Swim::new(Config::default(), "n1".to_owned(), address, Tags::default(), 1);
         for name in ["n2", "a-name-that-is-longer-than-31-bytes"] {

@@ -1,69 +1,76 @@
-//! Times and limits of the protocol, each with its reason.
+//! Timeouts and limits of the gossip protocol, with the reason for each value.
 
 use std::time::Duration;
 
 use crate::pace::MEMBERS_WITHOUT_PAUSE;
 
-/// Probes begin at multiples of this time, or of its half or quarter, at which the process wakes up for its other periodic work too.
+/// Probes start at multiples of this period, or of its half or quarter, when the process wakes up for other
+/// periodic work anyway.
 pub const TICK: Duration = Duration::from_millis(1024);
 
-/// How long a suspect has to refute: `least` when enough other members confirm the suspicion, `most` when none does, `alone`
-/// when there is no other member.
+/// Suspicion timeouts: how long a suspect has to refute. `least` applies when enough other members confirm
+/// the suspicion, `most` when none does, and `alone` when there is no other member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
     /// With all confirmations.
     pub least: Duration,
-    /// With none of several possible: the fault may then be at the member that suspects it.
+    /// With no confirmation although several are possible, in which case the accuser may be at fault.
     pub most: Duration,
     /// In a cluster of two.
     pub alone: Duration,
 }
 
-/// All that can be tuned. The defaults find a machine that lost its power within 3 s on every other machine:
-/// at most 0.5 s until its neighbour probes it (1 s in a large cluster), 0.5 s for that probe, 1 s of suspicion, 0.3 s of gossip.
+/// Tunable parameters. With the defaults, every member detects a machine that lost power within 3 s: at most
+/// 0.5 s until its neighbour probes it (1 s in a large cluster), 0.5 s for that probe, 1 s of suspicion, and
+/// 0.3 s of gossip.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// How often the ring neighbour is probed. Another member is probed as often, half an interval later.
     pub probe_interval: Duration,
-    /// How often the ring neighbour is probed in a large cluster while nobody is suspected; another member every eighth time.
-    /// Waking up is nearly all that an idle agent does, and this keeps it below 0.05 % of a core.
+    /// How often the ring neighbour is probed in a large cluster while no member is suspected; every eighth
+    /// time, another member is probed too. Wake-ups are nearly all the work of an idle agent, and this
+    /// interval keeps it below 0.05 % of a core.
     pub calm_probe_interval: Duration,
     /// How long before time 0 the last [`TICK`] was.
     pub tick_offset: Duration,
-    /// How long a direct answer may take before other members are asked to probe. A LAN answers in 1 ms; the rest allows for
-    /// scheduling delays on a busy machine.
+    /// Timeout of a direct probe, after which indirect probes start. A LAN responds in 1 ms; the rest allows
+    /// for scheduling delays on a busy machine.
     pub probe_timeout: Duration,
-    /// How many other members probe when a direct probe has no answer (SWIM's k).
+    /// Number of members asked for an indirect probe when a direct probe gets no ack (SWIM's k).
     pub indirect_probes: usize,
-    /// Pause between two gossip rounds while claims wait to be sent.
+    /// Interval between gossip rounds while claims are queued.
     pub gossip_interval: Duration,
     /// Receivers of one gossip round. With 50 ms a change reaches 1,000 members in about 0.3 s.
     pub gossip_fanout: usize,
-    /// A claim is sent this many times the binary logarithm of the cluster's size, up to a limit. Serf takes four times the
-    /// decimal one, which in clusters of less than ten too often misses a member.
+    /// A claim is retransmitted this many times log2 of the cluster size, up to a limit. Serf uses 4 times
+    /// log10, which too often misses a member in clusters of fewer than ten.
     pub retransmit_factor: u32,
-    /// Confirmations after which a suspicion has its shortest time.
+    /// Number of confirmations that reduce a suspicion to its minimum timeout.
     pub confirmations: u32,
-    /// Ring neighbours that probe a suspect at once. More than the confirmations needed, because some may be dead too.
+    /// Number of ring neighbours that probe a suspect immediately. Larger than `confirmations`, because some
+    /// may be dead too.
     pub confirming_neighbours: usize,
-    /// For a suspect that neither UDP nor TCP reaches: the machine or the network is down.
+    /// Suspicion timeouts when neither UDP nor TCP reaches the suspect: the machine or the network is down.
     pub patience_silent: Patience,
-    /// For a suspect whose machine refuses the connection: the process has ended, or is being restarted.
+    /// Suspicion timeouts when the suspect's machine refuses the connection: the process has exited or is
+    /// restarting.
     pub patience_refused: Patience,
-    /// For a suspect that accepts connections but does not answer: the process exists, but is stopped or starved.
+    /// Suspicion timeouts when the suspect accepts connections but does not respond: the process is stopped
+    /// or starved.
     pub patience_stalled: Patience,
-    /// How much longer a probe lasts in a large cluster if its target is stalled, or this process is starved. A suspicion is
-    /// gossip for all members, and so is its refutation: where many are short of processor time, that would take the rest of it.
+    /// Extra time for a probe in a large cluster if its target is stalled or this process is starved. Every
+    /// suspicion and refutation is gossiped to all members, which would use up the remaining CPU when many
+    /// members are short of it.
     pub stall_grace: Duration,
-    /// Between two full exchanges of state with a random member, which repair what gossip lost. Longer in a large cluster that is
-    /// calm.
+    /// Interval between push/pull exchanges with a random member, which repair lost gossip. Longer in a
+    /// large, stable cluster.
     pub sync_interval: Duration,
-    /// Between two measurements of a round trip by one member (on average). A measurement is two small datagrams, so this
-    /// adds a tenth to what probing costs. Three times as long in a large cluster.
+    /// Average interval between a member's round-trip measurements. A measurement is two small datagrams, so
+    /// this adds a tenth to the cost of probing. Three times as long in a large cluster.
     pub round_trip_interval: Duration,
-    /// Between two attempts of the whole cluster (on average) to reach a failed member again.
+    /// Average interval between attempts to reconnect to a failed member, across the whole cluster.
     pub reconnect_interval: Duration,
-    /// Longest time that an exchange over TCP may take.
+    /// Timeout of a TCP exchange.
     pub exchange_timeout: Duration,
     /// How long a failed member is remembered (Consul's `reconnect_timeout`).
     pub failed_kept: Duration,
@@ -79,7 +86,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// The end of a pause that begins at `now`, moved to a tick: at most 3 % later, and as much earlier as it takes.
+    /// The deadline `now + pause`, aligned to a tick: at most 3 % later, or as much earlier as necessary.
     pub(super) fn end_at_tick(&self, now: Duration, pause: Duration) -> Duration {
         let longest = pause + pause / 40;
         let Some(tick) = [TICK, TICK / 2, TICK / 4].into_iter().find(|tick| *tick <= longest) else {
@@ -89,8 +96,9 @@ impl Config {
         (now + longest).saturating_sub(u64::try_from(surplus).map_or(Duration::ZERO, Duration::from_nanos))
     }
 
-    /// The time between two full exchanges in a cluster of this size while nothing changes: as in Serf, one more interval for each
-    /// doubling. An exchange carries all members, and who lacks one of the living notices that at the next ping.
+    /// The push/pull interval in a stable cluster of this size: as in Serf, one more interval for each
+    /// doubling. An exchange carries all members, and a member that is missing a live member notices that at
+    /// the next ping.
     pub(super) fn calm_sync_interval(&self, members: usize) -> Duration {
         let doublings = members.div_ceil(MEMBERS_WITHOUT_PAUSE).next_power_of_two().ilog2();
         self.sync_interval * (doublings + 1)
@@ -140,7 +148,7 @@ mod tests {
     use super::Config;
 
     #[test]
-    fn a_calm_large_cluster_exchanges_all_members_less_often() {
+    fn sync_interval_grows_with_the_size_of_a_stable_cluster() {
         let config = Config::default();
         for (members, seconds) in [(1, 30), (50, 30), (64, 30), (65, 60), (300, 120), (1000, 150)] {
             assert_eq!(config.calm_sync_interval(members).as_secs(), seconds, "{members}");

@@ -7,7 +7,7 @@ use super::member::MemberStatus;
 use super::message::State;
 use super::swim::Swim;
 
-/// Longest time spent on announcing that this member has left; under packet loss not every member may hear it.
+/// Maximum time spent announcing that this member has left. Under packet loss, some members may not receive it.
 const LEAVE_TIME_MAX: Duration = Duration::from_secs(1);
 /// Longest time that any member is remembered.
 const KEPT_MAX: Duration = Duration::from_hours(365 * 24);
@@ -17,9 +17,9 @@ const KEPT_MAX: Duration = Duration::from_hours(365 * 24);
 pub(super) enum Departure {
     /// Not leaving.
     No,
-    /// Announces "leaving" until then.
+    /// Announces "leaving" until this time.
     Leaving(Duration),
-    /// Announces "left" until then at the latest.
+    /// Announces "left" until this time at the latest.
     Parting(Duration),
     /// Has left.
     Done,
@@ -82,7 +82,7 @@ impl Swim {
         self.members.living().is_empty()
     }
 
-    /// Only failed members can be forced to leave: a living one would refute it.
+    /// Forces a failed member to leave. A live member is left alone, because it would refute the claim.
     pub(super) fn force_leave(&mut self, name: &str, prune: bool) {
         let Some(record) = self.members.get(name) else { return };
         match record.state {

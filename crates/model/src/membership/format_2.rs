@@ -1,8 +1,8 @@
-//! Gossip format 2: the datagrams for everything that release 0.1 does not know.
+//! Gossip format 2, which carries all messages that release 0.1 does not support.
 //!
-//! Release 0.1 drops a whole datagram, with the ping in it, when it meets an unknown message or field. What it knows
-//! therefore stays in format 1 (see [`super::codec`]). New messages travel in datagrams of format 2, which only members
-//! get whose tags name protocol 2 or later.
+//! Release 0.1 drops a whole datagram, including the ping in it, if it contains an unknown message or field.
+//! The messages that it supports therefore stay in format 1 (see [`super::codec`]). Newer messages use format
+//! 2, which is sent only to members whose tags advertise protocol version 2 or later.
 //!
 //! ```text
 //! header  format      1 byte   2 (format 1 begins with 1)
@@ -31,7 +31,7 @@ use crate::protocol;
 pub(super) const FORMAT: u8 = 2;
 /// Latest version of the layout that this release reads, and the one that it writes.
 pub(super) const VERSION: u8 = 1;
-/// First protocol whose members read this format.
+/// The first protocol version that supports this format.
 const PROTOCOL_MIN: u32 = 2;
 
 const KIND_PROBE: u8 = 1;
@@ -54,36 +54,36 @@ pub(super) struct Packet {
     pub(super) messages: Vec<Message>,
 }
 
-/// The messages that this release knows.
+/// The messages that this release supports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Message {
     /// Asks `target` for an immediate [`Message::Answer`], to measure the round trip.
     Probe { number: u32, target: String, note: Note },
-    /// Answers the probe with this number.
+    /// The response to the probe with this number.
     Answer { number: u32, note: Note },
     /// A user event, which every member passes on.
     Event(UserEvent),
-    /// The sender's ring of cluster keys. Only sent and heard encrypted.
+    /// The sender's keyring. Only sent and accepted in encrypted datagrams.
     Ring(KeyRing),
 }
 
 /// Why a datagram cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unreadable {
-    /// Of a later release, or in an envelope inside another one.
+    /// From a later release, or an encrypted envelope nested in another one.
     Newer,
     /// Truncated, too long, or not written by a member.
     Malformed,
 }
 
-/// The datagram as it is sent.
+/// Encodes a datagram.
 pub(super) fn encode(packet: &Packet) -> Vec<u8> {
     let mut bytes = encode_head(&packet.datacenter, &packet.from);
     packet.messages.iter().for_each(|message| bytes.extend(encode_message(message)));
     bytes
 }
 
-/// A datagram without messages.
+/// Encodes the start of a datagram, up to its messages.
 pub(super) fn encode_head(datacenter: &str, from: &str) -> Vec<u8> {
     let mut bytes = vec![FORMAT, VERSION];
     let (key_id, nonce) = (&[], &[]);
@@ -94,7 +94,7 @@ pub(super) fn encode_head(datacenter: &str, from: &str) -> Vec<u8> {
     bytes
 }
 
-/// A message as it is appended to a datagram.
+/// Encodes a message for appending to a datagram.
 pub(super) fn encode_message(message: &Message) -> Vec<u8> {
     let mut content = Vec::new();
     let kind = match message {
@@ -120,7 +120,7 @@ pub(super) fn encode_message(message: &Message) -> Vec<u8> {
             KIND_EVENT
         }
         Message::Ring(ring) => {
-            content.extend(serde_json::to_vec(ring).expect("texts and numbers can always be written"));
+            content.extend(serde_json::to_vec(ring).expect("strings and numbers always serialize"));
             KIND_RING
         }
     };
@@ -129,7 +129,7 @@ pub(super) fn encode_message(message: &Message) -> Vec<u8> {
     bytes
 }
 
-/// The opposite of [`encode`].
+/// Decodes a datagram.
 pub(super) fn decode(bytes: &[u8]) -> Result<Packet, Unreadable> {
     if bytes.len() > DATAGRAM_BYTES_MAX {
         return Err(Unreadable::Malformed);
@@ -157,7 +157,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Packet, Unreadable> {
     Ok(Packet { datacenter, from, messages })
 }
 
-/// `None` for a kind that this release does not know.
+/// Returns `None` for an unknown message kind.
 fn decode_message(kind: u8, content: &mut &[u8]) -> Result<Option<Message>, Unreadable> {
     let message = match kind {
         KIND_PROBE => Message::Probe {
@@ -185,18 +185,18 @@ fn take_event(content: &mut &[u8]) -> Result<UserEvent, Unreadable> {
         service_filter: text(take_long(content)?)?,
         tag_filter: text(take_long(content)?)?,
     };
-    // A longer one would not fit into the datagrams of members with longer names.
+    // A larger event could not be forwarded by members with longer names.
     if event.size() > USER_EVENT_BYTES_MAX { Err(Unreadable::Malformed) } else { Ok(event) }
 }
 
-/// Writes up to 255 bytes behind their length. Names and datacenters are shorter.
+/// Writes a one-byte length and up to 255 bytes. Names and datacenters are always shorter.
 pub(super) fn put_short(bytes: &mut Vec<u8>, content: &[u8]) {
     let length = u8::try_from(content.len()).unwrap_or(u8::MAX);
     bytes.push(length);
     bytes.extend(&content[..usize::from(length)]);
 }
 
-/// Writes up to 65,535 bytes behind their length; a datagram has less.
+/// Writes a two-byte length and up to 65,535 bytes. Datagrams are always shorter.
 fn put_long(bytes: &mut Vec<u8>, content: &[u8]) {
     let length = u16::try_from(content.len()).unwrap_or(u16::MAX);
     bytes.extend(length.to_be_bytes());
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_has_the_documented_fields_and_is_limited() {
+    fn event_has_the_documented_layout_and_a_size_limit() {
         let event = |payload: usize| UserEvent {
             id: UserEventId([7; 16]),
             time: 5,
@@ -288,14 +288,14 @@ mod tests {
         let unknown_kind = b"\xc8\0\x03abc";
         let mut bytes = encode(&Packet { messages: Vec::new(), ..answer() });
         bytes.extend(unknown_kind);
-        // An answer with one more field of two bytes.
+        // An `Answer` with an extra field of two bytes.
         bytes.extend(b"\x02\0\x0a\0\0\0\x07\0\x02xy??");
         bytes.extend(unknown_kind);
         assert_eq!(decode(&bytes), Ok(answer()));
     }
 
     #[test]
-    fn later_versions_and_encrypted_datagrams_are_told_from_malformed_ones() {
+    fn distinguishes_newer_and_encrypted_datagrams_from_malformed_ones() {
         let bytes = encode(&answer());
         let with = |position: usize, byte: u8| {
             let mut bytes = bytes.clone();
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_hold_for_notes_names_and_datagrams() {
+    fn enforces_size_limits_of_notes_names_and_datagrams() {
         assert!(Note::try_from(&[0; NOTE_BYTES_MAX + 1][..]).is_err());
         let name = "n".repeat(NAME_BYTES_MAX);
         let largest = Message::Probe { number: 1, target: name.clone(), note: note(&[1; NOTE_BYTES_MAX]) };
@@ -325,7 +325,7 @@ mod tests {
         assert_eq!(decode(&bytes).as_ref(), Ok(&packet));
         packet.from.push('n');
         assert_eq!(decode(&encode(&packet)), Err(Unreadable::Malformed));
-        // The note of an answer with one byte more than allowed.
+        // An `Answer` whose note is one byte too long.
         let long = u16::try_from(NOTE_BYTES_MAX + 1).unwrap();
         let mut bytes = b"\x02\x01\0\0\0\x01n\x02".to_vec();
         bytes.extend((long + 6).to_be_bytes());
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn random_packets_are_read_as_they_were_written() {
+    fn random_packets_round_trip() {
         let mut chance = Chance::new(5);
         for _ in 0..2000 {
             let mut text = |least: usize, most: usize| -> String {

@@ -1,4 +1,5 @@
-//! For `corediscover::fuzz`: any bytes as a datagram of format 2, and encrypted or not for a member that has a key.
+//! Fuzz targets for `corediscover::fuzz`: arbitrary bytes as a format 2 datagram, and as plaintext or
+//! encrypted input to a member with an encryption key.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -30,7 +31,7 @@ fn other(tags: &Tags) -> Vec<u8> {
     encode_frame(&Frame::Sync { from: "other".to_owned(), entries: vec![other] })
 }
 
-/// What is read is written as it was, and a member that knows the sender works on it.
+/// Checks that decoded packets round-trip, and feeds the bytes to a member that knows the sender.
 pub fn format_2(bytes: &[u8]) {
     if let Ok(packet) = decode(bytes) {
         assert_eq!(decode(&encode(&packet)).as_ref(), Ok(&packet));
@@ -47,7 +48,7 @@ pub fn format_2(bytes: &[u8]) {
             assert!(bytes.len() <= DATAGRAM_BYTES_MAX);
         }
     }
-    assert_eq!(swim.members().len(), 2, "messages of format 2 do not change who is a member");
+    assert_eq!(swim.members().len(), 2, "messages of format 2 must not change the membership");
 }
 
 /// The key of the cluster in [`encrypted`].
@@ -55,8 +56,8 @@ fn cluster_key() -> ClusterKey {
     ClusterKey::new(&[7; 32]).expect("32 bytes")
 }
 
-/// A member with a key gets the bytes as they are, and as somebody who has the key sends them. It never answers in clear,
-/// but for the words that the key is needed.
+/// Feeds the bytes to a member with an encryption key, both raw and encrypted with that key. The member must
+/// never respond in plaintext, except with `Frame::KeyNeeded`.
 pub fn encrypted(bytes: &[u8]) {
     let (here, there) = addresses();
     let ring = KeyRing::new(cluster_key());
@@ -95,7 +96,7 @@ pub fn encrypted(bytes: &[u8]) {
     }
 }
 
-/// A ring of keys as it is before encryption and after it, and a ping.
+/// Seed inputs: a keyring message in plaintext and encrypted, and a ping.
 pub fn encrypted_seeds() -> Vec<Vec<u8>> {
     use super::format_2::{Message, Packet};
 
@@ -107,12 +108,13 @@ pub fn encrypted_seeds() -> Vec<Vec<u8>> {
     vec![ring, sealed, ping]
 }
 
-/// A probe, an answer, both in one datagram, one of a later version, an encrypted one and an event.
+/// Seed inputs: a probe, its response, both in one datagram, a later version, an encrypted datagram and an
+/// event.
 pub fn format_2_seeds() -> Vec<Vec<u8>> {
     use super::format_2::{Message, Packet};
     use super::round_trip::Note;
 
-    let note = Note::try_from(&b"note"[..]).expect("it is short");
+    let note = Note::try_from(&b"note"[..]).expect("the note is within the limit");
     let probe = Message::Probe { number: 7, target: "me".to_owned(), note: note.clone() };
     let answer = Message::Answer { number: 7, note };
     let event = super::UserEvent {

@@ -10,19 +10,19 @@ use super::tags::Tags;
 use super::user_event::UserEvent;
 use crate::key_ring::KeyRing;
 
-/// An input.
+/// An input to the state machine.
 #[derive(Debug, Clone)]
 pub enum Input {
     /// The time of [`super::Swim::next_deadline`] has come.
     Tick,
     /// A datagram was received.
     Datagram {
-        /// Its source.
+        /// The source address.
         from: SocketAddr,
-        /// Its content.
+        /// The payload.
         bytes: Vec<u8>,
     },
-    /// Another agent connected and sent one frame; answered by one [`Output::Reply`].
+    /// Another agent connected and sent one frame. Produces one [`Output::Reply`].
     StreamRequest {
         /// The caller's number for the connection.
         stream: u64,
@@ -31,59 +31,58 @@ pub enum Input {
     },
     /// The connection of an [`Output::Exchange`] is established.
     StreamConnected {
-        /// Its number.
+        /// The exchange's number.
         exchange: u64,
     },
     /// The reply to an [`Output::Exchange`].
     StreamReply {
-        /// Its number.
+        /// The exchange's number.
         exchange: u64,
         /// The frame.
         bytes: Vec<u8>,
     },
     /// An [`Output::Exchange`] failed.
     StreamFailed {
-        /// Its number.
+        /// The exchange's number.
         exchange: u64,
-        /// Why.
         failure: StreamFailure,
     },
-    /// Join the cluster of the agent at an address; ends in [`Event::JoinEnded`].
+    /// Join the cluster of the agent at an address. Results in [`Event::JoinEnded`].
     Join {
-        /// The caller's number.
+        /// The caller's id for this request.
         request: u64,
-        /// Its address.
+        /// The agent's address.
         to: SocketAddr,
     },
-    /// Leave the cluster; ends in [`Event::LeaveEnded`].
+    /// Leave the cluster. Results in [`Event::LeaveEnded`].
     Leave,
     /// Declare a failed member to have left.
     ForceLeave {
-        /// Its name.
+        /// The member's name.
         name: String,
         /// Also remove it from the list.
         prune: bool,
     },
     /// Replace this member's tags.
     SetTags(Tags),
-    /// Replace the note that is sent with measurements of round trips.
+    /// Replace the note that is sent with round-trip measurements.
     SetNote(Note),
     /// Send a user event to all members. Its logical time is set here.
     Fire(UserEvent),
-    /// Replace the cluster keys. This member's tags must name the same ones.
+    /// Replace the encryption keys. This member's tags must advertise the same keys.
     SetSecrets(Option<Secrets>),
 }
 
 /// Why an exchange over TCP failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum StreamFailure {
-    /// The machine answers, but no process listens.
+    /// The machine is up, but no process is listening.
     #[error("connection refused")]
     Refused,
     /// No connection.
     #[error("no connection")]
     Unreachable,
-    /// A connection, but no (whole) reply.
+    /// Connected, but the reply is missing or incomplete.
     #[error("connected, but no reply")]
     NoReply,
 }
@@ -94,8 +93,8 @@ pub enum JoinFailure {
     /// The exchange failed.
     #[error(transparent)]
     Stream(#[from] StreamFailure),
-    /// Another program has the port.
-    #[error("the program that answers there is not a corediscover agent: {0}")]
+    /// Another program is listening on the port.
+    #[error("the program listening there is not a corediscover agent: {0}")]
     NoAgent(String),
     /// This agent is about to leave.
     #[error("this agent is leaving")]
@@ -103,15 +102,15 @@ pub enum JoinFailure {
     /// Two clusters are never merged.
     #[error("it is in another cluster")]
     OtherCluster(
-        /// The members there, beginning with the one that answered.
+        /// The other cluster's members, starting with the one that responded.
         Vec<Member>,
     ),
-    /// It answers only who has a key that this agent does not have.
+    /// The target requires an encryption key that this agent does not have.
     #[error(
         "the agent there belongs to a cluster whose key this machine does not have: give it that key with -encrypt-file"
     )]
     KeyNeeded,
-    /// It does not encrypt, and this agent demands it.
+    /// The target does not use encryption, but this agent requires it.
     #[error(
         "the agent there has no cluster key: give it the key, or let this one talk to it with \
          encrypt_verify_incoming = false"
@@ -119,12 +118,12 @@ pub enum JoinFailure {
     NoKey,
 }
 
-/// What the caller has to do.
+/// An action for the caller to execute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
     /// Send a datagram.
     Datagram {
-        /// Its destination.
+        /// The destination address.
         to: SocketAddr,
         /// At most [`super::DATAGRAM_BYTES_MAX`].
         bytes: Vec<u8>,
@@ -133,18 +132,18 @@ pub enum Output {
     Exchange {
         /// Number of the exchange.
         exchange: u64,
-        /// Its destination.
+        /// The destination address.
         to: SocketAddr,
         /// The frame.
         bytes: Vec<u8>,
-        /// For the connection and the reply together.
+        /// Total timeout for connecting and receiving the reply.
         timeout: Duration,
     },
-    /// Answer an [`Input::StreamRequest`] and close.
+    /// Reply to an [`Input::StreamRequest`] and close the connection.
     Reply {
         /// The caller's number for the connection.
         stream: u64,
-        /// Nothing when the request deserves no answer.
+        /// The reply; `None` to close without replying.
         bytes: Option<Vec<u8>>,
     },
     /// An event for the other parts of the agent.
@@ -156,15 +155,15 @@ pub enum Output {
 pub enum Change {
     /// New, or alive again.
     Joined,
-    /// Other tags, or another address.
+    /// Its tags or address changed.
     Updated,
     /// About to leave.
     Leaving,
     /// Left.
     Left,
-    /// No longer answers.
+    /// Declared failed because it stopped responding.
     Failed,
-    /// Suspected; to the outside it is still alive.
+    /// Suspected, but still reported as alive.
     Suspected,
     /// Refuted a suspicion.
     Cleared,
@@ -177,63 +176,62 @@ pub enum Change {
 pub enum Event {
     /// A member changed.
     Member {
-        /// How.
+        /// The kind of change.
         change: Change,
         /// The member after the change.
         member: Member,
     },
-    /// An [`Input::Join`] ended.
+    /// An [`Input::Join`] finished.
     JoinEnded {
-        /// The caller's number.
+        /// The caller's id for the request.
         request: u64,
-        /// Its outcome.
         result: Result<(), JoinFailure>,
     },
-    /// An [`Input::Leave`] ended: the other members know, as far as they could be reached.
+    /// An [`Input::Leave`] finished: all reachable members have been informed.
     LeaveEnded,
-    /// An agent was refused as a member (reported at most once in 30 s).
+    /// An agent was rejected as a member (reported at most once in 30 s).
     Refused {
-        /// Its name.
+        /// The agent's name.
         name: String,
-        /// Its address.
+        /// The agent's address.
         address: SocketAddr,
-        /// Why.
+        /// The reason.
         refusal: Refusal,
     },
     /// A round trip was measured.
     RoundTrip(RoundTrip),
-    /// A user event, of another member or of this one.
+    /// A user event from any member, including this one.
     User(UserEvent),
-    /// Another member has a later ring of cluster keys, which this agent should keep and then set.
+    /// Another member has a newer keyring, which this agent should save and then apply.
     Ring(KeyRing),
     /// Datagrams of a later release were ignored (reported at most once in 30 s).
     NewerDatagrams {
-        /// Who sent the last one.
+        /// The sender of the latest such datagram.
         from: SocketAddr,
-        /// How many there were since the start.
+        /// The total number since startup.
         count: u64,
     },
 }
 
-/// Why an agent is refused as a member.
+/// Why an agent is rejected as a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// Two machines have one name; the present member keeps it.
+    /// Two machines have the same name; the existing member keeps it.
     #[error("a living member at {0} has this name")]
     NameTaken(SocketAddr),
     /// Another machine has the name of this agent.
     #[error("it has this agent's own name")]
     OwnName,
-    /// The cluster has the most members that are supported.
+    /// The cluster has reached the maximum number of members.
     #[error("the cluster is full")]
     Full,
     /// An unspecified address, or port 0.
-    #[error("the address is not one that can be reached")]
+    #[error("the address is not reachable")]
     Address,
     /// Two clusters are never merged.
     #[error("it is in another cluster")]
     OtherCluster,
-    /// The cluster demands its key.
+    /// The cluster requires encryption, and the agent lacks the key.
     #[error("it does not have the cluster's key")]
     NoKey,
 }

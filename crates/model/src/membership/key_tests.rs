@@ -1,4 +1,5 @@
-//! Simulated clusters that have a key, get one, change it and give it up.
+//! Simulation tests of gossip encryption: running with a key, enabling encryption, rotating keys and
+//! disabling encryption.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +18,7 @@ const fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// Machines with the rings that their agents keep.
+/// Simulated machines and their agents' saved keyrings.
 struct Cluster {
     simulation: Simulation,
     rings: BTreeMap<String, KeyRing>,
@@ -25,7 +26,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Members n1, n2, … that all have this ring from the start, or none.
+    /// Starts members n1, n2, …, all with this keyring or all without one.
     fn new(count: usize, ring: Option<&KeyRing>) -> Self {
         let simulation = Simulation::new(11);
         let mut cluster = Self { simulation, rings: BTreeMap::new(), random: 0 };
@@ -52,7 +53,7 @@ impl Cluster {
         }
     }
 
-    /// What an agent does with a ring that it has saved.
+    /// Applies a keyring, as an agent does after saving it.
     fn give(&mut self, name: &str, ring: KeyRing) {
         self.random += 1;
         let plain = ring.plain() != PlainText::Refused;
@@ -71,7 +72,7 @@ impl Cluster {
         self.simulation.input(name, Input::SetTags(Tags::try_from(tags).unwrap()));
     }
 
-    /// Runs; each machine takes the later rings that it hears of.
+    /// Runs the simulation. Each machine adopts any newer keyring that it receives.
     fn run(&mut self, time: Duration) {
         let end = self.simulation.now + time;
         while self.simulation.now < end {
@@ -86,7 +87,7 @@ impl Cluster {
         }
     }
 
-    /// An operator changes the ring on one machine; the others follow.
+    /// Changes the keyring on one machine, as an operator would, and checks that the others adopt it.
     #[track_caller]
     fn change(&mut self, name: &str, change: impl FnOnce(&mut KeyRing)) {
         let mut ring = self.rings[name].clone();
@@ -96,7 +97,7 @@ impl Cluster {
         assert!(self.rings.values().all(|one| *one == ring), "{:?}", self.rings);
     }
 
-    /// The outcome of a join of n2's address by the stranger n9.
+    /// The result when the non-member n9 tries to join n2.
     fn join_by_stranger(&mut self, ring: Option<&KeyRing>) -> Result<(), JoinFailure> {
         self.simulation.start("n9", 9);
         match ring {
@@ -112,7 +113,7 @@ impl Cluster {
             _ => None,
         });
         self.simulation.power_off("n9");
-        ended.expect("a join ends")
+        ended.expect("the join has finished")
     }
 
     #[track_caller]
@@ -130,7 +131,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_cluster_with_a_key_sends_nothing_in_clear_and_finds_its_dead() {
+fn encrypted_cluster_sends_no_plaintext_and_detects_failures() {
     let mut cluster = Cluster::new(5, Some(&KeyRing::new(key(1))));
     cluster.simulation.loss = 0.05;
     cluster.run(seconds(60));
@@ -143,15 +144,15 @@ fn a_cluster_with_a_key_sends_nothing_in_clear_and_finds_its_dead() {
 }
 
 #[test]
-fn without_the_right_key_one_hears_that_it_is_needed() {
+fn join_without_the_right_key_reports_that_a_key_is_needed() {
     let mut cluster = Cluster::new(3, Some(&KeyRing::new(key(1))));
     assert_eq!(cluster.join_by_stranger(None), Err(JoinFailure::KeyNeeded));
     assert_eq!(cluster.join_by_stranger(Some(&KeyRing::new(key(2)))), Err(JoinFailure::KeyNeeded));
     let mut both = KeyRing::new(key(2));
     both.install(key(1)).unwrap();
-    assert_eq!(cluster.join_by_stranger(Some(&both)), Ok(()), "the second key fits");
+    assert_eq!(cluster.join_by_stranger(Some(&both)), Ok(()), "the second key matches");
     let moving = KeyRing::for_moving(key(1));
-    assert_eq!(cluster.join_by_stranger(Some(&moving)), Ok(()), "it speaks in clear first");
+    assert_eq!(cluster.join_by_stranger(Some(&moving)), Ok(()), "it tries plaintext first");
 
     let mut open = Cluster::new(3, None);
     assert_eq!(open.join_by_stranger(Some(&KeyRing::new(key(1)))), Err(JoinFailure::NoKey));
@@ -159,18 +160,18 @@ fn without_the_right_key_one_hears_that_it_is_needed() {
 }
 
 #[test]
-fn a_running_cluster_moves_to_a_key_machine_by_machine_and_back() {
+fn encryption_can_be_enabled_and_disabled_by_rolling_restart() {
     let mut cluster = Cluster::new(4, None);
     let moving = KeyRing::for_moving(key(1));
     for number in 1..=4 {
-        // Quicker than others find out that it was away.
+        // Restart faster than the other members can detect a failure.
         cluster.start(number, Some(&moving));
         cluster.run(seconds(8));
         cluster.assert_nobody_died();
     }
     cluster.simulation.clear_senders.clear();
     cluster.run(seconds(60));
-    assert_eq!(cluster.simulation.clear_senders, BTreeSet::new(), "all have it, so all use it");
+    assert_eq!(cluster.simulation.clear_senders, BTreeSet::new(), "all members have the key and use it");
     cluster.change("n3", |ring| ring.set_plain(PlainText::Refused));
     assert_eq!(cluster.join_by_stranger(None), Err(JoinFailure::KeyNeeded));
     cluster.assert_nobody_died();
@@ -184,10 +185,10 @@ fn a_running_cluster_moves_to_a_key_machine_by_machine_and_back() {
 }
 
 #[test]
-fn the_key_of_a_running_cluster_changes_without_a_false_death() {
+fn key_rotation_causes_no_false_failures() {
     let mut cluster = Cluster::new(6, Some(&KeyRing::new(key(1))));
     cluster.change("n2", |ring| ring.install(key(2)).unwrap());
-    // Away while the others begin to use the new key.
+    // n6 is partitioned while the others switch to the new key.
     cluster.simulation.cut("n6", 1);
     cluster.run(seconds(10));
     let absent = cluster.rings.remove("n6").unwrap();
@@ -195,7 +196,7 @@ fn the_key_of_a_running_cluster_changes_without_a_false_death() {
     cluster.rings.insert("n6".to_owned(), absent);
     cluster.simulation.heal();
     cluster.run(seconds(20));
-    assert_eq!(cluster.rings["n6"], cluster.rings["n5"], "it is told when it comes back");
+    assert_eq!(cluster.rings["n6"], cluster.rings["n5"], "n6 gets the keyring when it returns");
     cluster.simulation.assert_all_alive();
     cluster.simulation.seen.clear();
     cluster.change("n1", |ring| ring.remove(&key(1)).unwrap());
@@ -211,11 +212,11 @@ fn a_large_cluster_learns_a_new_key_within_seconds() {
     cluster.run(seconds(5));
     let before = cluster.simulation.datagrams;
     cluster.run(seconds(1));
-    assert!(cluster.simulation.datagrams - before < 60 * 20, "nobody is told again and again");
+    assert!(cluster.simulation.datagrams - before < 60 * 20, "the keyring is not resent endlessly");
 }
 
 #[test]
-fn release_0_1_shows_its_user_what_to_do() {
+fn release_0_1_decode_error_tells_the_user_what_to_do() {
     /// The frames that release 0.1 knows.
     #[derive(Debug, serde::Deserialize)]
     enum Frame {

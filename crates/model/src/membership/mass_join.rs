@@ -1,8 +1,9 @@
-//! Joins and new tags in a large cluster, where hundreds of them may come at the same time.
+//! Limits gossip about joins and tag changes in a large cluster, where hundreds of them may happen at once.
 //!
-//! Gossip costs every member [`SENDINGS_MAX`](super::swim::SENDINGS_MAX) copies of each claim, so N joins cost N² times that.
-//! A client of a large cluster therefore sends such a claim to the servers, which gossip it only while there are few. The others
-//! see from a ping that their list differs and fetch that of a server (`sync`): all changes for the cost of one exchange.
+//! Gossip costs every member [`SENDINGS_MAX`](super::swim::SENDINGS_MAX) copies of each claim, so N joins
+//! cost N² times that. A client in a large cluster therefore sends such a claim to the servers, which gossip
+//! it only while such claims are few. The other members notice from a ping's digest that their list differs
+//! and fetch a server's list (`sync`), which delivers all changes for the cost of one exchange.
 //!
 //! Suspicions, refutations, departures and all claims of servers are always gossiped.
 
@@ -14,31 +15,32 @@ use super::record::Record;
 use super::swim::Swim;
 use crate::pace;
 
-/// Most joins and changes of tags that are gossiped within a window. That costs about as much as one round of exchanges.
+/// Maximum number of joins and tag changes gossiped per window. That costs about as much as one round of
+/// exchanges.
 const GOSSIPED_MAX: usize = 8;
 /// The shortest window.
 const WINDOW_MIN: Duration = Duration::from_secs(3);
-/// Its length for each member: three times the pause between two exchanges.
+/// Window length per member: three times the interval between two exchanges.
 const WINDOW_PACE: Duration = Duration::from_millis(30);
 
-/// How a claim came to this member.
+/// How a claim reached this member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Source {
-    /// It is on its way to all members.
+    /// Gossip, which is being spread to all members.
     #[default]
     Gossip,
-    /// A list, or the answer to a ping: it was meant for this member only.
+    /// A member list or a reply to a ping, addressed only to this member.
     Direct,
-    /// The first list. Its members know each other already.
+    /// The first member list received. The members on it already know each other.
     FirstList,
 }
 
-/// When the latest joins and changes of tags were heard of, oldest first.
+/// The arrival times of the latest joins and tag changes, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct RecentChanges(VecDeque<Duration>);
 
 impl RecentChanges {
-    /// Notes one more; returns whether there are too many to be gossiped.
+    /// Records a change, and returns whether there are too many to gossip.
     fn add(&mut self, now: Duration, members: usize) -> bool {
         self.0.push_back(now);
         let window = pace::pause(members, WINDOW_PACE).max(WINDOW_MIN);
@@ -47,12 +49,13 @@ impl RecentChanges {
 }
 
 impl Swim {
-    /// Whether this member leaves it to the servers to begin gossip of such claims, which needs a living one.
+    /// Whether this member relies on the servers to start gossiping such claims. That requires a live server.
     fn leaves_it_to_servers(&self) -> bool {
         self.is_large() && !self.tags.are_of_a_server() && self.members.servers().next().is_some()
     }
 
-    /// Whether there are servers, living or not. Without any, nobody has a whole list to fetch, and everything is gossiped.
+    /// Whether any server is known, live or not. Without servers there is no complete list to fetch, so
+    /// everything is gossiped.
     fn knows_servers(&self) -> bool {
         self.tags.are_of_a_server() || self.members.shown().servers().next().is_some()
     }
@@ -71,7 +74,7 @@ impl Swim {
         may_begin && !self.recent_changes.add(self.now, self.members.len())
     }
 
-    /// Sends this member's join or new tags to the servers, if that is their way; returns whether it is.
+    /// Sends this member's join or new tags to the servers if it relies on them. Returns whether it did.
     pub(super) fn announce_to_servers(&mut self) -> bool {
         let claim = self.own_claim();
         let is_routine = matches!(claim, Claim::Alive { leaving: false, .. });

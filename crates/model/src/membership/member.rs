@@ -24,23 +24,23 @@ pub const ROLE_SERVER: &str = "consul";
 pub enum MemberStatus {
     /// Unknown.
     None = 0,
-    /// Answers, or is suspected but not yet declared failed.
+    /// Responding, or suspected but not yet declared failed.
     Alive = 1,
     /// Has announced that it is leaving.
     Leaving = 2,
     /// Left on purpose, or by force-leave.
     Left = 3,
-    /// Stopped answering without leaving.
+    /// Stopped responding without leaving.
     Failed = 4,
 }
 
 impl MemberStatus {
-    /// Consul's number for it.
+    /// Consul's numeric code for the status.
     pub fn number(self) -> u8 {
         self as u8
     }
 
-    /// Consul's word for it, as `members` prints it.
+    /// Consul's name for the status, as `members` prints it.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -55,29 +55,27 @@ impl MemberStatus {
 /// One member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Unique among the living.
+    /// Unique among live members.
     pub name: String,
-    /// The address at which other members reach it.
+    /// The address at which other members reach this member.
     pub address: IpAddr,
-    /// Its gossip port, UDP and TCP.
+    /// The gossip port, for both UDP and TCP.
     pub port: u16,
-    /// Its tags.
     pub tags: TagMap,
-    /// Its status.
     pub status: MemberStatus,
     /// Raised only by the member itself, with each change that it announces and each refutation.
     pub incarnation: u64,
 }
 
 impl Member {
-    /// Whether its tags say that it is a server.
+    /// Whether the member's role tag marks it as a server.
     pub fn is_server(&self) -> bool {
         self.tags.get(TAG_ROLE) == Some(ROLE_SERVER)
     }
 }
 
 impl Tags {
-    /// Whether they say that the member is a server.
+    /// Whether the role tag marks the member as a server.
     pub(super) fn are_of_a_server(&self) -> bool {
         self.as_map().get(TAG_ROLE) == Some(ROLE_SERVER)
     }

@@ -10,8 +10,9 @@ use super::member::{Member, MemberStatus};
 
 type ByName = OrdMap<Arc<str>, Arc<Member>>;
 
-/// All members by name. A copy shares everything that has not changed since, so a change costs the same in a cluster of three
-/// and of a thousand. Servers and failed members are also kept apart, because most readers want only those.
+/// All members by name. A clone shares all unchanged data, so a change costs the same in a cluster of three
+/// as in one of a thousand. Servers and failed members are also indexed separately, because most readers need
+/// only those.
 #[derive(Clone, Default)]
 pub struct MemberList {
     all: ByName,
@@ -25,7 +26,7 @@ impl MemberList {
         self.all.values().map(|member| &**member)
     }
 
-    /// The members whose tags say that they are servers, whatever their status, by name.
+    /// The members that are tagged as servers, whatever their status, ordered by name.
     pub fn servers(&self) -> impl Iterator<Item = &Member> {
         self.servers.values().map(|member| &**member)
     }
@@ -40,22 +41,21 @@ impl MemberList {
         self.all.get(name).map(|member| &**member)
     }
 
-    /// How many there are.
+    /// The number of members.
     pub fn len(&self) -> usize {
         self.all.len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// The members one after the other, for a reader that goes through them many times.
+    /// Copies the members into a vector, for callers that iterate over them many times.
     pub fn to_vec(&self) -> Vec<Member> {
         self.iter().cloned().collect()
     }
 
-    /// Whether both are copies of one list that has not changed since. False does not mean that they differ.
+    /// Whether both are unchanged clones of the same list. `false` does not imply that their contents differ.
     pub fn is_same(&self, other: &Self) -> bool {
         self.all.ptr_eq(&other.all)
     }
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_in_the_parts_that_they_belong_to_now_and_copies_do_not_change() {
+    fn indexes_follow_changes_and_clones_are_unaffected() {
         let (alive, failed) = (MemberStatus::Alive, MemberStatus::Failed);
         let mut list: MemberList =
             [member("b", "consul", failed), member("a", "consul", alive), member("c", "node", failed)]
@@ -144,7 +144,7 @@ mod tests {
         assert_eq!((names(list.iter()), names(list.servers())), (vec!["a", "b"], vec!["a"]));
         assert_eq!((names(list.failed()), list.len()), (vec![], 2));
         assert_eq!(list.get("b").map(|member| member.status), Some(alive));
-        assert_eq!(names(before.failed()), ["b", "c"], "the copy is as it was");
+        assert_eq!(names(before.failed()), ["b", "c"], "the clone is unchanged");
         assert!(!before.is_same(&list) && before != list);
         list.set("d".into(), member("d", "node", alive));
         assert_eq!(names(list.added_since(&before)), ["d"]);

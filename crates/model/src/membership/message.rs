@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::member::MemberStatus;
 use super::tags::Tags;
 
-/// The result of a TCP connection to a member that did not answer a probe. Later variants are stronger signs of life and
-/// replace earlier ones.
+/// The result of a TCP connection to a member that did not ack a probe. Later variants are stronger signs of
+/// life and replace earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Evidence {
     /// The machine refused the connection.
@@ -17,7 +17,7 @@ pub(super) enum Evidence {
     /// No connection.
     #[serde(rename = "s")]
     Silent,
-    /// The connection was accepted, but there was no answer.
+    /// The connection was accepted, but there was no reply.
     #[serde(rename = "a")]
     Stalled,
 }
@@ -28,16 +28,17 @@ pub(super) enum Claim {
     /// Made by the member itself.
     #[serde(rename = "a")]
     Alive { name: String, address: SocketAddr, incarnation: u64, tags: Tags, leaving: bool },
-    /// `accuser` could not reach it.
+    /// `accuser` could not reach the member.
     #[serde(rename = "s")]
     Suspect { name: String, incarnation: u64, accuser: String, evidence: Evidence },
-    /// It did not refute the suspicion in time.
+    /// The member did not refute the suspicion in time.
     #[serde(rename = "f")]
     Failed { name: String, incarnation: u64 },
-    /// It left, or was forced to. The address tells it from another machine with the same name that was refused as a member.
+    /// The member left, or was forced to. The address distinguishes it from a rejected machine with the same
+    /// name.
     #[serde(rename = "l")]
     Left { name: String, address: SocketAddr, incarnation: u64 },
-    /// It is to be removed from the list.
+    /// The member is to be removed from the list.
     #[serde(rename = "p")]
     Pruned { name: String, incarnation: u64 },
 }
@@ -75,16 +76,16 @@ pub(super) enum Message {
     Ping {
         sequence: u32,
         target: String,
-        /// Digest of the members that are alive for the sender.
+        /// Digest of the members that the sender considers alive.
         digest: u64,
     },
-    /// Answers a ping, or a ping request when the target answered.
+    /// The response to a ping, or to a ping request whose target responded.
     #[serde(rename = "a")]
     Ack { sequence: u32 },
     /// Asks the receiver to ping `target`, which the sender cannot reach.
     #[serde(rename = "r")]
     PingRequest { sequence: u32, target: String, address: SocketAddr },
-    /// Answers a ping request when `target` did not answer.
+    /// The response to a ping request whose target did not respond.
     #[serde(rename = "n")]
     Nack { sequence: u32 },
 }
@@ -96,7 +97,7 @@ pub(super) struct Head {
     pub(super) message: Message,
 }
 
-/// One member in a full exchange of state.
+/// One member in a push/pull exchange.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) name: String,
@@ -105,7 +106,7 @@ pub(super) struct Entry {
     pub(super) tags: Tags,
     pub(super) state: State,
     pub(super) leaving: bool,
-    /// Seconds that it has been in this state according to the sender.
+    /// Seconds that the member has been in this state, according to the sender.
     pub(super) age: u64,
 }
 
@@ -140,22 +141,22 @@ impl State {
 /// A request or reply over TCP. Each connection has one of each.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Frame {
-    /// The sender's whole member list, itself included. Answered by the same.
+    /// A push/pull: the sender's whole member list, including itself. The reply is also a `Sync`.
     #[serde(rename = "s")]
     Sync { from: String, entries: Vec<Entry> },
     /// As [`Message::Ping`].
     #[serde(rename = "p")]
     Ping { target: String },
-    /// Answers a ping: whether this agent is the `target`.
+    /// The reply to a ping: whether this agent is the `target`.
     #[serde(rename = "o")]
     Pong { right_name: bool },
-    /// Answers in clear whoever does not have the cluster's key. Release 0.1 does not know this variant and shows its name
-    /// to the user, which therefore says what to do.
+    /// The plaintext reply to a sender that lacks the cluster's encryption key. Release 0.1 does not support
+    /// this variant and shows its serialized name to the user, so that name is an instruction.
     #[serde(
         rename = "this cluster has a key: install the release of its other machines here, then give this machine the key"
     )]
     KeyNeeded,
-    /// Answers in clear whoever encrypts for a cluster that has no key.
+    /// The plaintext reply to an encrypted request when the cluster has no key.
     #[serde(rename = "n")]
     NoKey,
 }

@@ -7,14 +7,14 @@
 //!
 //! Four additions to the papers find a dead machine sooner without declaring slow ones dead:
 //!
-//! - Each member is also probed by a fixed neighbour (its predecessor on a ring of name hashes), so the time until the next
-//!   probe does not depend on chance.
-//! - Neighbours that hear of a suspicion probe the suspect at once.
-//! - The result of a TCP connection (refused, accepted without an answer, no connection) decides how long a suspect has to
-//!   answer.
+//! - Each member is also probed by a fixed neighbour (its predecessor on a ring of name hashes), so the time
+//!   until the next probe is not random.
+//! - Neighbours that learn of a suspicion probe the suspect immediately.
+//! - The result of a TCP connection (refused, accepted without a reply, no connection) selects the suspicion
+//!   timeout.
 //! - A member whose own timers run late extends all deadlines by that delay.
 //!
-//! In a large cluster, members probe less often while nobody is suspected, and joins go through the servers (`mass_join`).
+//! In a large cluster, members probe less often while no member is suspected, and joins go through the servers (`mass_join`).
 
 mod awareness;
 mod broadcast;

@@ -10,21 +10,21 @@ use super::swim::Swim;
 use super::sync::Exchange;
 use super::{chance::scatter, codec::encode_frame};
 
-/// Most probes under way; reached only when half of a very large cluster dies at once.
+/// Maximum number of concurrent probes; reached only when half of a very large cluster fails at once.
 const PROBES_MAX: usize = 256;
-/// Most probes under way for other members; more are a flood.
+/// Maximum number of concurrent indirect probes for other members; any more are treated as a flood.
 const RELAYS_MAX: usize = 256;
-/// When a helper reports that it has no answer either, in percent of the direct timeout: early enough to arrive before the
-/// probe ends.
+/// When an indirect prober sends its nack, as a percentage of the direct timeout. Early enough for the nack
+/// to arrive before the probe ends.
 const NACK_AFTER_PERCENT: u32 = 80;
-/// Probes of the ring neighbour for each one of another member, in a large cluster while nobody is suspected.
+/// Ring-neighbour probes per round-robin probe, in a large cluster while no member is suspected.
 const CALM_TURNS_PER_ROTATION: u64 = 8;
 
-/// One probe under way.
+/// A probe in progress.
 #[derive(Debug)]
 pub(super) struct Probe {
     target: String,
-    /// When other members are asked to probe; `None` once they were.
+    /// When the indirect probes start; `None` once they have.
     direct_until: Option<Duration>,
     until: Duration,
     helpers: u32,
@@ -45,7 +45,7 @@ impl Probe {
     }
 }
 
-/// A probe made for another member.
+/// An indirect probe on behalf of another member.
 #[derive(Debug)]
 pub(super) struct Relay {
     asker: SocketAddr,
@@ -54,10 +54,10 @@ pub(super) struct Relay {
 }
 
 impl Swim {
-    /// Starts, carries on and ends probes.
+    /// Starts, advances and finishes probes.
     pub(super) fn run_probes(&mut self) {
         if self.probe_at <= self.now && self.departure == Departure::Done {
-            // A member that has left still answers until its process ends, but does not probe.
+            // A member that has left keeps responding until its process exits, but does not probe.
             self.probe_at = self.now + self.config.probe_interval;
         } else if self.probe_at <= self.now {
             self.probe_at = self.next_turn();
@@ -98,7 +98,7 @@ impl Swim {
         self.config.end_at_tick(self.now, pause)
     }
 
-    /// Probes a member unless that is under way already.
+    /// Probes a member unless a probe of it is already in progress.
     pub(super) fn probe(&mut self, name: &str) {
         let Some(record) = self.members.get(name) else { return };
         let busy = self.probes.values().any(|probe| probe.target == name);
@@ -146,14 +146,15 @@ impl Swim {
         let (missing, evidence) = (probe.helpers.saturating_sub(probe.nacks), probe.evidence);
         let lonely = probe.helpers == 0;
         self.probes.remove(&sequence);
-        // Missing answers of the helpers too are a sign that this member does not receive. A TCP result shows the opposite.
+        // Missing nacks suggest that this member is not receiving packets, unless the TCP connection showed
+        // otherwise.
         if evidence == Evidence::Silent {
             self.awareness.worsen(if lonely { 1 } else { missing });
         }
         let incarnation = self.members.get(&target).map_or(0, |record| record.incarnation);
         let accuser = self.name.clone();
         self.suspect(&Claim::Suspect { name: target.clone(), incarnation, accuser, evidence });
-        // A suspect is probed again, so that one lost refutation does not decide.
+        // Probe the suspect again, so that a single lost refutation does not get it declared dead.
         self.probe(&target);
     }
 
@@ -181,7 +182,7 @@ impl Swim {
         self.outputs.push(Output::Exchange { exchange, to: address, bytes, timeout });
     }
 
-    /// An answer to a probe, made for this member or for another one.
+    /// Handles an ack for one of our own probes or for an indirect probe.
     pub(super) fn acked(&mut self, sequence: u32) {
         if self.probes.remove(&sequence).is_some() {
             self.awareness.improve();
@@ -196,7 +197,7 @@ impl Swim {
         }
     }
 
-    /// Keeps the result of the TCP connection to a probe's target.
+    /// Records the result of the TCP connection to a probe's target.
     pub(super) fn note_evidence(&mut self, sequence: u32, evidence: Evidence) {
         if let Some(probe) = self.probes.get_mut(&sequence) {
             probe.evidence = evidence;
@@ -208,7 +209,7 @@ impl Swim {
         self.probes.get(&sequence).is_some_and(|probe| probe.evidence == Evidence::Stalled)
     }
 
-    /// Probes for another member.
+    /// Performs an indirect probe for another member.
     pub(super) fn relay(&mut self, asker: SocketAddr, sequence: u32, target: String, address: SocketAddr) {
         if self.relays.len() >= RELAYS_MAX {
             return;
@@ -241,8 +242,8 @@ impl Swim {
         self.members.after(scatter(&self.name)).map(|next| next.name.to_string())
     }
 
-    /// Whether this member is one of the neighbours that confirm a suspicion of `name`: few unsuspected members are between both
-    /// on the ring.
+    /// Whether this member is one of the neighbours that confirm a suspicion of `name`, because few
+    /// unsuspected members lie between the two on the ring.
     pub(super) fn is_close_before(&self, name: &str) -> bool {
         let Some(target) = self.members.get(name) else { return false };
         let own = target.place.wrapping_sub(scatter(&self.name));
@@ -252,7 +253,7 @@ impl Swim {
             < self.config.confirming_neighbours
     }
 
-    /// All members in random order, then again in another one (SWIM's round robin).
+    /// The next target in SWIM's round robin, which reshuffles the members after each pass.
     fn next_in_rotation(&mut self) -> Option<String> {
         if self.rotation.is_empty() {
             self.rotation = self.members.living().iter().map(|member| member.name.to_string()).collect();
@@ -266,7 +267,7 @@ impl Swim {
         None
     }
 
-    /// A number for a ping.
+    /// The next ping sequence number.
     fn sequence(&mut self) -> u32 {
         let number = self.next_number() & u64::from(u32::MAX);
         u32::try_from(number).unwrap_or_default()

@@ -1,22 +1,23 @@
-//! Asks an agent for its name and tags, without becoming a member.
+//! Queries an agent for its name and tags without joining its cluster.
 
 use super::codec::{decode_frame, encode_frame};
 use super::message::{Frame, State};
 use super::tags::Tags;
 
-/// The frame to send over TCP: a full exchange with an empty member list.
+/// The request frame to send over TCP: a push/pull with an empty member list.
 pub fn who_are_you(asker: &str) -> Vec<u8> {
     encode_frame(&Frame::Sync { from: asker.to_owned(), entries: Vec::new() })
 }
 
-/// Name and tags of the agent that answered; `None` if it has left, or is another program.
+/// Parses the responding agent's name and tags; `None` if the agent has left or the reply is from another
+/// program.
 pub fn who_answered(reply: &[u8]) -> Option<(String, Tags)> {
     let Ok(Frame::Sync { from, entries }) = decode_frame(reply) else { return None };
     let own = entries.into_iter().find(|entry| entry.name == from)?;
     (own.state != State::Left).then_some((own.name, own.tags))
 }
 
-/// Whether the reply only says that a key is missing, here or there.
+/// Whether the reply only reports that one of the two sides lacks the encryption key.
 pub fn is_refusal(reply: &[u8]) -> bool {
     matches!(decode_frame(reply), Ok(Frame::KeyNeeded | Frame::NoKey))
 }
@@ -30,7 +31,7 @@ mod tests {
     use crate::membership::{Config, Input, Output, Swim, Tags};
 
     #[test]
-    fn an_agent_tells_its_name_and_tags_to_an_agent_that_is_no_member() {
+    fn agent_reports_its_name_and_tags_to_a_non_member() {
         let tags = Tags::try_from(BTreeMap::from([("id".to_owned(), "7".to_owned())])).unwrap();
         let address = "10.0.0.1:8301".parse().unwrap();
         let mut agent = Swim::new(Config::default(), "one".to_owned(), address, tags.clone(), 1);
@@ -38,7 +39,7 @@ mod tests {
         let outputs = agent.step(Duration::ZERO, asked);
         let [Output::Reply { stream: 4, bytes: Some(reply) }] = &outputs[..] else { panic!("{outputs:?}") };
         assert_eq!(who_answered(reply), Some(("one".to_owned(), tags)));
-        assert_eq!(agent.members().len(), 1, "itself");
+        assert_eq!(agent.members().len(), 1, "the agent is the only member");
         assert_eq!(who_answered(b"HTTP/1.1 400 Bad Request"), None);
     }
 }

@@ -1,4 +1,4 @@
-//! What is stored about each other member.
+//! The state that is stored for each remote member.
 
 use std::hash::{DefaultHasher, Hasher as _};
 use std::net::SocketAddr;
@@ -11,12 +11,13 @@ use super::message::{Claim, State};
 use super::tags::Tags;
 use crate::key_ring::RingState;
 
-/// The state of a member's key ring, by its tags.
+/// Parses the state of a member's keyring from its tags.
 pub(super) fn ring_of(tags: &Tags) -> Option<Arc<RingState>> {
     tags.as_map().get(TAG_KEYS)?.parse().ok().map(Arc::new)
 }
 
-/// Length and hash of a member's encoded name, address, incarnation and tags, which recognise them without a copy.
+/// The length and hash of a member's encoded name, address, incarnation and tags, for recognising them
+/// without storing a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Mark {
     pub(super) length: usize,
@@ -31,27 +32,28 @@ impl Mark {
     }
 }
 
-/// One other member.
+/// The state of one remote member.
 #[derive(Debug, Clone)]
 pub(super) struct Record {
     pub(super) address: SocketAddr,
     pub(super) tags: Tags,
     pub(super) incarnation: u64,
     pub(super) state: State,
-    /// It announced that it is leaving; when it stops answering it has left, not failed.
+    /// Whether the member announced that it is leaving. If so, it is marked as left rather than failed when
+    /// it stops responding.
     pub(super) leaving: bool,
-    /// When it got this state here.
+    /// When the member entered this state locally.
     pub(super) since: Duration,
-    /// How long it already had this state then, according to other members.
+    /// How long the member had already been in this state at `since`, according to other members.
     pub(super) age_then: Duration,
-    /// Its position on the ring of name hashes.
+    /// The member's position on the ring of name hashes.
     pub(super) place: u64,
-    /// Whether its tags say so, see [`format_2::is_read_with`].
+    /// Cached result of [`format_2::is_read_with`] for the tags.
     pub(super) reads_format_2: bool,
-    /// The cluster keys that it has, see [`ring_of`].
+    /// The state of the member's keyring; see [`ring_of`].
     pub(super) keys: Option<Arc<RingState>>,
-    /// The claim by which it got its address, incarnation and tags; `None` if they came in another way. To hear that claim again
-    /// changes nothing.
+    /// The mark of the claim that set the address, incarnation and tags; `None` if they were set in another
+    /// way. Receiving that claim again changes nothing.
     pub(super) claim: Option<Mark>,
 }
 
@@ -67,7 +69,7 @@ impl Record {
         self.claim = None;
     }
 
-    /// Alive or suspected: it is probed and gets gossip.
+    /// Whether the member is alive or suspected, and so is probed and receives gossip.
     pub(super) fn is_live(&self) -> bool {
         matches!(self.state, State::Alive | State::Suspect)
     }
@@ -94,7 +96,8 @@ impl Record {
         seen(self) == seen(other) && self.tags == other.tags
     }
 
-    /// The claim that this member is not alive, so that it can refute; `None` while it is.
+    /// The claim that this member is not alive, for the member to refute; `None` while it is alive or
+    /// suspected.
     pub(super) fn accusation(&self, name: &str) -> Option<Claim> {
         let (name, incarnation) = (name.to_owned(), self.incarnation);
         match self.state {

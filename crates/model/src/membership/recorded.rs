@@ -1,5 +1,5 @@
-//! Gossip of release 0.1 (`tests/fixtures/protocol-1/gossip`): this version reads it, and sends the same bytes for the same
-//! values.
+//! Compatibility tests against gossip recorded from release 0.1 (`tests/fixtures/protocol-1/gossip`): this
+//! version decodes it, and encodes the same values to the same bytes.
 
 use std::net::SocketAddr;
 
@@ -38,7 +38,7 @@ fn assert_datagram(bytes: &[u8], from: &str, message: Message, claims: &[Claim])
 }
 
 #[test]
-fn probes_are_sent_as_they_always_were() {
+fn probe_messages_match_the_recorded_bytes() {
     let ping =
         Message::Ping { sequence: 896_021_544, target: "m4".to_owned(), digest: 9_634_441_974_359_071_691 };
     assert_datagram(recorded!("ping"), "m2", ping, &[]);
@@ -49,7 +49,7 @@ fn probes_are_sent_as_they_always_were() {
 }
 
 #[test]
-fn news_are_told_as_they_always_were() {
+fn gossiped_claims_match_the_recorded_bytes() {
     let suspect = Claim::Suspect {
         name: "m5".to_owned(),
         incarnation: 2,
@@ -72,7 +72,7 @@ fn news_are_told_as_they_always_were() {
 }
 
 #[test]
-fn members_are_exchanged_as_they_always_were() {
+fn sync_frame_matches_the_recorded_bytes() {
     let frame = decode_frame(recorded!("sync")).unwrap();
     assert_eq!(encode_frame(&frame), recorded!("sync"), "an earlier release wrote this with other bytes");
     let Frame::Sync { from, entries } = frame else { panic!("{frame:?}") };
@@ -86,7 +86,7 @@ fn members_are_exchanged_as_they_always_were() {
 }
 
 #[test]
-fn datagrams_of_format_2_are_read_and_written_as_they_were() {
+fn format_2_datagrams_match_the_recorded_bytes() {
     let note = Note::try_from(&b"note"[..]).unwrap();
     for (name, bytes, message) in [
         ("probe", PROBE, Message2::Probe { number: 7, target: "me".to_owned(), note: note.clone() }),

@@ -1,6 +1,7 @@
-//! All other members, and what is asked about them with every datagram: who lives, who comes next on the ring, and the digest.
+//! The table of remote members, with the indexes that every datagram needs: the live members, the ring order
+//! and the digest.
 //!
-//! Each change keeps that up to date, so that nothing goes through all members again and again.
+//! The indexes are updated incrementally on each change, so that the table is not scanned repeatedly.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Iter;
@@ -15,7 +16,7 @@ use super::record::{Mark, Record};
 
 /// Name and address of a member.
 #[derive(Debug, Clone)]
-pub(super) struct Living {
+pub(super) struct LiveMember {
     pub(super) name: Arc<str>,
     pub(super) address: SocketAddr,
 }
@@ -24,16 +25,16 @@ pub(super) struct Living {
 #[derive(Debug, Default)]
 pub(super) struct Roster {
     records: BTreeMap<Arc<str>, Record>,
-    /// Those that are alive or suspected, by name.
-    living: Vec<Living>,
-    /// Those that are alive and not suspected, by their place on the ring of name hashes.
-    ring: BTreeMap<u64, Living>,
-    /// The names of the living by address.
+    /// The alive and suspected members, sorted by name.
+    living: Vec<LiveMember>,
+    /// The alive, unsuspected members, by their position on the ring of name hashes.
+    ring: BTreeMap<u64, LiveMember>,
+    /// The names of live members, by address.
     by_address: BTreeMap<SocketAddr, Arc<str>>,
     failed: usize,
-    /// Of the living and their incarnations.
+    /// A hash of the live members and their incarnations.
     digest: u64,
-    /// Those that other parts of the agent see.
+    /// The members that are visible to the rest of the agent.
     shown: MemberList,
 }
 
@@ -42,7 +43,7 @@ impl Roster {
         self.records.get(name)
     }
 
-    /// The living member at an address. Of several, as after a change of its name, the latest one.
+    /// The live member at an address. If there are several, for example after a rename, the latest one.
     pub(super) fn at(&self, address: SocketAddr) -> Option<&Record> {
         self.records.get(self.by_address.get(&address)?)
     }
@@ -51,7 +52,8 @@ impl Roster {
         self.records.contains_key(name)
     }
 
-    /// What follows the encoded name, address, incarnation and tags that `bytes` begin with, if this member's record is from those.
+    /// Skips the encoded name, address, incarnation and tags at the start of `bytes` if they match the
+    /// member's record, and returns the rest.
     pub(super) fn behind_known<'a>(&self, name: &str, bytes: &'a [u8]) -> Option<&'a [u8]> {
         let known = self.get(name)?.claim?;
         let (fields, rest) = bytes.split_at_checked(known.length)?;
@@ -71,7 +73,7 @@ impl Roster {
     }
 
     /// The members that are alive or suspected, by name.
-    pub(super) fn living(&self) -> &[Living] {
+    pub(super) fn living(&self) -> &[LiveMember] {
         &self.living
     }
 
@@ -81,17 +83,17 @@ impl Roster {
         records.filter(|record| record.is_live()).map(|record| record.address)
     }
 
-    /// How many are alive and not suspected.
+    /// The number of alive, unsuspected members.
     pub(super) fn unsuspected(&self) -> usize {
         self.ring.len()
     }
 
-    /// How many have failed.
+    /// The number of failed members.
     pub(super) fn failed(&self) -> usize {
         self.failed
     }
 
-    /// A hash of the living members and their incarnations.
+    /// A hash of the live members and their incarnations.
     pub(super) fn digest(&self) -> u64 {
         self.digest
     }
@@ -101,13 +103,13 @@ impl Roster {
         &self.shown
     }
 
-    /// The unsuspected member that follows a place on the ring.
-    pub(super) fn after(&self, place: u64) -> Option<&Living> {
+    /// The unsuspected member that follows a position on the ring.
+    pub(super) fn after(&self, place: u64) -> Option<&LiveMember> {
         self.ring.range(place..).chain(&self.ring).next().map(|(_, living)| living)
     }
 
-    /// All unsuspected members with their places, from the one before `place` around the ring.
-    pub(super) fn before(&self, place: u64) -> impl Iterator<Item = (u64, &Living)> {
+    /// All unsuspected members with their positions, going backwards around the ring from `place`.
+    pub(super) fn before(&self, place: u64) -> impl Iterator<Item = (u64, &LiveMember)> {
         let around = self.ring.range(..place).rev().chain(self.ring.range(place..).rev());
         around.map(|(place, living)| (*place, living))
     }
@@ -134,7 +136,7 @@ impl Roster {
         Some(record)
     }
 
-    /// Brings everything but `records` up to date.
+    /// Updates the indexes after a record has changed.
     fn follow(&mut self, name: &Arc<str>, before: Option<&Record>, now: Option<&Record>) {
         for living in [before, now].into_iter().flatten().filter(|record| record.is_live()) {
             self.digest ^= fingerprint(living.place, living.incarnation);
@@ -151,7 +153,7 @@ impl Roster {
             self.by_address.insert(now.address, name.clone());
         }
 
-        let living = |record: &Record| Living { name: name.clone(), address: record.address };
+        let living = |record: &Record| LiveMember { name: name.clone(), address: record.address };
         let place = self.living.binary_search_by(|known| known.name.cmp(name));
         match (place, now.filter(|record| record.is_live()).map(living)) {
             (Ok(at), Some(now)) => self.living[at] = now,
@@ -200,7 +202,7 @@ mod tests {
         }
     }
 
-    /// Everything that the roster keeps, as found by going through all members.
+    /// Checks every index against a full scan of the members.
     fn check(roster: &Roster) {
         let all = || roster.iter();
         let living = || all().filter(|(_, record)| record.is_live());
@@ -233,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_what_all_members_would_give_after_any_changes() {
+    fn indexes_match_a_full_scan_after_random_changes() {
         let mut chance = Chance::new(3);
         let mut roster = Roster::default();
         let states = [State::Alive, State::Alive, State::Suspect, State::Failed, State::Left, State::Pruned];
@@ -251,6 +253,6 @@ mod tests {
             }
             check(&roster);
         }
-        assert!(roster.len() > 3, "the history leaves some members");
+        assert!(roster.len() > 3, "the run leaves some members");
     }
 }

@@ -1,6 +1,6 @@
-//! Measures round trips: every few seconds one random member is asked for an immediate answer.
+//! Measures round-trip times by sending a probe to one random member every few seconds.
 //!
-//! SWIM's own pings do not serve for this: release 0.1 answers them too, but they have no room for a note.
+//! SWIM's own pings cannot be used: release 0.1 acks them too, but they have no room for a note.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,12 +16,12 @@ use super::swim::Swim;
 
 /// Longest note in bytes; a network coordinate takes less than 100.
 pub const NOTE_BYTES_MAX: usize = 256;
-/// How many times longer the interval is in a large cluster, which probes less often too.
+/// The factor by which the interval grows in a large cluster, where probes are less frequent too.
 const SLOWER_WHEN_LARGE: u32 = 3;
-/// Least time between two reports of datagrams of a later version.
+/// Minimum interval between reports of datagrams with a later format version.
 const NEWER_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Bytes that a member sends along with each measurement. Gossip does not read them.
+/// Opaque bytes that a member sends with each measurement. The gossip layer does not interpret them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Note(Vec<u8>);
 
@@ -50,15 +50,15 @@ impl TryFrom<&[u8]> for Note {
 pub struct RoundTrip {
     /// Name of the other member.
     pub name: String,
-    /// The node id in its tags, if it has one.
+    /// The node id from the other member's tags, if any.
     pub node_id: Option<String>,
-    /// From sending the question to reading the answer.
+    /// The time from sending the probe to reading the response.
     pub time: Duration,
     /// The other member's note.
     pub note: Note,
 }
 
-/// A question without an answer so far.
+/// A probe that is waiting for its response.
 #[derive(Debug)]
 struct Pending {
     number: u32,
@@ -72,7 +72,7 @@ pub(super) struct RoundTrips {
     note: Note,
     next_at: Duration,
     pending: Option<Pending>,
-    /// Separate from the other random numbers, so that measuring does not change what the failure detector does.
+    /// A separate RNG, so that measurements do not change the failure detector's behaviour.
     chance: Chance,
     newer_datagrams: u64,
     newer_report_at: Duration,
@@ -80,7 +80,7 @@ pub(super) struct RoundTrips {
 
 impl RoundTrips {
     pub(super) fn new(config: &Config, seed: u64) -> Self {
-        // Any constant gives another sequence than the seed itself.
+        // Any transformation of the seed gives a different sequence from the main RNG's.
         let mut chance = Chance::new(!seed);
         Self {
             note: Note::default(),
@@ -96,14 +96,15 @@ impl RoundTrips {
         self.note = note;
     }
 
-    /// Drops the measurement under way: this process was stopped or starved, and the time would include that.
+    /// Discards the pending measurement, whose time would include a period in which this process was stopped
+    /// or starved.
     pub(super) fn discard_pending(&mut self) {
         self.pending = None;
     }
 }
 
 impl Swim {
-    /// Starts the next measurement if it is due. The one before it has failed if it has no answer yet.
+    /// Starts the next measurement if it is due. A previous measurement that is still pending has failed.
     pub(super) fn run_round_trips(&mut self) {
         if self.round_trips.next_at > self.now {
             return;
@@ -115,7 +116,8 @@ impl Swim {
         if self.departure != Departure::No || !format_2::is_read_with(&self.tags) {
             return;
         }
-        // The first one that fits from a random place on: to count those that do would touch the memory of all members.
+        // Take the first eligible member after a random position. Counting the eligible members would touch
+        // every record.
         let (before, after) = self.members.living().split_at(state.chance.below(self.members.living().len()));
         let mut living =
             after.iter().chain(before).filter_map(|one| Some((&one.name, self.members.get(&one.name)?)));
@@ -133,7 +135,7 @@ impl Swim {
         self.outputs.push(Output::Datagram { to, bytes: format_2::encode(&packet) });
     }
 
-    /// Takes in a datagram of format 2.
+    /// Handles a format 2 datagram.
     pub(super) fn datagram_of_format_2(&mut self, from: SocketAddr, bytes: &[u8]) {
         let packet = match format_2::decode(bytes) {
             Ok(packet) => packet,
@@ -141,10 +143,10 @@ impl Swim {
                 self.count_newer_datagram(from);
                 return;
             }
-            // Anybody can send anything to an open port.
+            // Arbitrary bytes can arrive on an open port.
             Err(Unreadable::Malformed) => return,
         };
-        // Only members get answers. All of them are in this datacenter.
+        // Respond only to members, all of which are in this datacenter.
         let sender = self.members.get(&packet.from).filter(|record| record.is_live());
         let Some(sender) = sender.filter(|record| record.reads_format_2) else { return };
         if !packet.datacenter.is_empty() {
@@ -159,7 +161,7 @@ impl Swim {
                 }
                 Message::Event(event) => self.hear_event(event),
                 Message::Ring(ring) => self.hear_ring(ring),
-                // For the agent that had this address before.
+                // The probe is for an agent that previously had this address.
                 Message::Probe { .. } => {}
                 Message::Answer { number, note } => {
                     let answered =
@@ -195,7 +197,7 @@ mod tests {
     use crate::membership::{Event, Input, Tags};
     use crate::protocol;
 
-    /// Four members, of which n4 is of release 0.1 and the others have a note with their name.
+    /// Four members: n4 runs release 0.1, and the others use their name as their note.
     fn mixed_cluster() -> Simulation {
         let mut simulation = Simulation::cluster(3, 4);
         for name in ["n1", "n2", "n3"] {
@@ -218,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn members_of_protocol_2_measure_each_other_and_learn_their_notes() {
+    fn protocol_2_members_measure_round_trips_and_exchange_notes() {
         let mut simulation = mixed_cluster();
         simulation.run(Duration::from_mins(2));
         let measured = measured(&simulation);
@@ -231,7 +233,7 @@ mod tests {
         for (_, trip) in measured {
             assert_eq!(trip.note.as_bytes(), trip.name.as_bytes());
             assert_eq!(trip.node_id.as_ref(), Some(&trip.name));
-            // Each way takes 0.2 to 2.2 ms.
+            // Each direction takes 0.2 to 2.2 ms.
             let possible = Duration::from_micros(400)..=Duration::from_micros(4400);
             assert!(possible.contains(&trip.time), "{trip:?}");
         }
@@ -247,18 +249,18 @@ mod tests {
     }
 
     #[test]
-    fn lost_datagrams_give_no_round_trips_and_no_wrong_ones() {
+    fn packet_loss_drops_measurements_without_corrupting_them() {
         let mut simulation = mixed_cluster();
         simulation.loss = 0.1;
         simulation.run(Duration::from_mins(3));
         let measured = measured(&simulation);
-        // Three members start 60 each, and one in five loses the question or the answer.
+        // Three members start 60 measurements each, and one in five loses the probe or the response.
         assert!((110..=175).contains(&measured.len()), "{}", measured.len());
         assert!(measured.iter().all(|(_, trip)| trip.time < Duration::from_millis(5)), "{measured:?}");
     }
 
     #[test]
-    fn datagrams_of_a_later_version_are_counted_and_reported_now_and_then() {
+    fn newer_datagrams_are_counted_and_reports_are_rate_limited() {
         let mut simulation = mixed_cluster();
         let from = Simulation::address(2);
         for _ in 0..40 {

@@ -27,13 +27,13 @@ fn transcripts_have_the_recorded_output() {
         let played = replay(written);
         if played != written {
             writeln!(different, "=== tests/scenarios/membership/{name} would now read:\n{played}===")
-                .expect("memory");
+                .expect("writing to a string cannot fail");
         }
     }
     assert!(different.is_empty(), "{different}");
 }
 
-/// The transcript with the output of this version.
+/// Replays a transcript and returns it with the actual output.
 fn replay(written: &str) -> String {
     let mut simulation = Simulation::new(1);
     let mut played = String::new();
@@ -47,11 +47,11 @@ fn replay(written: &str) -> String {
             }
             _ if in_outcome => {}
             comment if comment.starts_with('#') => {
-                writeln!(played, "{comment}").expect("memory");
+                writeln!(played, "{comment}").expect("writing to a string cannot fail");
             }
             command => {
                 let outcome = perform(&mut simulation, command);
-                write!(played, "{command}\n----\n{outcome}").expect("memory");
+                write!(played, "{command}\n----\n{outcome}").expect("writing to a string cannot fail");
             }
         }
     }
@@ -87,7 +87,7 @@ fn perform(simulation: &mut Simulation, command: &str) -> String {
             let pairs = pairs.iter().map(|pair| pair.split_once('=').expect("key=value"));
             let tags: BTreeMap<String, String> =
                 pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-            simulation.input(name, Input::SetTags(Tags::try_from(tags).expect("short")));
+            simulation.input(name, Input::SetTags(Tags::try_from(tags).expect("the tags fit")));
         }
         ["members", "by", by] => return members(simulation, by),
         ["run", seconds] => return run(simulation, Duration::from_secs(seconds.parse().expect("a number"))),
@@ -96,7 +96,7 @@ fn perform(simulation: &mut Simulation, command: &str) -> String {
     String::new()
 }
 
-/// Joins and gives the result that the user gets.
+/// Joins and returns the result as the user would see it.
 fn join(simulation: &mut Simulation, name: &str, seed: &str) -> String {
     simulation.events.clear();
     simulation.join(name, seed);
@@ -117,12 +117,13 @@ fn members(simulation: &Simulation, by: &str) -> String {
     for member in simulation.members(by) {
         let tags: Vec<String> = member.tags.iter().map(|(key, value)| format!(" {key}={value}")).collect();
         let (name, status) = (&member.name, member.status.as_str());
-        writeln!(text, "{name} {} {status}{}", member.address, tags.concat()).expect("memory");
+        writeln!(text, "{name} {} {status}{}", member.address, tags.concat())
+            .expect("writing to a string cannot fail");
     }
     text
 }
 
-/// Runs, and lists the changes in the order in which they were first seen.
+/// Runs the simulation, and lists the changes in the order in which they were first seen.
 fn run(simulation: &mut Simulation, time: Duration) -> String {
     let start = simulation.now;
     simulation.run(time);
@@ -146,7 +147,8 @@ fn run(simulation: &mut Simulation, time: Duration) -> String {
         let half_seconds = last.as_micros().div_ceil(500_000);
         let within = format!("{}.{}", half_seconds / 2, half_seconds % 2 * 5);
         let change = format!("{change:?}").to_lowercase();
-        writeln!(text, "{name} {change}: seen by {by} within {within} s").expect("memory");
+        writeln!(text, "{name} {change}: seen by {by} within {within} s")
+            .expect("writing to a string cannot fail");
     }
     if text.is_empty() { "nothing happens\n".to_owned() } else { text }
 }

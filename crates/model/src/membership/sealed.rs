@@ -1,4 +1,4 @@
-//! Encrypted datagrams and frames: whole ones of any format, in an envelope that begins like format 2.
+//! Gossip encryption: wraps a whole datagram or frame of any format in an envelope with a format 2 header.
 //!
 //! ```text
 //! header   format, version   as in format 2
@@ -16,16 +16,16 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use super::format_2::{FORMAT, VERSION, put_short, take_array, take_short};
 use crate::key_ring::{ClusterKey, KEY_ID_BYTES, KeyId, KeyRing};
 
-/// The use of the cluster key.
+/// The context label for deriving the gossip key from the cluster key.
 const USAGE: &str = "gossip";
 const SALT_BYTES: usize = 16;
 const COUNTER_BYTES: usize = 8;
 const TAG_BYTES: usize = 16;
-/// By how much an encrypted packet is longer.
+/// The number of bytes that encryption adds to a packet.
 pub(super) const EXTRA_BYTES: usize =
     2 + (1 + KEY_ID_BYTES) + (1 + SALT_BYTES + COUNTER_BYTES) + 1 + TAG_BYTES;
 
-/// Encrypts. Each one needs random bits of its own.
+/// Encrypts packets. Each sealer needs its own random salt.
 #[derive(Debug)]
 pub struct Sealer {
     salt: [u8; SALT_BYTES],
@@ -33,7 +33,7 @@ pub struct Sealer {
 }
 
 impl Sealer {
-    /// `random`: 128 bits that were never given before, neither here nor in another process.
+    /// `random` must be 128 bits that have never been used before, in this or any other process.
     pub fn new(random: u128) -> Self {
         Self { salt: random.to_be_bytes(), count: 0 }
     }
@@ -49,25 +49,25 @@ impl Sealer {
         let mut body = content.to_vec();
         let tag = cipher(key, &self.salt)
             .seal_in_place_separate_tag(nonce(self.count), Aad::from(&packet), &mut body)
-            .expect("frames are far shorter than the 256 GiB that the cipher takes");
+            .expect("frames are far shorter than the 256 GiB limit of the cipher");
         packet.extend(body);
         packet.extend(tag.as_ref());
         packet
     }
 }
 
-/// What a packet is for somebody with certain keys.
+/// The result of trying to decrypt a packet.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Opened {
     /// Not encrypted.
     Plain,
-    /// Encrypted with this key of the ring; the content.
+    /// Decrypted with this key of the keyring; holds the plaintext.
     Sealed(KeyId, Vec<u8>),
-    /// Encrypted with another key, or damaged.
+    /// Encrypted with an unknown key, or corrupt.
     Locked,
 }
 
-/// Whether a packet is in an envelope.
+/// Whether a packet is encrypted.
 pub(super) fn is_sealed(packet: &[u8]) -> bool {
     matches!(packet, [FORMAT, VERSION, length, ..] if *length > 0)
 }
@@ -99,7 +99,7 @@ fn unlock(ring: &KeyRing, packet: &[u8]) -> Option<Opened> {
 
 fn cipher(key: &ClusterKey, salt: &[u8]) -> LessSafeKey {
     let key = UnboundKey::new(&CHACHA20_POLY1305, &key.prove(USAGE, salt));
-    LessSafeKey::new(key.expect("a proof has the length of the cipher's key"))
+    LessSafeKey::new(key.expect("the HMAC has the length of the cipher's key"))
 }
 
 fn nonce(count: u64) -> Nonce {
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_packet_is_as_another_implementation_makes_it() {
+    fn ciphertext_matches_an_independent_implementation() {
         let mut sealer = Sealer::new(u128::from_be_bytes(*b"0123456789abcdef"));
         let packet = sealer.seal(&key(1), b"hello");
         // Made with Python's `hmac` and `cryptography`.
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_has_the_key_reads_a_packet_and_no_byte_can_be_changed() {
+    fn decryption_requires_the_key_and_detects_tampering() {
         let mut sealer = Sealer::new(7);
         let packet = sealer.seal(&key(1), b"hello");
         let mut both = KeyRing::new(key(2));
@@ -148,6 +148,10 @@ mod tests {
             assert_eq!(open(Some(&both), &packet[..place]), Opened::Locked, "{place} bytes");
         }
         assert_eq!(open(Some(&both), b"\x01plain"), Opened::Plain);
-        assert_ne!(sealer.seal(&key(1), b"hello"), packet, "the same text looks different each time");
+        assert_ne!(
+            sealer.seal(&key(1), b"hello"),
+            packet,
+            "the same plaintext encrypts differently each time"
+        );
     }
 }

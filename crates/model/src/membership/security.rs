@@ -1,11 +1,11 @@
-//! Chooses the key for each packet to another member, and decides which packets in clear text are accepted.
+//! Selects the encryption key for each outgoing packet, and decides which plaintext packets are accepted.
 //!
-//! The tags of a member name its keys, so it gets packets that it can read. A reply uses the key of the request. An
-//! unknown agent first gets a packet encrypted with the primary key, or in clear text as long as agents without a key
-//! are allowed, because release 0.1 answers nothing else. If it replies that a key is needed, the next key of the ring
-//! is tried.
+//! A member's tags list its keys, so it is sent packets that it can decrypt. A reply uses the key of the
+//! request. The first packet to an unknown agent is encrypted with the primary key, or is plaintext while
+//! agents without a key are allowed, because release 0.1 responds to nothing else. If the agent replies that
+//! a key is needed, the next key of the keyring is tried.
 //!
-//! Members send their ring to those whose tags name an earlier one, until all have the latest.
+//! Members send their keyring to members whose tags show an older one, until all have the latest.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,48 +23,49 @@ use super::swim::Swim;
 use super::sync::Exchange;
 use crate::key_ring::{ClusterKey, KeyId, KeyRing};
 
-/// First pause after telling members of this ring. It doubles up to [`OFFER_PAUSE_MAX`], in case one never takes it.
+/// Initial backoff between keyring offers. It doubles up to [`OFFER_PAUSE_MAX`], in case a member never
+/// adopts the keyring.
 const OFFER_PAUSE_MIN: Duration = Duration::from_millis(200);
 const OFFER_PAUSE_MAX: Duration = Duration::from_mins(1);
-/// When a member returns with an earlier ring, every other member waits for a random time before it sends the latest
-/// one: up to this long for each member of the cluster. So only a few have to send it.
+/// Jitter per cluster member before offering the keyring to a member that returns with an older one. Every
+/// other member waits a random time, so only a few end up sending it.
 const OFFER_PACE: Duration = Duration::from_millis(5);
-/// Addresses of strangers for which the right form is remembered.
+/// Maximum number of non-member addresses for which the key to try is remembered.
 const STRANGERS_MAX: usize = 1024;
 
-/// The cluster keys as gossip uses them.
+/// The gossip encryption settings.
 #[derive(Debug, Clone)]
 pub struct Secrets {
-    /// The keys.
+    /// The keyring.
     pub ring: Arc<KeyRing>,
-    /// Whether agents without a key are heard.
+    /// Whether plaintext packets from agents without a key are accepted.
     pub hears_plain: bool,
-    /// Whether agents without a key are spoken to.
+    /// Whether plaintext packets are sent to agents without a key.
     pub speaks_plain: bool,
     /// 128 random bits that were never used before; otherwise the encryption can be broken.
     pub random: u128,
 }
 
-/// Whom this member answers just now.
+/// The sender of the input that is being processed.
 #[derive(Debug, Clone, Copy)]
 struct Partner {
-    /// `None` on a connection.
+    /// `None` for a TCP connection.
     address: Option<SocketAddr>,
-    /// `None`: it speaks in clear.
+    /// The key that the sender used; `None` for plaintext.
     key: Option<KeyId>,
 }
 
-/// The keys of this member, and what it knows about strangers.
+/// This member's encryption keys, and the state of key negotiation with non-members.
 #[derive(Debug)]
 pub(super) struct Security {
     secrets: Option<(Secrets, Sealer)>,
     partner: Option<Partner>,
-    /// Strangers that answered that a key is needed, with the place in the ring of the one to try next.
+    /// Non-members that replied that a key is needed, with the keyring index of the next key to try.
     strangers: BTreeMap<SocketAddr, usize>,
-    /// When members with an earlier ring are told next.
+    /// When the keyring is next offered to members with an older one.
     offer_at: Option<Duration>,
     offer_pause: Duration,
-    /// Separate from the other random numbers, so that keys do not change what the failure detector does.
+    /// A separate RNG, so that encryption does not change the failure detector's behaviour.
     chance: Chance,
 }
 
@@ -84,7 +85,7 @@ impl Security {
         self.offer_at
     }
 
-    /// Most bytes of a datagram before it is encrypted.
+    /// Maximum size of a datagram before encryption.
     pub(super) fn datagram_bytes_max(&self) -> usize {
         DATAGRAM_BYTES_MAX - if self.secrets.is_some() { EXTRA_BYTES } else { 0 }
     }
@@ -101,7 +102,7 @@ impl Security {
         self.secrets.as_ref().is_none_or(|(secrets, _)| secrets.speaks_plain)
     }
 
-    /// Remembers that an address wants another key than the last one. False if there is none to try.
+    /// Advances to the next key to try for an address. Returns `false` if no key is left.
     fn try_next_key(&mut self, address: SocketAddr) -> bool {
         let count = self.ring().map_or(0, |ring| ring.keys().count());
         let next = match self.strangers.get(&address) {
@@ -120,7 +121,7 @@ impl Security {
         true
     }
 
-    /// Encrypts a packet, unless it is encrypted or is for somebody without a key.
+    /// Encrypts a packet, unless it is already encrypted or the receiver has no key.
     fn seal(&mut self, key: Option<KeyId>, bytes: Vec<u8>) -> Vec<u8> {
         let Some((secrets, sealer)) = &mut self.secrets else { return bytes };
         match key.and_then(|id| secrets.ring.get(id)) {
@@ -129,7 +130,7 @@ impl Security {
         }
     }
 
-    /// Whether the message that is being processed came encrypted.
+    /// Whether the message that is being processed arrived encrypted.
     fn is_heard_encrypted(&self) -> bool {
         self.partner.is_some_and(|partner| partner.key.is_some())
     }
@@ -150,14 +151,14 @@ impl Swim {
         }
     }
 
-    /// Takes in a datagram of any format.
+    /// Handles a datagram of any format.
     pub(super) fn any_datagram(&mut self, from: SocketAddr, bytes: &[u8]) {
         let opened = open(self.security.ring(), bytes);
         let (key, content) = match &opened {
             Opened::Sealed(key, content) => (Some(*key), &content[..]),
             Opened::Plain if self.security.hears_plain() => (None, bytes),
-            // Dropped without an answer, because the sender may be forged. An agent that needs a key learns that over
-            // TCP.
+            // Drop it without a reply, because the source address may be spoofed. An agent that needs a key
+            // finds out over TCP.
             Opened::Plain | Opened::Locked => return,
         };
         self.security.partner = Some(Partner { address: Some(from), key });
@@ -168,7 +169,7 @@ impl Swim {
         }
     }
 
-    /// Answers a request over TCP. Without the right key one hears in clear that it is needed.
+    /// Handles a TCP request. A sender without the right key gets a plaintext reply that a key is needed.
     pub(super) fn any_stream_request(&mut self, stream: u64, bytes: &[u8]) {
         let opened = open(self.security.ring(), bytes);
         let refused = match &opened {
@@ -203,7 +204,8 @@ impl Swim {
         }
     }
 
-    /// Decodes a reply. If this member requires a key, the only clear text it accepts is that a key is missing.
+    /// Decodes a reply. If this member requires encryption, the only plaintext replies it accepts are those
+    /// that report a missing key.
     pub(super) fn read_reply(&self, bytes: &[u8]) -> Result<Frame, CodecError> {
         match open(self.security.ring(), bytes) {
             Opened::Sealed(_, content) => decode_frame_for(&content, &self.members),
@@ -216,7 +218,7 @@ impl Swim {
         }
     }
 
-    /// The other agent wants another key, or one at all: asks again with the next one.
+    /// Retries with the next key after the other agent has replied that a key is needed.
     pub(super) fn key_needed(&mut self, purpose: Exchange) {
         let (Exchange::Look { to, .. } | Exchange::Join { to, .. }) = purpose else { return };
         if !self.security.try_next_key(to) {
@@ -228,7 +230,7 @@ impl Swim {
         }
     }
 
-    /// Encrypts what the current input has led to.
+    /// Encrypts the outputs produced by the current input.
     pub(super) fn secure(&mut self, outputs: Vec<Output>) -> Vec<Output> {
         let partner = self.security.partner.take();
         if self.security.secrets.is_none() {
@@ -252,7 +254,7 @@ impl Swim {
         secured.collect()
     }
 
-    /// The key for a packet to an address; `None` for clear text.
+    /// The key for a packet to an address; `None` for plaintext.
     fn key_for(&self, to: SocketAddr, partner: Option<Partner>) -> Option<KeyId> {
         if let Some(partner) = partner.filter(|partner| partner.address == Some(to)) {
             return partner.key;
@@ -271,7 +273,7 @@ impl Swim {
         }
     }
 
-    /// Sees to it that a member which comes with an earlier ring is told soon.
+    /// Schedules a keyring offer if the member has an older keyring.
     pub(super) fn note_ring_of(&mut self, member: &Record) {
         let Some(ring) = self.security.ring() else { return };
         if member.keys.as_ref().is_none_or(|theirs| **theirs >= ring.state()) {
@@ -282,7 +284,7 @@ impl Swim {
         self.security.offer_at = Some(self.security.offer_at.map_or(soon, |at| at.min(soon)));
     }
 
-    /// Tells a few members with an earlier ring of this one.
+    /// Sends this keyring to a few members that have an older one.
     pub(super) fn run_ring_offers(&mut self) {
         if self.security.offer_at.is_none_or(|at| at > self.now) {
             return;
@@ -309,7 +311,7 @@ impl Swim {
         self.security.offer_pause = (self.security.offer_pause * 2).min(OFFER_PAUSE_MAX);
     }
 
-    /// Another member's ring.
+    /// Handles a keyring received from another member.
     pub(super) fn hear_ring(&mut self, ring: KeyRing) {
         if self.security.is_heard_encrypted()
             && self.security.ring().is_some_and(|own| ring.is_later_than(own))

@@ -1,4 +1,5 @@
-//! Many members in virtual time, on a network with delay, loss and partitions; machines can crash, pause and restart.
+//! Simulates many members in virtual time, on a network with delay, loss and partitions. Machines can crash,
+//! pause and restart.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -18,9 +19,9 @@ enum Power {
     On,
     /// SIGSTOP: the kernel still accepts connections.
     Paused,
-    /// The process has ended, so the machine refuses connections.
+    /// The process has exited, so the machine refuses connections.
     Crashed,
-    /// The machine does not answer at all.
+    /// The machine does not respond at all.
     Off,
 }
 
@@ -34,7 +35,7 @@ struct Machine {
     group: u8,
 }
 
-enum Happening {
+enum ScheduledEvent {
     Wake,
     Deliver { from: SocketAddr, input: Input },
     Connect { from: String, exchange: u64, bytes: Vec<u8> },
@@ -42,7 +43,7 @@ enum Happening {
 
 /// An event as one member saw it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct ObservedChange {
     pub(super) at: Duration,
     pub(super) by: String,
     pub(super) change: Change,
@@ -52,20 +53,20 @@ pub(super) struct Seen {
 /// The simulated cluster.
 pub(super) struct Simulation {
     pub(super) now: Duration,
-    pub(super) seen: Vec<Seen>,
+    pub(super) seen: Vec<ObservedChange>,
     pub(super) events: Vec<(String, Event)>,
-    /// Share of the datagrams that are lost.
+    /// Fraction of datagrams that are lost.
     pub(super) loss: f64,
     pub(super) datagrams: usize,
     /// Machines to which a datagram of format 2 was sent.
     pub(super) format_2_receivers: BTreeSet<String>,
-    /// Machines that sent something that is not encrypted.
+    /// Machines that sent plaintext.
     pub(super) clear_senders: BTreeSet<String>,
     pub(super) config: Config,
     machines: BTreeMap<String, Machine>,
     addresses: BTreeMap<SocketAddr, String>,
     queue: BinaryHeap<Reverse<(Duration, u64, usize)>>,
-    happenings: Vec<Option<(String, Happening)>>,
+    happenings: Vec<Option<(String, ScheduledEvent)>>,
     streams: BTreeMap<u64, (String, u64)>,
     chance: Chance,
     order: u64,
@@ -92,7 +93,7 @@ impl Simulation {
         }
     }
 
-    /// `count` machines n1, n2, … that all join n1, and time to settle.
+    /// Starts `count` machines n1, n2, … that all join n1, and lets the cluster settle.
     pub(super) fn cluster(seed: u64, count: usize) -> Self {
         let mut simulation = Self::new(seed);
         for number in 1..=count {
@@ -107,13 +108,13 @@ impl Simulation {
         simulation
     }
 
-    /// The address that a machine's number gives.
+    /// The address of the machine with this number.
     pub(super) fn address(number: usize) -> SocketAddr {
-        let [high, low] = u16::try_from(number).expect("few machines").to_be_bytes();
+        let [high, low] = u16::try_from(number).expect("the machine number fits in 16 bits").to_be_bytes();
         SocketAddr::from((Ipv4Addr::new(10, 0, high, low), 8301))
     }
 
-    /// Starts (or restarts, with nothing remembered) a machine.
+    /// Starts a machine, or restarts it with no state.
     pub(super) fn start(&mut self, name: &str, number: usize) {
         let address = Self::address(number);
         let seed = self.chance.next();
@@ -155,7 +156,7 @@ impl Simulation {
         self.machine(name).power = Power::Paused;
     }
 
-    /// Timers run before the waiting inputs, which is the worst order.
+    /// Resumes a paused machine. Its timers run before its queued inputs, which is the worst order.
     pub(super) fn resume(&mut self, name: &str) {
         let machine = self.machine(name);
         machine.power = Power::On;
@@ -166,7 +167,7 @@ impl Simulation {
         }
     }
 
-    /// Members of different groups do not reach each other.
+    /// Moves a machine into a partition. Machines in different groups cannot reach each other.
     pub(super) fn cut(&mut self, name: &str, group: u8) {
         self.machine(name).group = group;
     }
@@ -199,18 +200,18 @@ impl Simulation {
             }
             self.queue.pop();
             self.now = at;
-            let (name, happening) = self.happenings[index].take().expect("happens once");
+            let (name, happening) = self.happenings[index].take().expect("each scheduled event runs once");
             self.happen(&name, happening);
         }
         self.now = end;
     }
 
-    /// Runs until `done` or fails after `limit`; gives the time that it took.
+    /// Runs until `done` and returns the elapsed time. Panics after `limit`.
     #[track_caller]
     pub(super) fn run_until(&mut self, limit: Duration, done: impl Fn(&Self) -> bool) -> Duration {
         let start = self.now;
         while !done(self) {
-            assert!(self.now.saturating_sub(start) < limit, "not within {limit:?}");
+            assert!(self.now.saturating_sub(start) < limit, "the condition was not met within {limit:?}");
             self.run(Duration::from_millis(10));
         }
         self.now.saturating_sub(start)
@@ -233,7 +234,7 @@ impl Simulation {
         self.members(by).into_iter().find(|member| member.name == name).map(|member| member.status)
     }
 
-    /// All running members but `name` itself believe this of `name`.
+    /// Whether all other running members see `name` with this status.
     pub(super) fn agreed(&self, name: &str, status: MemberStatus) -> bool {
         self.running().iter().filter(|by| *by != name).all(|by| self.status(by, name) == Some(status))
     }
@@ -248,14 +249,14 @@ impl Simulation {
 
     #[track_caller]
     pub(super) fn assert_all_alive(&self) {
-        assert!(self.all_alive(), "all running members know exactly each other as alive");
+        assert!(self.all_alive(), "every running member must see exactly the running members as alive");
     }
 
     fn machine(&mut self, name: &str) -> &mut Machine {
         self.machines.get_mut(name).unwrap_or_else(|| panic!("no machine {name}"))
     }
 
-    fn schedule(&mut self, at: Duration, name: &str, happening: Happening) {
+    fn schedule(&mut self, at: Duration, name: &str, happening: ScheduledEvent) {
         self.order += 1;
         self.happenings.push(Some((name.to_owned(), happening)));
         self.queue.push(Reverse((at, self.order, self.happenings.len() - 1)));
@@ -266,7 +267,7 @@ impl Simulation {
         let wake = machine.started + machine.swim.next_deadline();
         if wake != machine.wake {
             machine.wake = wake;
-            self.schedule(wake.max(self.now), name, Happening::Wake);
+            self.schedule(wake.max(self.now), name, ScheduledEvent::Wake);
         }
     }
 
@@ -274,10 +275,10 @@ impl Simulation {
         Duration::from_micros(200) + Duration::from_millis(2).mul_f64(self.chance.fraction())
     }
 
-    fn happen(&mut self, name: &str, happening: Happening) {
+    fn happen(&mut self, name: &str, happening: ScheduledEvent) {
         match happening {
-            Happening::Wake => {
-                // Only the latest deadline counts.
+            ScheduledEvent::Wake => {
+                // Ignore wake-ups for superseded deadlines.
                 let now = self.now;
                 let machine = self.machine(name);
                 if machine.wake <= now {
@@ -285,12 +286,12 @@ impl Simulation {
                     self.input(name, Input::Tick);
                 }
             }
-            Happening::Deliver { from, input } => {
+            ScheduledEvent::Deliver { from, input } => {
                 if self.reaches(from, name) {
                     self.input(name, input);
                 }
             }
-            Happening::Connect { from, exchange, bytes } => self.connect(&from, name, exchange, bytes),
+            ScheduledEvent::Connect { from, exchange, bytes } => self.connect(&from, name, exchange, bytes),
         }
     }
 
@@ -307,11 +308,11 @@ impl Simulation {
         let back = self.now + self.delay();
         if self.machines[to].power == Power::Crashed {
             let input = Input::StreamFailed { exchange, failure: StreamFailure::Refused };
-            self.schedule(back, from, Happening::Deliver { from: address, input });
+            self.schedule(back, from, ScheduledEvent::Deliver { from: address, input });
             return;
         }
         let input = Input::StreamConnected { exchange };
-        self.schedule(back, from, Happening::Deliver { from: address, input });
+        self.schedule(back, from, ScheduledEvent::Deliver { from: address, input });
         self.order += 1;
         let stream = self.order;
         self.streams.insert(stream, (from.to_owned(), exchange));
@@ -329,7 +330,7 @@ impl Simulation {
         }
         match output {
             Output::Datagram { to, bytes } => {
-                assert!(bytes.len() <= super::DATAGRAM_BYTES_MAX, "datagrams fit");
+                assert!(bytes.len() <= super::DATAGRAM_BYTES_MAX, "the datagram exceeds the size limit");
                 self.datagrams += 1;
                 if bytes.first() == Some(&FORMAT) {
                     self.format_2_receivers.extend(self.addresses.get(&to).cloned());
@@ -338,18 +339,18 @@ impl Simulation {
                 if let (Some(target), false) = (self.addresses.get(&to).cloned(), lost) {
                     let at = self.now + self.delay();
                     let input = Input::Datagram { from, bytes };
-                    self.schedule(at, &target, Happening::Deliver { from, input });
+                    self.schedule(at, &target, ScheduledEvent::Deliver { from, input });
                 }
             }
             Output::Exchange { exchange, to, bytes, timeout } => {
                 let lost = self.chance.fraction() < self.loss * 2.0;
                 let at = self.now + self.delay() + if lost { SYN_RETRY } else { Duration::ZERO };
                 if let Some(target) = self.addresses.get(&to).cloned() {
-                    let happening = Happening::Connect { from: name.to_owned(), exchange, bytes };
+                    let happening = ScheduledEvent::Connect { from: name.to_owned(), exchange, bytes };
                     self.schedule(at, &target, happening);
                 }
                 let input = Input::StreamFailed { exchange, failure: StreamFailure::Unreachable };
-                self.schedule(self.now + timeout, name, Happening::Deliver { from, input });
+                self.schedule(self.now + timeout, name, ScheduledEvent::Deliver { from, input });
             }
             Output::Reply { stream, bytes } => {
                 let (Some((asker, exchange)), Some(bytes)) = (self.streams.remove(&stream), bytes) else {
@@ -357,12 +358,12 @@ impl Simulation {
                 };
                 let at = self.now + self.delay();
                 let input = Input::StreamReply { exchange, bytes };
-                self.schedule(at, &asker, Happening::Deliver { from, input });
+                self.schedule(at, &asker, ScheduledEvent::Deliver { from, input });
             }
             Output::Event(event) => {
                 if let Event::Member { change, member } = &event {
                     let (by, name) = (name.to_owned(), member.name.clone());
-                    self.seen.push(Seen { at: self.now, by, change: *change, name });
+                    self.seen.push(ObservedChange { at: self.now, by, change: *change, name });
                 }
                 self.events.push((name.to_owned(), event));
             }

@@ -1,5 +1,5 @@
-//! Keeps agents of other clusters out: asks an unknown agent for its tags before the exchange of members, and removes members
-//! that turn out to be in another cluster.
+//! Keeps agents of other clusters out: queries an unknown agent for its tags before a push/pull, and removes
+//! members that turn out to be in another cluster.
 
 use std::net::SocketAddr;
 
@@ -13,10 +13,10 @@ use super::sync::Exchange;
 use super::tags::Tags;
 
 impl Swim {
-    /// Starts a full exchange with the agent at an address, which may be in another cluster. `join`: the number of the user's
-    /// request, if there is one.
+    /// Starts a push/pull with the agent at an address, which may be in another cluster. `join` is the id of
+    /// the user's join request, if any.
     ///
-    /// An agent of release 0.1 accepts agents of any cluster, so this one asks for the other one's cluster first.
+    /// Release 0.1 accepts agents of any cluster, so this agent checks the other agent's cluster first.
     pub(super) fn approach(&mut self, to: SocketAddr, join: Option<u64>) {
         if self.tags.cluster().is_some() {
             let question = who_are_you(&self.name);
@@ -26,7 +26,7 @@ impl Swim {
         }
     }
 
-    /// The agent at an address has answered with its member list.
+    /// Handles the member list with which an agent replied to the cluster check.
     pub(super) fn looked(&mut self, to: SocketAddr, join: Option<u64>, from: &str, entries: &[Entry]) {
         if !self.is_from_another_cluster(from, entries) {
             self.start_sync(to, Exchange::after_look(to, join));
@@ -39,14 +39,14 @@ impl Swim {
         self.emit(Event::JoinEnded { request, result: Err(other_cluster(from, entries)) });
     }
 
-    /// Whether the sender of these entries is in another cluster by its own tags.
+    /// Whether the sender's own tags in these entries place it in another cluster.
     pub(super) fn is_from_another_cluster(&self, from: &str, entries: &[Entry]) -> bool {
         let own = entries.iter().find(|entry| entry.name == from);
         own.is_some_and(|own| self.tags.are_of_another_cluster(&own.tags))
     }
 
-    /// Refuses an agent of another cluster. If it became a member before it had a cluster, it is removed, and the other members
-    /// are told.
+    /// Rejects an agent of another cluster. If it became a member before it had a cluster, it is removed, and
+    /// the other members are informed.
     pub(super) fn turn_away(&mut self, name: &str, at: SocketAddr, incarnation: u64, tags: Tags) {
         let is_it = |known: &Record| known.address == at && known.incarnation <= incarnation;
         if self.members.get(name).is_some_and(is_it) {
@@ -78,7 +78,7 @@ impl Swim {
     }
 }
 
-/// The failure of a join that led to the cluster of `from`.
+/// The error for a join that reached another cluster through the agent `from`.
 pub(super) fn other_cluster(from: &str, entries: &[Entry]) -> JoinFailure {
     let (first, others): (Vec<&Entry>, _) = entries.iter().partition(|entry| entry.name == from);
     JoinFailure::OtherCluster(first.into_iter().chain(others).map(member).collect())

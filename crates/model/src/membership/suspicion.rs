@@ -7,7 +7,7 @@ use super::awareness::Awareness;
 use super::config::{Config, Patience};
 use super::message::Evidence;
 
-/// One running suspicion.
+/// An active suspicion.
 #[derive(Debug, Clone)]
 pub(super) struct Suspicion {
     started: Duration,
@@ -20,7 +20,7 @@ impl Suspicion {
         Self { started: now, accusers: BTreeSet::from([accuser]), evidence }
     }
 
-    /// Adds a member that suspects it too. True when that has to be gossiped.
+    /// Adds an accuser. Returns whether the accusation must be gossiped.
     pub(super) fn accuse(&mut self, accuser: &str, evidence: Evidence, config: &Config) -> bool {
         let stronger = evidence > self.evidence;
         self.evidence = self.evidence.max(evidence);
@@ -45,7 +45,7 @@ impl Suspicion {
         }
         let savable = patience.most.saturating_sub(patience.least);
         let saved = match self.confirmations() {
-            // Most suspicions are one of these two, and every input asks for the deadlines of all.
+            // Fast path: most suspicions match one of these two arms, and every input computes all deadlines.
             0 => Duration::ZERO,
             confirmations if confirmations >= enough => savable,
             // Each confirmation shortens the time less than the one before (Lifeguard §3.2).
@@ -54,7 +54,8 @@ impl Suspicion {
         patience.most.saturating_sub(saved)
     }
 
-    /// Extends the deadline: for that `time` this process did not run and could not receive a refutation.
+    /// Extends the deadline by `time`, during which this process did not run and could not receive a
+    /// refutation.
     pub(super) fn prolong(&mut self, time: Duration) {
         self.started += time;
     }
@@ -64,7 +65,7 @@ impl Suspicion {
         self.evidence
     }
 
-    /// One of the members that suspect it.
+    /// One of the accusers.
     pub(super) fn accuser(&self) -> &str {
         self.accusers.first().map_or("", String::as_str)
     }

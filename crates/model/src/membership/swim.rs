@@ -1,7 +1,8 @@
-//! The state machine: takes inputs, returns outputs, and says when it needs the next tick.
+//! The SWIM state machine: takes inputs, returns outputs, and reports when it needs the next tick.
 //!
-//! Its rules are in other files: probes in `probe`, claims of other members in `claims`, full exchanges in `sync`, leaving and
-//! removal in `departure`, round trips in `round_trip`, user events in `user_event`, encryption in `security`.
+//! Its rules are in other files: probes in `probe`, claims from other members in `claims`, push/pull in
+//! `sync`, leaving and reaping in `departure`, round trips in `round_trip`, user events in `user_event`, and
+//! encryption in `security`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,17 +29,19 @@ use super::tags::Tags;
 use super::user_event::UserEvents;
 use crate::pace::MEMBERS_WITHOUT_PAUSE;
 
-/// Delay of this process's own timers that counts as normal imprecision.
+/// Timer lateness in this process that is treated as normal jitter.
 const LATENESS_TOLERATED: Duration = Duration::from_millis(20);
-/// Most sendings of a claim by one member; up to 63 members need no more. Each gets as many copies as each sends, whatever the
-/// cluster's size: with 18, one of a thousand members misses a claim once in 60,000 changes.
+/// Maximum number of times that a member transmits a claim; clusters of up to 63 members need no more. Each
+/// member receives as many copies as it sends, whatever the cluster size: with 18, one of a thousand members
+/// misses a claim once in 60,000 changes.
 pub(super) const SENDINGS_MAX: u32 = 18;
-/// Between two removals of members that have been remembered long enough.
+/// Interval between scans for failed and left members to reap.
 const REAP_INTERVAL: Duration = Duration::from_mins(1);
-/// Between two reports of refused agents, so that one misconfigured machine does not fill the log.
+/// Minimum interval between reports of rejected agents, so that one misconfigured machine does not fill the
+/// log.
 const REFUSAL_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// One member: its view of the cluster, and the protocol.
+/// One member's protocol state and view of the cluster.
 #[derive(Debug)]
 pub struct Swim {
     pub(super) config: Config,
@@ -58,7 +61,7 @@ pub struct Swim {
     pub(super) relays: BTreeMap<u32, Relay>,
     pub(super) exchanges: BTreeMap<u64, Exchange>,
     pub(super) rotation: Vec<String>,
-    /// Counts the times at which a periodic probe was due.
+    /// The number of periodic probe rounds so far.
     pub(super) probe_turns: u64,
     pub(super) probe_at: Duration,
     pub(super) sync_at: Duration,
@@ -66,15 +69,15 @@ pub struct Swim {
     pub(super) stranger_at: Duration,
     /// When an exchange was last started because lists differed.
     pub(super) repaired: Option<Duration>,
-    /// The list that was last fetched from a server had nothing new.
+    /// Whether the list last fetched from a server had nothing new.
     pub(super) fetched_in_vain: bool,
     pub(super) recent_changes: RecentChanges,
-    /// The last answer to an exchange, while it may be sent again.
+    /// The last push/pull reply, cached while it may be reused.
     pub(super) encoded_list: Option<EncodedList>,
-    /// Of the claims that are being taken in.
+    /// The source of the claims that are being processed.
     pub(super) source: Source,
     pub(super) outputs: Vec<Output>,
-    /// The sender of the current input has an outdated state of this member.
+    /// Whether the sender of the current input has an outdated view of this member.
     pub(super) misjudged: bool,
     pub(super) round_trips: RoundTrips,
     pub(super) user_events: UserEvents,
@@ -87,7 +90,8 @@ pub struct Swim {
 }
 
 impl Swim {
-    /// A cluster of one. `address` is where other members reach it; `seed` determines all random choices.
+    /// Creates a cluster of one member. `address` is where other members reach it; `seed` determines all
+    /// random choices.
     pub fn new(config: Config, name: String, address: SocketAddr, tags: Tags, seed: u64) -> Self {
         let mut chance = Chance::new(seed);
         let probe_at = (config.probe_interval / 2).mul_f64(chance.fraction());
@@ -134,12 +138,12 @@ impl Swim {
         }
     }
 
-    /// Processes an input at `now` (since any fixed moment before the start) and returns what to do.
+    /// Processes an input at `now` (measured from any fixed moment before the start) and returns the outputs.
     ///
     /// Also does everything that was due by `now`, so a late [`Input::Tick`] is not needed after other inputs.
     pub fn step(&mut self, now: Duration, input: Input) -> Vec<Output> {
         self.now = self.now.max(now);
-        self.forgive_our_own_lateness();
+        self.compensate_for_own_lateness();
         match input {
             Input::Tick => {}
             Input::Datagram { from, bytes } => self.any_datagram(from, &bytes),
@@ -180,7 +184,7 @@ impl Swim {
             .fold(self.probe_at, Duration::min)
     }
 
-    /// Whether there are so many members that the cost for all of them counts more than the last bit of speed.
+    /// Whether the cluster is large enough that total cost matters more than the fastest possible detection.
     pub(super) fn is_large(&self) -> bool {
         self.members.living().len() >= MEMBERS_WITHOUT_PAUSE
     }
@@ -209,8 +213,9 @@ impl Swim {
         self.awareness.score()
     }
 
-    /// Extends all deadlines by the time that this process was stopped or starved, because answers may wait unread.
-    fn forgive_our_own_lateness(&mut self) {
+    /// Extends all deadlines by the time that this process was stopped or starved, because acks may be
+    /// waiting unread.
+    fn compensate_for_own_lateness(&mut self) {
         let late = self.now.saturating_sub(self.woken_by);
         self.awareness.advance(self.now);
         if late <= LATENESS_TOLERATED {
@@ -265,7 +270,7 @@ impl Swim {
     }
 
     pub(super) fn datagram(&mut self, from: SocketAddr, bytes: &[u8]) {
-        // Anybody can send anything to an open port, so this is not logged.
+        // Arbitrary bytes can arrive on an open port, so this is not logged.
         let Ok((head, claims)) = decode_datagram(bytes, &self.members) else { return };
         if head.from == self.name && from != self.address && from.ip() != self.address.ip() {
             self.refuse(&head.from, from, Refusal::OwnName);
@@ -285,7 +290,7 @@ impl Swim {
         }
     }
 
-    /// Processes the message of a datagram. True when the sender got an answer.
+    /// Processes a datagram's message. Returns whether a reply was sent.
     fn message(&mut self, from: SocketAddr, head: Head) -> bool {
         match head.message {
             Message::Gossip => return false,
@@ -293,10 +298,11 @@ impl Swim {
                 if target != self.name {
                     return false;
                 }
-                // If the sender is not alive in this member's list, it has to know, to refute that.
+                // If the sender is not alive in this member's list, include the accusation so that the sender
+                // can refute it.
                 let accusation =
                     self.members.get(&head.from).and_then(|sender| sender.accusation(&head.from));
-                // A sender that is not in the list may have this member in its own from before the cluster changed.
+                // An unknown sender may have a stale record of this member from before the cluster changed.
                 let unheard = self.misjudged || !self.members.contains(&head.from);
                 let first = accusation.or_else(|| unheard.then(|| self.own_claim()));
                 self.send(from, Message::Ack { sequence }, first.as_ref());
@@ -312,7 +318,7 @@ impl Swim {
         false
     }
 
-    /// Sends a message with the claim `first` and as many waiting claims as fit.
+    /// Sends a message with the claim `first` and as many queued claims as fit.
     pub(super) fn send(&mut self, to: SocketAddr, message: Message, first: Option<&Claim>) {
         let mut datagram = Datagram::new(&self.name, message).within(self.security.datagram_bytes_max());
         if let Some(claim) = first {
@@ -327,7 +333,7 @@ impl Swim {
         self.gossip_at = self.now + self.config.gossip_interval * self.awareness.slowdown();
         let living = self.members.living();
         if living.is_empty() {
-            // There is no receiver, and a new member gets everything by a full exchange.
+            // There is no receiver, and a new member gets the full state by push/pull.
             self.news = Broadcasts::default();
             return;
         }

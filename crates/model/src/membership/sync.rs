@@ -1,4 +1,5 @@
-//! Full exchanges of state over TCP: at a join, periodically with a random member, and to reach failed members again.
+//! Push/pull, the full exchange of state over TCP: on join, periodically with a random member, and to
+//! reconnect to failed members.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,41 +16,42 @@ use super::strangers::other_cluster;
 use super::swim::Swim;
 use crate::pace;
 
-/// Least time between two exchanges with unknown agents that ping this one.
+/// Minimum interval between exchanges with unknown agents that ping this one.
 const STRANGER_INTERVAL: Duration = Duration::from_secs(1);
-/// Least time between two exchanges because of different digests. Two members may never agree, for example when two machines
-/// have one name.
+/// Minimum interval between exchanges triggered by differing digests. Two members may never agree, for
+/// example when two machines have the same name.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
-/// The same for each member, where that is longer: each exchange carries all of them.
+/// The repair interval per member, used if the total exceeds [`REPAIR_INTERVAL`]. Each exchange carries all
+/// members.
 const REPAIR_PACE: Duration = Duration::from_millis(10);
-/// The same while this member is short of processor time.
+/// Replaces [`REPAIR_PACE`] while this member is starved of CPU.
 const REPAIR_PACE_STARVED: Duration = Duration::from_millis(30);
-/// Most exchanges under way, not counting joins of users; that many only wait when nothing answers any more.
+/// Maximum number of concurrent exchanges, not counting user joins. Reached only when no member responds.
 const EXCHANGES_MAX: usize = 512;
-/// How long an encoded list is sent again. What has changed meanwhile is in the next exchange.
+/// How long an encoded member list is reused. Changes in the meantime arrive with the next exchange.
 const LIST_KEPT: Duration = Duration::from_millis(500);
 
-/// The member list as it was sent.
+/// A cached, encoded member list.
 #[derive(Debug)]
 pub(super) struct EncodedList {
     until: Duration,
-    /// This member's entry in it.
+    /// This member's entry in the list.
     own: Entry,
     bytes: Vec<u8>,
 }
 
-/// The purpose of an exchange under way.
+/// The purpose of an exchange in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Exchange {
     /// Part of the probe with this number.
     Ping { sequence: u32 },
-    /// Asks for the other agent's cluster, see [`Swim::approach`].
+    /// Queries the other agent's cluster; see [`Swim::approach`].
     Look { to: SocketAddr, join: Option<u64> },
-    /// Asked for by a user.
+    /// A join requested by a user.
     Join { to: SocketAddr, request: u64 },
-    /// Started by this member itself.
+    /// A push/pull started by this member.
     Sync,
-    /// The same, to get the list of a server.
+    /// A fetch of a server's member list, started by this member.
     Fetch,
 }
 
@@ -78,8 +80,7 @@ impl Swim {
         }
     }
 
-    /// Compares the living members that the sender of a ping knows with this member's own, and starts an exchange when they
-    /// differ.
+    /// Compares the digest in a ping with this member's own, and starts an exchange if they differ.
     ///
     /// Gossip can miss a member, which would otherwise wait for the periodic exchange.
     pub(super) fn compare(&mut self, name: &str, address: SocketAddr, digest: u64) {
@@ -88,7 +89,7 @@ impl Swim {
         }
         let known = self.members.get(name).map(|known| (known.address, known.is_live()));
         if known.is_none() && !self.is_large() {
-            // It knows this agent from before a restart.
+            // The sender knows this agent from before a restart.
             if self.stranger_at <= self.now {
                 self.stranger_at = self.now + STRANGER_INTERVAL;
                 self.approach(address, None);
@@ -96,7 +97,7 @@ impl Swim {
             return;
         }
         let differs = known.is_none_or(|(_, is_live)| is_live && digest != self.digest());
-        // Differences are normal while claims wait to be sent.
+        // Differences are normal while claims are queued.
         if !differs || !self.may_repair() || !self.news.is_empty() {
             return;
         }
@@ -116,15 +117,15 @@ impl Swim {
         self.repaired.is_none_or(|last| last + pause <= self.now)
     }
 
-    /// A server's list is on its way or has just come, so neither a repair nor the periodic exchange would bring much soon.
+    /// Postpones repairs and the periodic exchange, which would add little just after fetching a server's list.
     fn postpone_exchanges(&mut self) {
         let interval = self.config.calm_sync_interval(self.members.living().len() + 1);
         self.repaired = Some(self.now);
         self.sync_at = self.now + interval.mul_f64(0.5 + self.chance.fraction());
     }
 
-    /// Asks a server for its list, if there is one: servers hear of all newcomers (`mass_join`). The request has only this
-    /// member's own entry, which halves the work.
+    /// Requests the member list from a live server, if there is one: servers learn of all new members
+    /// (`mass_join`). The request contains only this member's own entry, which halves the work.
     fn fetch_from_a_server(&mut self) -> bool {
         let servers: Vec<SocketAddr> = self.members.servers().collect();
         let Some(to) = self.chance.choose(&servers, 1).first().map(|to| **to) else { return false };
@@ -134,7 +135,7 @@ impl Swim {
         true
     }
 
-    /// A hash of all living members and their incarnations.
+    /// A hash of all live members and their incarnations.
     pub(super) fn digest(&self) -> u64 {
         self.members.digest() ^ fingerprint(scatter(&self.name), self.incarnation)
     }
@@ -173,7 +174,7 @@ impl Swim {
             // As in Serf, the whole cluster makes one attempt per interval and failed member on average.
             let living = self.members.living().len() + 1;
             if self.chance.below(living) < self.members.failed() {
-                // Another machine may have got the address.
+                // Another machine may have taken over the address.
                 if let Some(to) = self.any_of(State::Failed) {
                     self.approach(to, None);
                 }
@@ -187,7 +188,7 @@ impl Swim {
         self.chance.choose(&candidates, 1).first().map(|address| **address)
     }
 
-    /// Answers a request over TCP.
+    /// Handles a TCP request.
     pub(super) fn stream_request(&mut self, stream: u64, bytes: &[u8]) {
         let bytes = match decode_frame_for(bytes, &self.members) {
             Ok(Frame::Ping { target }) => {
@@ -200,7 +201,8 @@ impl Swim {
         self.outputs.push(Output::Reply { stream, bytes });
     }
 
-    /// The whole list. A server of a large cluster is asked by many at once, and encodes it once for all of them.
+    /// Encodes the member list for a reply. A server in a large cluster gets many requests at once, so it
+    /// caches the encoding.
     fn list_as_answer(&mut self) -> Vec<u8> {
         let own = self.own_entry();
         if let Some(list) = self.encoded_list.as_ref().filter(|list| self.now < list.until && list.own == own)
@@ -225,14 +227,14 @@ impl Swim {
         let Some(purpose) = self.exchanges.remove(&exchange) else { return };
         match (purpose, self.read_reply(bytes)) {
             (Exchange::Ping { sequence }, Ok(Frame::Pong { right_name: true })) => self.acked(sequence),
-            // Another process has the address, so the member has ended.
+            // Another process has the address, so the member has exited.
             (Exchange::Ping { sequence }, _) => self.note_evidence(sequence, Evidence::Refused),
             (_, Ok(Frame::KeyNeeded)) => self.key_needed(purpose),
             (_, Ok(Frame::NoKey)) => self.end_join(purpose, Err(JoinFailure::NoKey)),
             (Exchange::Look { to, join }, Ok(Frame::Sync { from, entries })) => {
                 self.looked(to, join, &from, &entries);
             }
-            // Only an earlier release answers an agent of another datacenter.
+            // Only earlier releases reply to an agent from another datacenter.
             (Exchange::Join { .. } | Exchange::Sync, Ok(Frame::Sync { from, entries }))
                 if self.is_from_another_cluster(&from, &entries) =>
             {
@@ -261,7 +263,8 @@ impl Swim {
 
     pub(super) fn stream_failed(&mut self, exchange: u64, failure: StreamFailure) {
         match self.exchanges.remove(&exchange) {
-            // A server that hundreds join resets connections beyond its limit, as a process does that has just ended.
+            // A server that hundreds of agents join resets connections beyond its limit, just like a process
+            // that has exited.
             Some(Exchange::Ping { sequence }) if self.is_large() && self.was_connected(sequence) => {}
             Some(Exchange::Ping { sequence }) if failure == StreamFailure::Refused => {
                 self.note_evidence(sequence, Evidence::Refused);
@@ -301,7 +304,8 @@ impl Swim {
         Frame::Sync { from: self.name.clone(), entries: std::iter::once(own).chain(others).collect() }
     }
 
-    /// Merges the sender's member list. False, without a change, when the sender is in another cluster.
+    /// Merges the sender's member list. Returns `false` and changes nothing if the sender is in another
+    /// cluster.
     fn merge(&mut self, from: &str, entries: Vec<Entry>) -> bool {
         if self.is_from_another_cluster(from, &entries) {
             return false;
@@ -344,7 +348,8 @@ impl Swim {
         }
     }
 
-    /// An entry about this member itself. A failed or left one with another address belongs to the former holder of the name.
+    /// Merges an entry about this member itself. A failed or left entry with another address belongs to the
+    /// name's former holder.
     fn merge_self(&mut self, entry: Entry) {
         match entry.state {
             State::Alive | State::Suspect if entry.address != self.address => {
@@ -370,7 +375,7 @@ impl Swim {
             self.doubt_living(&entry.name, entry.address, entry.incarnation);
             return;
         }
-        // Neither list has it as alive: the later state wins.
+        // Neither list has it as alive: the later state takes precedence.
         let rank = |state: State| match state {
             State::Alive | State::Suspect => 0,
             State::Failed => 1,
@@ -398,7 +403,8 @@ impl Swim {
         }
     }
 
-    /// Suspects a member that is alive here and dead for another member, if both mean the same address.
+    /// Suspects a member that is alive locally but dead according to another member, if both records have the
+    /// same address.
     fn doubt_living(&mut self, name: &str, address: SocketAddr, incarnation: u64) {
         let Some(known) = self.members.get(name) else { return };
         if known.address == address && incarnation >= known.incarnation && known.is_live() {
@@ -406,7 +412,8 @@ impl Swim {
         }
     }
 
-    /// Adds a failed or left member to the list of a new one, which may become the leader and then has to update the catalog.
+    /// Records an unknown failed or left member, because this member may become the leader and then has to
+    /// update the catalog.
     fn remember_dead(&mut self, entry: Entry) {
         let age_then = Duration::from_secs(entry.age);
         let (reads_format_2, keys) = (format_2::is_read_with(&entry.tags), ring_of(&entry.tags));

@@ -1,7 +1,7 @@
-//! The tags of members.
+//! Compact storage for member tags.
 //!
-//! Every agent keeps the tags of all others, reads them again in every exchange, and hears most claims many times. So they are
-//! one text with the places where its parts end, and clones share it.
+//! Every agent stores the tags of all other members, decodes them again in every exchange, and receives most
+//! claims many times. So tags are stored as one string plus end offsets, which clones share.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,14 +10,14 @@ use std::sync::Arc;
 use serde::de::{self, DeserializeSeed, MapAccess, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Longest encoded form of one member's tags, in bytes: with them a member still fits twice into a datagram
-/// (the same limit as Serf's, which Consul's users know).
+/// Maximum encoded size of one member's tags in bytes, at which two members still fit into a datagram. Serf,
+/// and so Consul, has the same limit.
 pub const TAGS_BYTES_MAX: usize = 512;
-/// Bytes that the encoding (`MessagePack`) needs at most in front of a string of up to 64 KiB, or of a map.
+/// Maximum size of the `MessagePack` header of a map, or of a string of up to 64 KiB.
 const ENCODING_OVERHEAD_BYTES: usize = 3;
-/// Room for the usual tags while they are read.
+/// Initial string capacity for decoding typical tags.
 const TEXT_BYTES_USUAL: usize = 256;
-/// The same for the places where names and values end.
+/// Initial capacity for the end offsets of names and values.
 const ENDS_USUAL: usize = 32;
 
 /// Names and values, sorted by name. Clones share them.
@@ -115,7 +115,7 @@ impl<'de> Deserialize<'de> for TagMap {
     }
 }
 
-/// Reads a map of strings without a string for each part.
+/// Deserializes a map of strings without allocating for each name and value.
 struct WholeMap;
 
 impl<'de> Visitor<'de> for WholeMap {
@@ -140,7 +140,7 @@ impl<'de> Visitor<'de> for WholeMap {
     }
 }
 
-/// Tags that are being put together.
+/// A builder for a [`TagMap`].
 #[derive(Default)]
 struct Writer {
     text: String,
@@ -150,7 +150,7 @@ struct Writer {
 impl Writer {
     fn add(&mut self, part: &str) {
         self.text.push_str(part);
-        // A frame that is read has a few megabytes at most.
+        // A frame has at most a few megabytes, so the offset fits.
         self.ends.push(u32::try_from(self.text.len()).unwrap_or(u32::MAX));
     }
 
@@ -231,7 +231,8 @@ impl From<Tags> for TagMap {
     }
 }
 
-/// The size of a text with this length in `MessagePack`: up to 31 bytes need one byte more, up to 255 two.
+/// The encoded size of a string of this length in `MessagePack`: the header is one byte for up to 31 bytes,
+/// and two for up to 255.
 pub(super) fn encoded_bytes(length: usize) -> usize {
     length
         + match length {
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_are_found_written_and_read_like_a_map_of_strings() {
+    fn tag_map_behaves_and_serializes_like_a_string_map() {
         for pairs in [&[][..], &[("", "")], &[("id", "7")], &[("dc", ""), ("id", "ä€"), ("role", "node")]]
         {
             let wanted = map(pairs);
@@ -269,10 +270,10 @@ mod tests {
     }
 
     #[test]
-    fn tags_in_another_order_are_the_same_and_the_last_of_two_counts() {
+    fn decoding_sorts_tags_and_keeps_the_last_duplicate() {
         let sent = b"\x83\xa1b\xa11\xa1a\xa12\xa1b\xa13";
         assert_eq!(rmp_serde::from_slice::<TagMap>(sent).unwrap(), map(&[("a", "2"), ("b", "3")]));
-        assert!(rmp_serde::from_slice::<TagMap>(b"\x81\xa1a\x01").is_err(), "a number is no string");
+        assert!(rmp_serde::from_slice::<TagMap>(b"\x81\xa1a\x01").is_err(), "a number is not a string");
         assert!(rmp_serde::from_slice::<TagMap>(b"\x81\xa1a\xa1\xff").is_err(), "not UTF-8");
     }
 }

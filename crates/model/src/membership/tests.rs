@@ -1,4 +1,4 @@
-//! Simulated clusters: cases that need more than a transcript.
+//! Simulation tests for cases that a transcript cannot express.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -98,7 +98,7 @@ fn a_power_failure_is_detected_under_packet_loss() {
 
 #[test]
 fn starved_members_neither_cause_nor_suffer_false_failures() {
-    // Two of eight machines get the processor for 50 ms of every 900 ms.
+    // Two of eight machines get the CPU for 50 ms of every 900 ms.
     for seed in 0..3 {
         let mut simulation = Simulation::cluster(seed, 8);
         for _ in 0..120 {
@@ -116,7 +116,7 @@ fn starved_members_neither_cause_nor_suffer_false_failures() {
 }
 
 #[test]
-fn a_paused_process_gets_more_time_than_a_dead_machine_and_is_alive_again_at_once() {
+fn paused_process_gets_a_longer_timeout_and_recovers_immediately() {
     let mut simulation = Simulation::cluster(3, 5);
     simulation.pause("n3");
     let took = simulation.run_until(seconds(14), |now| now.agreed("n3", MemberStatus::Failed));
@@ -189,14 +189,15 @@ fn the_failure_of_half_the_cluster_causes_no_false_failures() {
 }
 
 #[test]
-fn a_restarted_process_is_a_member_again_even_without_a_join_list() {
+fn restarted_process_rejoins_even_without_join_addresses() {
     let mut simulation = Simulation::cluster(5, 5);
-    // Restarted before a probe failed. The next ping comes from an unknown agent, which leads it to the cluster.
+    // Restart before a probe fails. The next ping, from an agent that n2 does not know, leads n2 back to the
+    // cluster.
     simulation.start("n2", 2);
     simulation.run(seconds(3));
     simulation.assert_all_alive();
     assert_eq!(false_deaths(&simulation), 0);
-    // Restarted after its failure was detected, with a join.
+    // Restart after the failure was detected, and join explicitly.
     simulation.crash("n3");
     simulation.run_until(seconds(5), |now| now.agreed("n3", MemberStatus::Failed));
     simulation.start("n3", 3);
@@ -207,7 +208,7 @@ fn a_restarted_process_is_a_member_again_even_without_a_join_list() {
 
 /// The member list that users see is built from these events.
 #[test]
-fn a_member_that_crashed_while_leaving_and_restarted_is_reported_as_alive() {
+fn restart_after_a_crash_while_leaving_is_reported_as_alive() {
     let mut simulation = Simulation::cluster(5, 5);
     simulation.input("n2", Input::Leave);
     simulation.run_until(seconds(1), |now| now.agreed("n2", MemberStatus::Leaving));
@@ -226,9 +227,9 @@ fn a_member_that_crashed_while_leaving_and_restarted_is_reported_as_alive() {
 }
 
 #[test]
-fn another_machine_gets_a_name_only_when_its_holder_has_failed_long_ago() {
+fn name_is_reclaimed_only_long_after_its_holder_failed() {
     let mut simulation = Simulation::cluster(5, 4);
-    // A fourth machine is configured with the name of a living one.
+    // A fourth machine is configured with the name of a live member.
     simulation.start("intruder", 9);
     let swim = Swim::new(Config::default(), "n2".into(), address(9), Tags::default(), 1);
     simulation.replace_core("intruder", swim);
@@ -250,7 +251,7 @@ fn another_machine_gets_a_name_only_when_its_holder_has_failed_long_ago() {
 }
 
 #[test]
-fn a_refused_machine_that_leaves_does_not_change_the_member_with_the_same_name() {
+fn rejected_machine_leaving_does_not_affect_the_same_named_member() {
     let mut simulation = Simulation::cluster(5, 4);
     simulation.power_off("n2");
     simulation.run(seconds(6));
@@ -269,7 +270,7 @@ fn a_refused_machine_that_leaves_does_not_change_the_member_with_the_same_name()
 }
 
 #[test]
-fn a_failed_machine_keeps_its_name_when_it_returns_at_another_address() {
+fn failed_machine_keeps_its_name_at_a_new_address() {
     let tags = Tags::try_from(BTreeMap::from([("id".to_owned(), "of its disk".to_owned())])).unwrap();
     for pause in [0, 1, 6] {
         let mut simulation = Simulation::cluster(5, 4);
@@ -291,7 +292,7 @@ fn a_failed_machine_keeps_its_name_when_it_returns_at_another_address() {
 }
 
 #[test]
-fn failed_and_left_members_are_removed_for_good_after_their_time() {
+fn failed_and_left_members_are_reaped_after_their_timeouts() {
     let mut simulation = Simulation::new(9);
     simulation.config.failed_kept = seconds(300);
     simulation.config.left_kept = seconds(200);
@@ -338,7 +339,7 @@ fn an_idle_member_sends_at_most_nine_datagrams_a_second() {
     let before = simulation.datagrams;
     simulation.run(seconds(60));
     let rate = (simulation.datagrams - before) / 60 / 10;
-    assert!(rate <= 9, "{rate} datagrams a second and member");
+    assert!(rate <= 9, "{rate} datagrams per second per member");
 }
 
 #[test]
@@ -381,7 +382,7 @@ fn random_bytes_change_no_member_and_damaged_messages_do_not_panic() {
     victim.run(seconds(60));
 }
 
-/// Real messages of all kinds, to damage them.
+/// Collects real messages of all kinds, as input for corruption.
 fn collect_outputs() -> Vec<Vec<u8>> {
     let mut swim = Swim::new(Config::default(), "n2".into(), address(2), Tags::default(), 1);
     let mut other = Swim::new(Config::default(), "n3".into(), address(3), Tags::default(), 2);
@@ -410,7 +411,7 @@ fn collect_outputs() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn two_hundred_members_hear_of_a_change_within_half_a_second() {
+fn change_reaches_200_members_within_half_a_second() {
     let mut simulation = Simulation::new(4);
     for number in 1..=200 {
         simulation.start(&format!("n{number}"), number);

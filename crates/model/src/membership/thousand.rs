@@ -1,4 +1,5 @@
-//! How long a change takes to reach a thousand members, and what a large cluster saves.
+//! Simulation tests of large clusters: how fast a change reaches a thousand members, and how much traffic is
+//! saved.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,12 +17,12 @@ const MEMBERS: usize = 1000;
 const CHANGES: usize = 5;
 /// Number of changes that are measured in a soak run.
 const SOAK_CHANGES: usize = 20;
-/// Time after which gossip of a change has ended.
+/// Time after which gossip about a change has finished.
 const SETTLED: Duration = Duration::from_millis(600);
-/// The limit for 99 of 100 members, over all changes.
+/// The limit on the 99th percentile of propagation time, over all changes.
 const HEARD_WITHIN: Duration = Duration::from_millis(500);
 
-/// The list of the members n1, n2, … as n1 sends it in a full exchange.
+/// The member list n1, n2, … as n1 sends it in a push/pull.
 fn list(count: usize) -> Vec<u8> {
     let entry = |number: usize| Entry {
         name: format!("n{number}"),
@@ -35,7 +36,7 @@ fn list(count: usize) -> Vec<u8> {
     encode_frame(&Frame::Sync { from: "n1".to_owned(), entries: (1..=count).map(entry).collect() })
 }
 
-/// A settled cluster: each member got the whole list at once, as by a full exchange.
+/// A settled cluster in which each member received the whole list at once, as in a push/pull.
 fn thousand() -> Simulation {
     let mut simulation = Simulation::new(21);
     let names: Vec<String> = (1..=MEMBERS).map(|number| format!("n{number}")).collect();
@@ -50,7 +51,7 @@ fn thousand() -> Simulation {
     simulation
 }
 
-/// How long it took each of the others to see `wanted` of `changed`, in order.
+/// The sorted times until each other member saw the change `wanted` for the member `changed`.
 fn spread(simulation: &mut Simulation, changed: &str, wanted: Change) -> Vec<Duration> {
     let began = simulation.now;
     simulation.seen.clear();
@@ -62,11 +63,11 @@ fn spread(simulation: &mut Simulation, changed: &str, wanted: Change) -> Vec<Dur
         .filter(|seen| seen.name == changed && seen.by != changed && seen.change == wanted);
     let mut times: Vec<Duration> = saw.map(|seen| seen.at.saturating_sub(began)).collect();
     times.sort();
-    assert_eq!(times.len(), others, "all hear of {wanted:?} of {changed}, once");
+    assert_eq!(times.len(), others, "every member sees {wanted:?} for {changed} exactly once");
     times
 }
 
-/// Changes tags, or makes a machine join or leave. Gives the time that each of the other members needed to see it.
+/// Changes tags, or makes a machine join or leave. Returns the time that each of the other members needed to see it.
 fn change(simulation: &mut Simulation, number: usize) -> Vec<Duration> {
     match number % 5 {
         3 => {
@@ -92,7 +93,7 @@ fn change(simulation: &mut Simulation, number: usize) -> Vec<Duration> {
 }
 
 #[test]
-fn a_thousand_members_hear_of_a_change_within_half_a_second() {
+fn change_reaches_1000_members_within_half_a_second() {
     let mut simulation = thousand();
     let (mut times, mut last) = (Vec::new(), Vec::new());
     let changes = if histories::soak::is_on() { SOAK_CHANGES } else { CHANGES };
@@ -105,7 +106,7 @@ fn a_thousand_members_hear_of_a_change_within_half_a_second() {
     last.sort();
     let (middle, most) = (times[times.len() / 2], times[times.len() * 99 / 100]);
     let text = format!(
-        "{changes} changes: half of the members heard within {middle:?}, 99 of 100 within {most:?}, all within {:?}",
+        "{changes} changes: median propagation time {middle:?}, 99th percentile {most:?}, maximum {:?}",
         last.last().unwrap()
     );
     say(&text);
@@ -136,14 +137,14 @@ fn started_together(count: usize, time: Duration, loss: f64) -> Simulation {
     simulation
 }
 
-/// Whether all have the same members, with the same tags.
+/// Whether all members see the same members, with the same tags.
 fn agree(simulation: &Simulation, count: usize) -> bool {
     let wanted = simulation.members("n1");
     wanted.len() == count && simulation.names().iter().all(|by| simulation.members(by) == wanted)
 }
 
 #[test]
-fn members_that_join_together_know_each_other_soon_and_each_sends_no_more_in_a_larger_cluster() {
+fn mass_join_converges_and_per_member_traffic_does_not_grow() {
     let datagrams_of_one = |count: usize, loss: f64| {
         let mut simulation = started_together(count, Duration::from_secs(4), loss);
         simulation.run(Duration::from_secs(12));
@@ -151,19 +152,19 @@ fn members_that_join_together_know_each_other_soon_and_each_sends_no_more_in_a_l
         simulation.datagrams / count
     };
     let [few, many] = [100, 300].map(|count| datagrams_of_one(count, 0.0));
-    assert!(many <= few, "{many} datagrams of each of 300 members, {few} of each of 100");
+    assert!(many <= few, "{many} datagrams per member with 300 members, {few} with 100");
     datagrams_of_one(150, 0.02);
 }
 
 #[test]
-fn a_death_is_gossiped_while_many_join() {
+fn failure_is_gossiped_during_a_mass_join() {
     let mut simulation = started_together(150, Duration::from_secs(3), 0.0);
     simulation.power_off("n5");
     simulation.run_until(Duration::from_secs(3), |simulation| simulation.agreed("n5", MemberStatus::Failed));
 }
 
 #[test]
-fn members_that_are_stopped_again_and_again_are_not_suspected_in_a_large_cluster() {
+fn repeatedly_paused_members_are_not_suspected_in_a_large_cluster() {
     let mut simulation = started_together(100, Duration::from_secs(1), 0.0);
     simulation.run(Duration::from_secs(10));
     simulation.seen.clear();
@@ -182,7 +183,7 @@ fn members_that_are_stopped_again_and_again_are_not_suspected_in_a_large_cluster
 }
 
 #[test]
-fn a_calm_large_cluster_sends_three_datagrams_a_second_and_finds_a_dead_member_within_three_seconds() {
+fn stable_large_cluster_sends_few_datagrams_and_detects_failures_quickly() {
     let mut simulation = started_together(100, Duration::from_secs(1), 0.0);
     simulation.run(Duration::from_secs(20));
     simulation.datagrams = 0;
@@ -197,8 +198,8 @@ fn a_calm_large_cluster_sends_three_datagrams_a_second_and_finds_a_dead_member_w
     }
 }
 
-/// Whether a member that knows `count` others asks an unknown one for its list when it is pinged by it: while there is news to
-/// tell, and when all is told.
+/// Whether a member that knows `count` others starts an exchange with an unknown agent that pings it: first
+/// while claims are queued, then after all have been sent.
 fn asks_a_stranger(count: usize) -> [bool; 2] {
     let stranger = Simulation::address(MEMBERS + 1);
     let mut swim =
@@ -226,7 +227,7 @@ fn asks_a_stranger(count: usize) -> [bool; 2] {
 }
 
 #[test]
-fn many_new_members_do_not_make_a_large_cluster_exchange_all_members() {
-    assert_eq!(asks_a_stranger(3), [true, false], "one that has just started asks, once a second");
-    assert_eq!(asks_a_stranger(100), [false, true], "gossip will soon tell of a new member");
+fn large_cluster_defers_push_pull_with_unknown_agents_while_gossiping() {
+    assert_eq!(asks_a_stranger(3), [true, false], "a small cluster starts an exchange at most once a second");
+    assert_eq!(asks_a_stranger(100), [false, true], "a large cluster waits for gossip about the new member");
 }

@@ -1,7 +1,7 @@
-//! User events: small messages that gossip brings to every member, at most once each.
+//! User events: small messages that gossip delivers to every member at most once.
 //!
-//! A member passes on each event that it hears for the first time, a few times to random members. Events travel in
-//! format 2, so members of release 0.1 neither get nor fire any. Whoever is away while an event goes around misses it.
+//! A member forwards each new event a few times to random members. Events use format 2, so members running
+//! release 0.1 neither receive nor fire any. A member that is down while an event spreads misses it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -15,9 +15,10 @@ use super::tags::encoded_bytes;
 
 /// Largest event in bytes, counted as Consul does ([`UserEvent::size`]).
 pub const USER_EVENT_BYTES_MAX: usize = 512;
-/// Ids that are remembered, so that an event is heard once. Far more than can be on their way at a time.
+/// Number of ids remembered for deduplication. Far more than the number of events that can be in flight at
+/// once.
 const IDS_MAX: usize = 4096;
-/// Events that wait to be passed on. Of more, those that were passed on most are dropped.
+/// Maximum number of events queued for forwarding. Beyond it, the most-forwarded events are dropped.
 const WAITING_MAX: usize = 256;
 
 /// The id of an event: a random UUID.
@@ -25,8 +26,8 @@ const WAITING_MAX: usize = 256;
 pub struct UserEventId(pub [u8; 16]);
 
 impl UserEventId {
-    /// The index of an event for blocking queries, as Consul's clients compute it: both halves of the id, combined by
-    /// exclusive or. It does not grow from event to event.
+    /// The index of an event for blocking queries, as Consul's clients compute it: the XOR of the two halves
+    /// of the id. It is not monotonic.
     pub fn index(self) -> u64 {
         let number = u128::from_be_bytes(self.0);
         let [high, low] = [number >> 64, number & u128::from(u64::MAX)];
@@ -46,28 +47,27 @@ impl fmt::Debug for UserEventId {
     }
 }
 
-/// An event. The filters are regular expressions; each receiver decides by them whether the event concerns it.
+/// A user event. The filters are regular expressions, which each receiver uses to decide whether the event
+/// applies to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UserEvent {
-    /// Its id.
     pub id: UserEventId,
-    /// Its logical time: later than that of every event that the sender had heard.
+    /// The Lamport time: later than that of every event that the sender had received.
     pub time: u64,
-    /// Its name.
     pub name: String,
     /// Any bytes.
     pub payload: Vec<u8>,
-    /// For nodes with a matching name.
+    /// Restricts the event to nodes with a matching name.
     pub node_filter: String,
-    /// For nodes with a matching service.
+    /// Restricts the event to nodes with a matching service.
     pub service_filter: String,
-    /// For nodes where such a service has a matching tag.
+    /// Restricts the event to nodes where that service has a matching tag.
     pub tag_filter: String,
 }
 
 impl UserEvent {
-    /// The size in bytes as Consul counts it, so that the same events are refused: its name with Consul's prefix, then
-    /// the event in `MessagePack`, where the name stands again.
+    /// The size in bytes as Consul counts it, so that the same events are rejected: the name with Consul's
+    /// prefix, plus the event in `MessagePack`, which contains the name again.
     pub fn size(&self) -> usize {
         const PREFIX: usize = "consul:event:".len();
         // A map with the id (`ID`) and the version (`v`).
@@ -80,24 +80,24 @@ impl UserEvent {
     }
 }
 
-/// An event that this member passes on.
+/// An event queued for forwarding.
 #[derive(Debug)]
-struct Waiting {
+struct QueuedEvent {
     encoded: Vec<u8>,
     sent: u32,
 }
 
-/// What a member knows of user events.
+/// A member's state for user events.
 #[derive(Debug)]
 pub(super) struct UserEvents {
     /// The latest logical time.
     time: u64,
     heard: BTreeSet<UserEventId>,
-    /// The same ids, the oldest first.
+    /// The ids in `heard`, oldest first.
     order: VecDeque<UserEventId>,
-    waiting: Vec<Waiting>,
+    waiting: Vec<QueuedEvent>,
     next_at: Duration,
-    /// Separate from the other random numbers, so that events do not change what the failure detector does.
+    /// A separate RNG, so that events do not change the failure detector's behaviour.
     chance: Chance,
 }
 
@@ -118,7 +118,7 @@ impl UserEvents {
         (!self.waiting.is_empty()).then_some(self.next_at)
     }
 
-    /// Remembers an id. False if it was known.
+    /// Records an id. Returns `false` if it was already known.
     fn is_new(&mut self, id: UserEventId) -> bool {
         if !self.heard.insert(id) {
             return false;
@@ -132,7 +132,7 @@ impl UserEvents {
         true
     }
 
-    /// The events that were passed on least come first.
+    /// Sorts the queue, least-forwarded events first, and truncates it.
     fn sort(&mut self) {
         self.waiting.sort_by_key(|event| event.sent);
         self.waiting.truncate(WAITING_MAX);
@@ -140,13 +140,13 @@ impl UserEvents {
 }
 
 impl Swim {
-    /// Sends an event of this member, which hears it too.
+    /// Fires an event from this member, and delivers it locally too.
     pub(super) fn fire(&mut self, mut event: UserEvent) {
         event.time = self.user_events.time.saturating_add(1);
         self.hear_event(event);
     }
 
-    /// Takes in an event and passes it on, unless it is known.
+    /// Delivers an event and queues it for forwarding, unless it is a duplicate.
     pub(super) fn hear_event(&mut self, event: UserEvent) {
         let state = &mut self.user_events;
         if !state.is_new(event.id) {
@@ -154,12 +154,12 @@ impl Swim {
         }
         state.time = state.time.max(event.time);
         let encoded = format_2::encode_message(&Message::Event(event.clone()));
-        state.waiting.push(Waiting { encoded, sent: 0 });
+        state.waiting.push(QueuedEvent { encoded, sent: 0 });
         state.sort();
         self.emit(Event::User(event));
     }
 
-    /// Passes on the waiting events to a few members, each with as many as fit into a datagram.
+    /// Forwards queued events to a few members, as many as fit into one datagram each.
     pub(super) fn run_user_events(&mut self) {
         if self.user_events.deadline().is_none_or(|at| at > self.now) {
             return;
@@ -206,7 +206,7 @@ mod tests {
         UserEvent { id, name, payload: vec![number; 300], ..UserEvent::default() }
     }
 
-    /// Members of which the last one is of release 0.1.
+    /// A cluster whose last member runs release 0.1.
     fn cluster(count: usize) -> Simulation {
         let mut simulation = Simulation::cluster(9, count);
         for name in simulation.names() {
@@ -220,7 +220,7 @@ mod tests {
         simulation
     }
 
-    /// Who heard which event, at which logical time.
+    /// The delivered events as (receiver, event name, logical time).
     fn heard(simulation: &Simulation) -> Vec<(&str, &str, u64)> {
         let heard = simulation.events.iter().filter_map(|(by, event)| match event {
             Event::User(event) => Some((by.as_str(), event.name.as_str(), event.time)),
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn every_member_of_protocol_2_hears_every_event_once() {
+    fn protocol_2_members_receive_each_event_exactly_once() {
         let mut simulation = cluster(5);
         simulation.loss = 0.1;
         simulation.input("n1", Input::Fire(event(1)));
@@ -256,11 +256,11 @@ mod tests {
         simulation.run(Duration::from_secs(10));
         let before = simulation.datagrams;
         simulation.run(Duration::from_secs(1));
-        assert!(simulation.datagrams - before < 60 * 20, "they are passed on for a limited time");
+        assert!(simulation.datagrams - before < 60 * 20, "events are forwarded only for a limited time");
     }
 
     #[test]
-    fn a_lone_member_hears_its_own_events_and_keeps_nothing_to_send() {
+    fn lone_member_receives_its_own_event_and_sends_nothing() {
         let mut simulation = cluster(1);
         simulation.input("n1", Input::Fire(event(1)));
         let before = simulation.datagrams;
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ids_that_are_remembered_are_limited() {
+    fn deduplication_set_is_bounded() {
         let mut events = UserEvents::new(1);
         let id = |number: usize| UserEventId((number as u128).to_be_bytes());
         assert!((0..=IDS_MAX).all(|number| events.is_new(id(number))));
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn size_and_index_are_those_of_consul() {
+    fn size_and_index_match_consul() {
         let id: uuid::Uuid = "b54fe110-7af5-cafc-d1fb-afc8ba432b1c".parse().unwrap();
         let id = UserEventId(id.into_bytes());
         assert_eq!(id.to_string(), "b54fe110-7af5-cafc-d1fb-afc8ba432b1c");

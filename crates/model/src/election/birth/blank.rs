@@ -1,5 +1,5 @@
-//! Founding a cluster, for a machine whose disk belongs to none: freezing the list of first servers, binding to it, and
-//! replacing a list that cannot complete.
+//! Bootstrap steps for a machine whose disk belongs to no cluster: freezing the list of initial servers,
+//! binding to it, and replacing a list that cannot complete.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::election::waiting::Waiting;
 use crate::names::ClusterId;
 
 impl Birth {
-    /// For a store without a certificate, and a disk that belongs to no cluster.
+    /// Handles a store without a certificate when the disk belongs to no cluster.
     pub(super) fn act_on_empty_store(
         &mut self,
         random: u128,
@@ -45,7 +45,7 @@ impl Birth {
         Some(Waiting::Machines { have: view.claims.len(), expect: self.me.expect })
     }
 
-    /// For a certificate that has not formed yet, and a disk that is not bound to it.
+    /// Handles the certificate of a cluster that has not formed yet when the disk is not bound to it.
     pub(super) fn act_on_birth(
         &mut self,
         now: Duration,

@@ -12,7 +12,7 @@ impl Birth {
     /// Writes our claim if it is missing or outdated. Returns the obstacle, if there is one.
     pub(super) fn claim(&mut self, now: Duration, view: &View, actions: &mut Vec<Action>) -> Option<Waiting> {
         let replaces = match view.claim_of(&self.me.machine_id) {
-            // There is raft state but no record: the agent still has to say which cluster this is.
+            // There is Raft state but no record, so wait for the agent to report its cluster.
             _ if self.raft_state && self.local.record.is_none() => return None,
             None if view.strangers.contains(&self.me.machine_id) => {
                 return Some(Waiting::Stranger { machine_id: self.me.machine_id.clone() });
@@ -53,7 +53,8 @@ impl Birth {
         }
     }
 
-    /// Handles a foreign claim with our machine-id. It is left from our last boot, or belongs to a running clone.
+    /// Handles another claim with our machine-id, which is either left over from our last boot or held by a
+    /// running clone.
     fn face_other_claim(
         &mut self,
         now: Duration,
@@ -71,7 +72,7 @@ impl Birth {
                 now
             }
         };
-        // A member of a cluster gives up only if the clone has the same data directory, and so the same raft node id.
+        // A member of a cluster gives up only if the clone has the same data directory, and so the same Raft node id.
         let may_end = self.local.record.is_none() || other.incarnation == self.me.incarnation;
         if may_end && now.saturating_sub(since) >= self.patience.other_claim {
             self.refused = true;

@@ -1,4 +1,4 @@
-//! The events that the birth of a cluster reacts to, and the actions that it asks for.
+//! The input events and output actions of the bootstrap state machine.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use crate::names::{ClusterId, MachineId};
 /// This machine's data for its claim.
 #[derive(Debug, Clone)]
 pub struct Machine {
-    /// Its id, which is the key of its claim.
+    /// The machine-id, which is the key of the claim.
     pub machine_id: MachineId,
-    /// The address where other machines reach it.
+    /// The address at which other machines reach this machine.
     pub address: String,
-    /// Identifies its data directory.
+    /// Identifies the data directory.
     pub incarnation: Incarnation,
     /// The kernel's boot id.
     pub boot_id: String,
@@ -24,19 +24,20 @@ pub struct Machine {
     pub name: String,
     /// Version of this program.
     pub version: String,
-    /// Expected number of first servers (`--expect`).
+    /// Expected number of initial servers (`--expect`).
     pub expect: usize,
-    /// The key for a cluster that this machine founds: that of its configuration, or a new one.
+    /// The encryption key for a cluster that this machine forms, either configured or newly generated.
     pub key: Option<ClusterKey>,
 }
 
-/// Timeouts.
+/// Bootstrap timeouts.
 #[derive(Debug, Clone, Copy)]
 pub struct Patience {
-    /// After this time, another claim with our machine-id is a clone's. A machine that lost power leaves its claim for the
-    /// lease's time to live; half of that is added for a restart of the store.
+    /// How long another claim with our machine-id must persist to be considered a clone's. A machine that
+    /// lost power leaves its claim behind for one lease TTL; half a TTL is added for a restart of the store.
     pub other_claim: Duration,
-    /// After this time, a stalled birth is replaced. Longer than a service manager needs to restart a unit.
+    /// How long a bootstrap attempt may stall before it is replaced. Longer than a service manager needs to
+    /// restart a unit.
     pub stall: Duration,
 }
 
@@ -46,7 +47,7 @@ impl Default for Patience {
     }
 }
 
-/// An event.
+/// An input to [`Birth::step`](super::Birth::step).
 #[derive(Debug, Clone)]
 pub enum Event {
     /// The process started; the first event.
@@ -72,32 +73,32 @@ pub enum Event {
     LeaseLost,
     /// The agent's state changed.
     Agent {
-        /// The cluster in which it has seen a committed log entry.
+        /// The cluster in which the agent has seen a committed log entry.
         formed: Option<ClusterId>,
-        /// Whether it is the leader.
+        /// Whether the agent is the leader.
         leader: bool,
     },
-    /// The agent is in a cluster that succeeds others, which lost their quorum for good.
+    /// The agent's cluster is the successor of clusters that permanently lost their quorum.
     Succeeded {
         /// The agent's cluster.
         cluster_id: ClusterId,
-        /// The clusters before it, the youngest last.
+        /// The predecessors, oldest first.
         predecessors: Vec<ClusterId>,
     },
-    /// The agent has these keys of its cluster, because it started with them or they have changed.
+    /// The agent's encryption keys, reported at startup and whenever they change.
     Keys(KeyRing),
-    /// The agent was stopped and its raft state archived, as requested.
+    /// The agent was stopped and its Raft state archived, as requested.
     AgentStopped,
-    /// The known peers have answered or timed out.
+    /// The known peers have responded or timed out.
     Probed {
-        /// The formed cluster of one of them.
+        /// The formed cluster that one of the peers belongs to, if any.
         cluster: Option<ClusterId>,
     },
     /// Time has passed. Sent about once a second.
     Timer,
 }
 
-/// An action for the caller to carry out.
+/// An action for the caller to execute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Write our claim with a lease.
@@ -113,18 +114,19 @@ pub enum Action {
     SwapCertificate {
         /// The revision it was read at.
         revision: Revision,
-        /// What to write.
+        /// The new certificate.
         certificate: Certificate,
     },
-    /// Write this to disk before carrying out the following actions.
+    /// Write this state to disk before executing the following actions.
     Persist(LocalState),
-    /// The disk lost its raft log: use a new incarnation, on disk too.
+    /// The disk lost its Raft log: switch to a new incarnation and write it to disk.
     BecomeIncarnation(Incarnation),
     /// Start the agent.
     StartAgent(Plan),
-    /// Give the agent these keys of its cluster, which are later than its own.
+    /// Give the agent these encryption keys, which are newer than its own.
     OfferKeys(KeyRing),
-    /// Stop the agent and archive its raft state and keys, because its list was closed.
+    /// Stop the agent and archive its Raft state and encryption keys, because its list of initial servers was
+    /// closed.
     StopAgentAndArchive {
         /// The closed cluster.
         cluster_id: ClusterId,
@@ -133,13 +135,13 @@ pub enum Action {
     Probe(Vec<String>),
     /// Tell the operator what this machine is waiting for. Sent when it changes.
     Wait(Waiting),
-    /// Nothing is missing any more.
+    /// The machine has stopped waiting.
     Settled,
     /// Exit with this error.
     Refuse(Refusal),
 }
 
-/// Why a machine refuses to take part.
+/// Why a machine cannot join or form a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// Two running machines have the same machine-id.
@@ -147,7 +149,7 @@ pub enum Refusal {
         "machine-id {machine_id} is used twice: by {name} (boot id {other_boot}) and by this machine (boot id {own_boot})"
     )]
     ClonedMachineId {
-        /// The id.
+        /// The duplicate machine-id.
         machine_id: MachineId,
         /// Name of the other machine.
         name: String,

@@ -1,7 +1,8 @@
-//! Decides what one machine does to found or join a cluster: events in, actions out.
+//! The state machine that decides what one machine does to form or join a cluster. It takes events and
+//! returns actions.
 //!
-//! `bootstrap` carries out the actions in order and reports their results. Time and random numbers come in as values, and each
-//! decision looks at a complete [`View`], so it can be repeated after any failure.
+//! `bootstrap` executes the actions in order and reports their results. Time and random numbers are passed in
+//! as values, and each decision is based on a complete [`View`], so it can be repeated after any failure.
 
 mod blank;
 mod claiming;
@@ -33,7 +34,7 @@ enum Probe {
     Nobody,
 }
 
-/// The founding of a cluster, as one machine sees it.
+/// The bootstrap state of one machine.
 #[derive(Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent facts, not one state")]
 pub struct Birth {
@@ -52,9 +53,9 @@ pub struct Birth {
     stalled_since: Option<(u64, Duration)>,
     agent: Agent,
     leader: bool,
-    /// The keys of the agent's cluster, as the agent has them.
+    /// The encryption keys that the agent currently has.
     ring: Option<KeyRing>,
-    /// The keys that the agent was given last.
+    /// The encryption keys that were last offered to the agent.
     offered: Option<KeyRing>,
     probe: Probe,
     waiting: Option<Waiting>,
@@ -62,7 +63,7 @@ pub struct Birth {
 }
 
 impl Birth {
-    /// `local` is the state on disk; `raft_state` says whether the agent has a raft log.
+    /// `local` is the state on disk; `raft_state` says whether the agent has a Raft log.
     pub fn new(me: Machine, patience: Patience, local: LocalState, raft_state: bool) -> Self {
         Self {
             me,
@@ -184,7 +185,7 @@ impl Birth {
             return;
         };
         if record.formed && record.role == RecordedRole::Server && !self.raft_state {
-            // The raft log is lost, and with it the votes: with its old node id, this machine could vote twice in a term.
+            // The Raft log is lost, and with it the votes: with its old node id, this machine could vote twice in a term.
             self.me.incarnation = Incarnation::from_random(random);
             self.local.record = None;
             actions.push(Action::BecomeIncarnation(self.me.incarnation.clone()));
@@ -225,7 +226,7 @@ impl Birth {
     fn remember_formed(&mut self, cluster_id: ClusterId, actions: &mut Vec<Action>) {
         match &mut self.local.record {
             Some(record) if record.cluster_id == cluster_id && !record.formed => record.formed = true,
-            // The agent was started from its raft log, without a record. Now it has reported its cluster.
+            // The agent was started from its Raft log, without a record. Now it has reported its cluster.
             None if self.agent == Agent::Running => {
                 self.local.record =
                     Some(Record { cluster_id, role: RecordedRole::Server, formed: true, certificate: None });
@@ -289,7 +290,7 @@ impl Birth {
         }
     }
 
-    /// Addresses of the other machines, without duplicates: the first servers, then the others by machine-id.
+    /// Addresses of the other machines, without duplicates: the initial servers, then the others by machine-id.
     fn addresses(&self, view: &View, certificate: Option<&Certificate>) -> Vec<String> {
         let mut claims: Vec<&Claim> = view.claims.iter().collect();
         claims.sort_by(|one, other| one.machine_id.cmp(&other.machine_id));
@@ -318,7 +319,7 @@ impl Birth {
             formed: certificate.formed,
             certificate: Some(certificate.without_keys()),
         };
-        // A cluster that gives up its key gives it to nobody any more.
+        // A cluster that is turning encryption off does not hand out its keys.
         let keys = certificate.key_ring.clone().filter(|ring| ring.plain() != PlainText::Allowed);
         self.enter(record, keys, actions);
     }
@@ -339,7 +340,8 @@ impl Birth {
         }
     }
 
-    /// Release 0.1 writes certificates without keys, and so are those that a disk keeps.
+    /// Adds our encryption keys to a certificate that has none, such as one written by release 0.1 or read
+    /// from disk.
     fn with_our_keys(&self, certificate: Certificate) -> Certificate {
         Certificate { key_ring: certificate.key_ring.clone().or_else(|| self.ring.clone()), ..certificate }
     }

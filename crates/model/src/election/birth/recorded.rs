@@ -1,5 +1,5 @@
-//! For a machine whose disk belongs to a cluster: it keeps the certificate in the store up to date, and leaves its cluster only
-//! if that was closed before it formed.
+//! Bootstrap steps for a machine whose disk belongs to a cluster. The machine keeps the certificate in the
+//! store up to date, and leaves its cluster only if the cluster was closed before it formed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -68,9 +68,9 @@ impl Birth {
         })
     }
 
-    /// Writes our certificate again after the store lost it before the cluster had formed. Otherwise the others could found a
-    /// second cluster while ours can still form. Waits first, because the cluster may have formed meanwhile; then its members
-    /// write the certificate.
+    /// Rewrites our certificate if the store lost it before the cluster formed. Otherwise other machines
+    /// could bootstrap a second cluster while ours can still form. Waits first, because the cluster may have
+    /// formed in the meantime, in which case its members restore the certificate.
     fn reopen_lost_birth(
         &mut self,
         now: Duration,
@@ -92,7 +92,8 @@ impl Birth {
         waiting
     }
 
-    /// Our cluster was recovered by an operator: from now on this disk belongs to its successor.
+    /// Records that this disk now belongs to the successor cluster, after an operator has recovered our
+    /// cluster.
     pub(super) fn follow_succession(
         &mut self,
         successor: ClusterId,
@@ -118,7 +119,8 @@ impl Birth {
         actions.push(Action::Persist(self.local.clone()));
     }
 
-    /// Gives the agent keys that are later than its own, and as the leader writes ours into the store when those are later.
+    /// Offers the agent the store's encryption keys if they are newer. Otherwise the leader writes the
+    /// agent's keys to the store if they differ.
     fn share_keys(&mut self, (stored, revision): (&Certificate, Revision), actions: &mut Vec<Action>) {
         let own = self.ring.as_ref();
         let is_given_up = |stored: &KeyRing| {

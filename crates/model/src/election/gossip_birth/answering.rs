@@ -1,4 +1,5 @@
-//! Answers to the other servers. A server accepts one certificate at most, and never takes a refusal back.
+//! Handles bootstrap requests from other servers. A server accepts at most one certificate, and a rejection
+//! is permanent.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use crate::election::claim::Incarnation;
 use crate::names::ClusterId;
 
 impl GossipBirth {
-    /// Answers another server's request. Every promise is written to disk before the reply.
+    /// Handles another server's request. Every promise is written to disk before the reply.
     pub(super) fn answer(
         &mut self,
         now: Duration,
@@ -43,7 +44,8 @@ impl GossipBirth {
             BirthRequest::Accept { certificate, proposer, .. } => {
                 if let Some(because) = self.objection(&certificate, &proposer) {
                     if accepted_id.is_some() && !self.record.born {
-                        // There is another proposal: find out at once whether the accepted one can still succeed.
+                        // A competing proposal exists, so check immediately whether the accepted one can
+                        // still succeed.
                         self.settling.get_or_insert(Settling::starting(now)).urgent = true;
                     }
                     return self.refuse(&certificate, because, actions);
@@ -74,7 +76,7 @@ impl GossipBirth {
             return Some(format!("it belongs to cluster {cluster_id}"));
         }
         if self.raft_state {
-            return Some("it has raft state".to_owned());
+            return Some("it has Raft state".to_owned());
         }
         if let Some(accepted) = &self.record.accepted {
             return Some(format!("it has accepted cluster {}", accepted.cluster_id));
@@ -88,12 +90,12 @@ impl GossipBirth {
             return Some(format!("it expects {expect} servers, not {}", certificate.expect));
         }
         if self.proposal.is_some() && self.me.node_id < proposer.node_id() {
-            return Some("its own proposal goes first".to_owned());
+            return Some("its own proposal takes precedence".to_owned());
         }
         None
     }
 
-    /// Refuses a certificate. The refusal is permanent.
+    /// Rejects a certificate permanently.
     fn refuse(
         &mut self,
         certificate: &Certificate,

@@ -1,4 +1,4 @@
-//! The messages between servers that found a cluster by gossip, and the events and actions of each server.
+//! The messages between servers that bootstrap a cluster over gossip, and each server's events and actions.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,20 +6,20 @@ use crate::election::certificate::{Certificate, InitialMember};
 use crate::election::claim::Incarnation;
 use crate::names::{ClusterId, MachineId};
 
-/// A server as gossip shows it.
+/// A server as seen through gossip.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SeenServer {
-    /// Its raft node id.
+    /// The Raft node id.
     pub node_id: u64,
-    /// Its name.
+    /// The node name.
     pub name: String,
-    /// Identifies its data directory.
+    /// Identifies the server's data directory.
     pub incarnation: Incarnation,
-    /// Its RPC address.
+    /// The RPC address.
     pub address: String,
-    /// Its expected number of first servers (`-bootstrap-expect`), if it has one.
+    /// The expected number of initial servers (`-bootstrap-expect`), if configured.
     pub expect: Option<usize>,
-    /// The formed cluster that it belongs to.
+    /// The formed cluster that the server belongs to.
     pub cluster: Option<ClusterId>,
 }
 
@@ -39,10 +39,10 @@ impl SeenServer {
 /// The state that a server keeps on disk.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BirthRecord {
-    /// The accepted certificate, unless another server has refused it since.
+    /// The accepted certificate, unless another server has rejected it since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accepted: Option<Certificate>,
-    /// Whether all its servers have accepted it.
+    /// Whether all servers on the accepted certificate have accepted it.
     #[serde(default)]
     pub born: bool,
     /// No other certificate with this number (epoch) or a lower one will be accepted.
@@ -62,10 +62,10 @@ pub enum BirthRequest {
         certificate: Certificate,
         /// The server that proposes it.
         proposer: Incarnation,
-        /// The receiver. Another incarnation at the same address must not answer.
+        /// The receiver. Another incarnation at the same address must not respond.
         to: Incarnation,
     },
-    /// Confirm that you have accepted this certificate, or refuse it for good.
+    /// Confirm that you have accepted this certificate, or reject it permanently.
     Settle {
         /// The certificate.
         certificate: Certificate,
@@ -91,18 +91,18 @@ pub enum BirthRequest {
 /// The reply to a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BirthReply {
-    /// The certificate is accepted, and this is on disk.
+    /// The certificate is accepted, and the acceptance is on disk.
     Accepted {
         /// The certificate's cluster.
         cluster_id: ClusterId,
         /// Whether this server knows that all others have accepted it too.
         born: bool,
     },
-    /// The certificate is refused, and this is on disk. It can never succeed.
+    /// The certificate is rejected, and the rejection is on disk. The certificate can never succeed.
     Refused {
         /// The certificate's cluster.
         cluster_id: ClusterId,
-        /// The highest number that this server refuses. A new proposal needs a higher one.
+        /// The highest epoch that this server rejects. A new proposal needs a higher one.
         refused_through: u64,
         /// The reason, for log messages.
         because: String,
@@ -111,15 +111,15 @@ pub enum BirthReply {
     NotMe,
 }
 
-/// An event.
+/// An input to [`GossipBirth::step`](super::GossipBirth::step).
 #[derive(Debug, Clone)]
 pub enum GossipEvent {
     /// The process started; the first event.
     Started,
-    /// This server has tried once to reach all servers that it was told to join or knew before. Those that answered are in
-    /// `Seen`.
+    /// This server has tried once to reach every server that it was configured to join or knew before. Those
+    /// that responded are reported in `Seen`.
     Looked,
-    /// The other servers that gossip sees alive.
+    /// The other servers that are alive according to gossip.
     Seen(Vec<SeenServer>),
     /// A request from another server.
     Request {
@@ -135,7 +135,7 @@ pub enum GossipEvent {
         /// The reply.
         reply: BirthReply,
     },
-    /// The cluster id was found in this server's own raft log.
+    /// The cluster id was found in this server's own Raft log.
     Formed(ClusterId),
     /// Time has passed. Sent a few times a second.
     Timer,
@@ -146,11 +146,10 @@ pub enum GossipEvent {
 pub enum GossipAction {
     /// Write this to disk before the next action. If that fails, the process must exit.
     Persist(BirthRecord),
-    /// Answer a request.
+    /// Reply to a request.
     Reply {
         /// The request's number.
         number: u64,
-        /// The answer.
         reply: BirthReply,
     },
     /// Send a request to a server. It may get lost.
@@ -160,9 +159,9 @@ pub enum GossipAction {
         /// The request.
         request: BirthRequest,
     },
-    /// Run raft for this certificate. If the log is empty, initialise it with exactly this list.
+    /// Run Raft for this certificate. If the log is empty, initialise it with exactly this list.
     Born(Certificate),
-    /// Join this formed cluster without initialising raft. Its leader decides whether this server becomes a voter.
+    /// Join this formed cluster without initialising Raft. Its leader decides whether this server becomes a voter.
     Join(ClusterId),
     /// Tell the operator what this server is waiting for. Sent when it changes.
     Wait(String),

@@ -1,15 +1,17 @@
-//! Founding a cluster without etcd: servers that see each other by gossip agree on one certificate.
+//! Bootstraps a cluster without etcd: servers that see each other through gossip agree on one certificate.
 //!
-//! A server with `-bootstrap-expect` proposes a certificate that names that many servers. Each of them accepts one certificate at
-//! most, and writes that to disk. The proposer accepts last, and with that the cluster is founded. One refusal is enough to make
-//! a certificate fail for good, because it needs all acceptances. If a server has accepted and then hears nothing, it asks the
-//! others to settle: each confirms its acceptance or refuses for good.
+//! A server with `-bootstrap-expect` proposes a certificate that names that many servers. Each of them
+//! accepts at most one certificate, and writes the acceptance to disk. The proposer accepts last, which
+//! completes the bootstrap. A certificate needs every server's acceptance, so one rejection makes it fail
+//! permanently. A server that has accepted and then receives no result asks the others to settle: each one
+//! confirms its acceptance or rejects permanently.
 //!
-//! Before it proposes, a server asks the addresses that it was told to join for an existing cluster: its disk may be new.
+//! Before proposing, a server queries its join addresses for an existing cluster, because its own disk may be
+//! new.
 //!
-//! Two groups of servers that never saw each other can still found two clusters. Only etcd prevents that.
-//! The agent's RPC carries the requests and replies, and writes [`BirthRecord`] to disk before it sends the reply that
-//! depends on it.
+//! Two groups of servers that never saw each other can still form two clusters. Only etcd prevents that. The
+//! agent's RPC layer carries the requests and replies, and writes [`BirthRecord`] to disk before it sends a
+//! reply that depends on it.
 
 mod answering;
 mod messages;
@@ -26,17 +28,18 @@ use super::claim::Incarnation;
 use crate::names::ClusterId;
 
 /// Time until a proposal without all acceptances is dropped: several round trips of a slow network.
-const PROPOSAL_PATIENCE: Duration = Duration::from_secs(5);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a server that has accepted waits for the result before it asks the others.
-const SETTLE_PATIENCE: Duration = Duration::from_secs(3);
-/// Time between two sendings of an unanswered request.
+const SETTLE_DELAY: Duration = Duration::from_secs(3);
+/// Interval between retransmissions of an unanswered request.
 const RESEND_INTERVAL: Duration = Duration::from_secs(1);
-/// Pause after a failed proposal. A random part of up to the same length is added, so that two proposers do not collide
-/// again and again.
+/// Backoff after a failed proposal. Jitter of up to the same length is added, so that two proposers do not
+/// keep colliding.
 const PROPOSAL_PAUSE: Duration = Duration::from_secs(1);
-/// With `-bootstrap`, no other server has to agree. So before such a server founds a cluster alone, it waits this long for the
-/// servers that it sees to report theirs. That is longer than a starting agent needs to read its log.
-const SHOW_PATIENCE: Duration = Duration::from_secs(2);
+/// How long a `-bootstrap` server, which needs no other server's agreement, waits for the servers that it
+/// sees to report their cluster before it forms one alone. Longer than a starting agent needs to read its
+/// log.
+const SOLO_BOOTSTRAP_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 struct Proposal {
@@ -49,22 +52,22 @@ struct Proposal {
 #[derive(Debug)]
 struct Settling {
     since: Duration,
-    /// Ask at once: there is another proposal, or a cluster exists.
+    /// Whether to settle immediately, because there is a competing proposal or an existing cluster.
     urgent: bool,
     sent: Option<Duration>,
     accepted: BTreeSet<Incarnation>,
 }
 
-/// The founding of a cluster by gossip, as one server sees it.
+/// The state of one server during a bootstrap over gossip.
 #[derive(Debug)]
 pub struct GossipBirth {
     me: SeenServer,
-    /// `-bootstrap`: found a cluster alone, whatever the others expect.
+    /// `-bootstrap`: form a cluster alone, whatever the other servers expect.
     alone: bool,
     raft_state: bool,
     record: BirthRecord,
     seen: BTreeMap<u64, SeenServer>,
-    /// When all known addresses had been asked for a cluster.
+    /// When the search of all known addresses for an existing cluster finished.
     looked: Option<Duration>,
     highest_number: u64,
     proposal: Option<Proposal>,
@@ -75,7 +78,7 @@ pub struct GossipBirth {
 }
 
 impl GossipBirth {
-    /// `me.expect` is the value of `-bootstrap-expect`; `alone` is `-bootstrap`; `raft_state` says whether a raft log exists.
+    /// `me.expect` is the value of `-bootstrap-expect`; `alone` is `-bootstrap`; `raft_state` says whether a Raft log exists.
     pub fn new(me: SeenServer, alone: bool, record: BirthRecord, raft_state: bool) -> Self {
         Self {
             me,
@@ -131,7 +134,7 @@ impl GossipBirth {
         actions
     }
 
-    /// Once this server's cluster is known, tells the caller, but only once.
+    /// Reports this server's cluster to the caller, once, as soon as it is known.
     fn announce(&mut self, actions: &mut Vec<GossipAction>) {
         if self.announced {
             return;
@@ -149,7 +152,7 @@ impl GossipBirth {
         self.record.accepted.is_none() && self.record.cluster.is_none() && !self.raft_state
     }
 
-    /// Makes a certificate with a higher number than all seen so far; `None` if there is no higher number.
+    /// Creates a certificate with a higher epoch than any seen so far; `None` if the epoch would overflow.
     fn certificate(&self, random: u128, servers: &[SeenServer]) -> Option<Certificate> {
         Some(Certificate {
             cluster_id: ClusterId::from_random(random),
@@ -198,7 +201,7 @@ impl GossipBirth {
         self.record.accepted.as_ref().is_some_and(|accepted| accepted.cluster_id == *cluster_id)
     }
 
-    /// Accepts our own proposal if all others have. With that, the cluster is founded.
+    /// Accepts our own proposal once all other servers have, which completes the bootstrap.
     fn accept_own_if_last(&mut self, actions: &mut Vec<GossipAction>) {
         let Some(proposal) = &self.proposal else { return };
         let all = proposal.certificate.initial.iter().all(|member| {
@@ -252,7 +255,7 @@ impl GossipBirth {
         }
     }
 
-    /// Drops the accepted certificate, because another of its servers has refused it for good.
+    /// Drops the accepted certificate, because another of its servers has permanently rejected it.
     fn free(&mut self, actions: &mut Vec<GossipAction>) {
         if let Some(dead) = self.record.accepted.take() {
             self.record.refused_through = self.record.refused_through.max(dead.epoch);
@@ -282,7 +285,7 @@ impl GossipBirth {
         }
         let Some(certificate) = self.record.accepted.clone() else { return };
         let settling = self.settling.get_or_insert(Settling::starting(now));
-        let due = now.saturating_sub(settling.since) >= SETTLE_PATIENCE || settling.urgent;
+        let due = now.saturating_sub(settling.since) >= SETTLE_DELAY || settling.urgent;
         let again = settling.sent.is_none_or(|sent| now.saturating_sub(sent) >= RESEND_INTERVAL);
         if !due || !again {
             return;
@@ -300,7 +303,7 @@ impl GossipBirth {
 
     fn propose_if_due(&mut self, now: Duration, random: u128, actions: &mut Vec<GossipAction>) {
         if let Some(proposal) = &mut self.proposal {
-            if now.saturating_sub(proposal.since) >= PROPOSAL_PATIENCE {
+            if now.saturating_sub(proposal.since) >= PROPOSAL_TIMEOUT {
                 self.drop_proposal(now, random, actions);
                 return;
             }
@@ -323,7 +326,7 @@ impl GossipBirth {
         self.accept_own_if_last(actions);
     }
 
-    /// The number of first servers to found the cluster with.
+    /// The number of initial servers.
     fn expect(&self) -> Option<usize> {
         if self.alone { Some(1) } else { self.me.expect }
     }
@@ -335,7 +338,7 @@ impl GossipBirth {
             return true;
         }
         let nobody_can_refuse = expect == 1 && !self.seen.is_empty();
-        let patience = if nobody_can_refuse { SHOW_PATIENCE } else { Duration::ZERO };
+        let patience = if nobody_can_refuse { SOLO_BOOTSTRAP_DELAY } else { Duration::ZERO };
         self.looked.is_some_and(|since| now.saturating_sub(since) >= patience)
     }
 

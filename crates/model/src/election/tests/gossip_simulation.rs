@@ -1,5 +1,6 @@
-//! Founds clusters by gossip in random histories: packets are lost, delayed, doubled and reordered; servers crash at any
-//! action, restart, lose their disks, have duplicate names or swap addresses; clocks jump; some servers do not see each other.
+//! Randomised simulation of bootstrap over gossip. Packets are lost, delayed, duplicated and reordered;
+//! servers crash at any action, restart, lose their disks, have duplicate names or swap addresses; clocks
+//! jump; some servers do not see each other.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
@@ -13,30 +14,31 @@ use super::telling::{Names, tell_gossip_action};
 use super::world::Log;
 use crate::election::gossip_birth::GossipEvent;
 
-/// Number of histories in `make simulate`.
+/// Number of simulation runs in `make simulate`.
 const HISTORIES: u64 = 30_000;
-/// After the faults have ended, a cluster must be founded within this many rounds of half a second.
+/// After the faults have ended, a cluster must form within this many rounds of half a second.
 const CALM_ROUNDS_MAX: usize = 80;
-/// Rounds after histories with lost disks. These guarantee only safety, so a few rounds are enough.
+/// Fault-free rounds after a run with lost disks. Only safety is guaranteed for such runs, so a few rounds
+/// are enough.
 const CALM_ROUNDS_WIPED: usize = 10;
 
-/// One step of a history. The first number selects the server or packet.
+/// One step of a simulation run. The first field selects the server or packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     /// A packet arrives.
     Arrive(u8),
     /// A packet arrives, and its receiver crashes after this many actions.
-    ArriveAndCrash(u8, u8),
+    ArriveAndCrash { packet: u8, after_actions: u8 },
     /// A packet is lost.
     Lose(u8),
     /// A packet is duplicated.
     Double(u8),
-    /// Gossip shows the server these others, one bit each.
-    See(u8, u8),
-    /// This many times 10 ms pass, and the server gets a timer event.
-    Pass(u8, u8),
+    /// Gossip shows the server the other servers in this bit mask.
+    See { server: u8, mask: u8 },
+    /// Time advances by this many units of 10 ms, and the server gets a timer event.
+    AdvanceTime { server: u8, centiseconds: u8 },
     /// The server's clock jumps ahead by this many seconds.
-    Jump(u8, u8),
+    JumpClock { server: u8, seconds: u8 },
     /// The server is killed.
     Crash(u8),
     /// The server starts, if it is down.
@@ -44,16 +46,16 @@ pub(super) enum Step {
     /// The server loses its disk.
     Wipe(u8),
     /// The server goes down and gets a new address. If the second server is down too, they swap addresses.
-    Move(u8, u8),
+    ChangeAddress { server: u8, to: u8 },
     /// Packets from the first server no longer reach the second.
-    Cut(u8, u8),
+    Cut { from: u8, to: u8 },
     /// All packets arrive again.
     Heal,
     /// Clusters that can commit an entry do so.
     Form,
 }
 
-struct Births;
+struct BootstrapSimulation;
 
 struct Setup {
     expect: usize,
@@ -62,7 +64,7 @@ struct Setup {
     /// Whether the last server has the same name as the first.
     clone: bool,
     wiping: bool,
-    /// Which servers have an expected number, one bit each.
+    /// Bit mask of the servers that have `-bootstrap-expect`.
     told: u8,
 }
 
@@ -76,7 +78,7 @@ impl Setup {
     }
 }
 
-impl Histories for Births {
+impl Histories for BootstrapSimulation {
     type Step = Step;
 
     fn name(&self) -> &'static str {
@@ -93,14 +95,14 @@ impl Histories for Births {
         for _ in 0..length {
             let server = chance.byte() % count;
             let step = match chance.below(32) {
-                14..=19 => Step::See(server, chance.byte() | chance.byte()),
-                20..=25 => Step::Pass(server, chance.byte() % 150),
+                14..=19 => Step::See { server, mask: chance.byte() | chance.byte() },
+                20..=25 => Step::AdvanceTime { server, centiseconds: chance.byte() % 150 },
                 26 => Step::Form,
                 27 => Step::Start(server),
                 28 if faults > 0 => match chance.below(3) {
                     0 => Step::Lose(chance.byte()),
                     1 => Step::Double(chance.byte()),
-                    _ => Step::ArriveAndCrash(chance.byte(), chance.byte() % 3),
+                    _ => Step::ArriveAndCrash { packet: chance.byte(), after_actions: chance.byte() % 3 },
                 },
                 29 if faults > 0 => match chance.below(3) {
                     0 => Step::Crash(server),
@@ -109,11 +111,11 @@ impl Histories for Births {
                 },
                 30 if faults > 1 => match chance.below(3) {
                     0 => Step::Heal,
-                    _ => Step::Cut(server, chance.byte() % count),
+                    _ => Step::Cut { from: server, to: chance.byte() % count },
                 },
                 31 if faults > 1 && moving => match chance.below(3) {
-                    0 => Step::Jump(server, chance.byte() % 20),
-                    _ => Step::Move(server, chance.byte() % count),
+                    0 => Step::JumpClock { server, seconds: chance.byte() % 20 },
+                    _ => Step::ChangeAddress { server, to: chance.byte() % count },
                 },
                 _ => Step::Arrive(chance.byte()),
             };
@@ -177,7 +179,7 @@ fn tell(world: &mut GossipWorld, names: &mut Names, story: &mut Vec<String>) {
 /// No disk may belong to two clusters. If no disk was lost, there must be one cluster at most.
 fn check(world: &GossipWorld, setup: &Setup) {
     world.check();
-    assert!(setup.wiping || world.born.len() <= 1, "two births");
+    assert!(setup.wiping || world.born.len() <= 1, "two clusters were bootstrapped");
 }
 
 fn take(world: &mut GossipWorld, step: Step) {
@@ -185,10 +187,14 @@ fn take(world: &mut GossipWorld, step: Step) {
         (!world.packets.is_empty()).then(|| usize::from(pick) % world.packets.len())
     };
     match step {
-        Step::Arrive(pick) | Step::ArriveAndCrash(pick, _) => {
+        Step::Arrive(pick) | Step::ArriveAndCrash { packet: pick, .. } => {
             if let Some(position) = picked(world, pick) {
                 let packet = world.packets.swap_remove(position);
-                let cut = if let Step::ArriveAndCrash(_, after) = step { Some(after.into()) } else { None };
+                let cut = if let Step::ArriveAndCrash { after_actions: after, .. } = step {
+                    Some(after.into())
+                } else {
+                    None
+                };
                 world.transport(packet, cut);
             }
         }
@@ -203,16 +209,16 @@ fn take(world: &mut GossipWorld, step: Step) {
                 world.packets.push(packet);
             }
         }
-        Step::See(server, mask) => {
+        Step::See { server, mask } => {
             let others: Vec<usize> =
                 (0..world.servers.len()).filter(|other| mask >> (other % 8) & 1 == 1).collect();
             world.show(server.into(), &others);
         }
-        Step::Pass(server, time) => {
+        Step::AdvanceTime { server, centiseconds: time } => {
             world.now += Duration::from_millis(10) * u32::from(time);
             world.step(server.into(), GossipEvent::Timer, None);
         }
-        Step::Jump(server, seconds) => {
+        Step::JumpClock { server, seconds } => {
             world.servers[usize::from(server)].ahead += Duration::from_secs(seconds.into());
             world.step(server.into(), GossipEvent::Timer, None);
         }
@@ -223,7 +229,7 @@ fn take(world: &mut GossipWorld, step: Step) {
             }
         }
         Step::Wipe(server) => world.wipe(server.into()),
-        Step::Move(server, to) => {
+        Step::ChangeAddress { server, to } => {
             let (server, to) = (usize::from(server), usize::from(to));
             world.servers[server].process = None;
             if world.servers[to].process.is_none() {
@@ -231,7 +237,7 @@ fn take(world: &mut GossipWorld, step: Step) {
                 (world.servers[server].address, world.servers[to].address) = (other, one);
             }
         }
-        Step::Cut(from, to) => {
+        Step::Cut { from, to } => {
             world.cuts.insert((from.into(), to.into()));
         }
         Step::Heal => world.cuts.clear(),
@@ -239,7 +245,7 @@ fn take(world: &mut GossipWorld, step: Step) {
     }
 }
 
-/// Ends all faults. Then exactly one cluster must be founded, with all servers in it.
+/// Ends all faults. Then exactly one cluster must form, with all servers in it.
 fn calm(world: &mut GossipWorld, setup: &Setup) {
     world.cuts.clear();
     let limited = setup.wiping || setup.clone;
@@ -258,7 +264,7 @@ fn calm(world: &mut GossipWorld, setup: &Setup) {
     if limited {
         return;
     }
-    assert_eq!(world.born.len(), 1, "exactly one birth");
+    assert_eq!(world.born.len(), 1, "exactly one cluster is bootstrapped");
     for server in &world.servers {
         assert!(server.cluster.is_some(), "{} is in no cluster: {:?}", server.name, server.record);
     }
@@ -266,14 +272,25 @@ fn calm(world: &mut GossipWorld, setup: &Setup) {
 
 #[test]
 fn no_server_gets_into_two_clusters_by_gossip() {
-    explore(&Births, HISTORIES);
+    explore(&BootstrapSimulation, HISTORIES);
 }
 
-/// Regression test, found by simulation: servers were asked at the outdated addresses of the certificate.
+/// Regression test, found by simulation: requests went to the outdated addresses in the certificate.
 #[test]
 fn servers_that_moved_after_accepting_are_still_reached() {
-    let accepted =
-        [Step::See(2, 239), Step::Arrive(132), Step::Arrive(104), Step::Arrive(30), Step::Crash(1)];
-    let moved = [Step::Arrive(65), Step::Arrive(56), Step::Move(0, 0), Step::Arrive(185), Step::Move(2, 1)];
-    guards(&Births, Mutant::OldAddressesAsked, 40, &[accepted, moved].concat());
+    let accepted = [
+        Step::See { server: 2, mask: 239 },
+        Step::Arrive(132),
+        Step::Arrive(104),
+        Step::Arrive(30),
+        Step::Crash(1),
+    ];
+    let moved = [
+        Step::Arrive(65),
+        Step::Arrive(56),
+        Step::ChangeAddress { server: 0, to: 0 },
+        Step::Arrive(185),
+        Step::ChangeAddress { server: 2, to: 1 },
+    ];
+    guards(&BootstrapSimulation, Mutant::OldAddressesAsked, 40, &[accepted, moved].concat());
 }

@@ -92,7 +92,7 @@ impl GossipWorld {
         self.step(server, GossipEvent::Looked, None);
     }
 
-    /// Starts a server that has not asked for an existing cluster yet.
+    /// Starts a server that has not searched for an existing cluster yet.
     pub(super) fn start_blind(&mut self, server: usize) {
         self.processes += 1;
         let me = self.seen(server);
@@ -164,7 +164,7 @@ impl GossipWorld {
                     assert!(certificate.member(&incarnation).is_some());
                     let cluster = &self.servers[server].cluster;
                     let other = cluster.as_ref().filter(|cluster| **cluster != certificate.cluster_id);
-                    assert_eq!(other, None, "a member is born into another cluster");
+                    assert_eq!(other, None, "a member bootstraps another cluster");
                     self.born.insert(certificate.cluster_id.clone(), certificate);
                 }
                 GossipAction::Join(cluster) => {

@@ -1,4 +1,5 @@
-//! Tests of founding a cluster: scenarios with an expected transcript, and a hundred thousand random histories.
+//! Tests of cluster bootstrap: scenarios with an expected transcript, and a hundred thousand random
+//! simulation runs.
 
 mod gossip_simulation;
 mod gossip_world;

@@ -33,7 +33,7 @@ fn every_scenario_has_the_expected_transcript() {
     }
 }
 
-/// Runs the commands of a scenario. Returns its text with the actual actions.
+/// Runs the commands of a scenario, and returns the scenario with the actual actions filled in.
 fn tell(written: &str, gossip: bool) -> String {
     let mut story: Box<dyn Story> =
         if gossip { Box::new(GossipStory::new()) } else { Box::new(StoreStory::new()) };

@@ -1,6 +1,6 @@
-//! Founds clusters through a store in random histories. Machines crash at any action, restart, lose their disks, are clones or
-//! swap addresses; clocks jump. Requests to the store are delayed, lost, doubled or answered late, and answers are outdated. The
-//! store goes down, loses leases or is emptied.
+//! Randomised simulation of bootstrap through a store. Machines crash at any action, restart, lose their
+//! disks, are clones or swap addresses; clocks jump. Requests to the store are delayed, lost or duplicated,
+//! and responses are late or stale. The store goes down, loses leases or is emptied.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
@@ -13,54 +13,54 @@ use super::telling::{Names, tell_action};
 use super::world::{Log, World};
 use crate::election::birth::Event;
 
-/// Number of histories in `make simulate`.
+/// Number of simulation runs in `make simulate`.
 const HISTORIES: u64 = 60_000;
-/// Number of histories in which the store is emptied again and again.
+/// Number of simulation runs in which the store is emptied repeatedly.
 const HISTORIES_EMPTIED: u64 = 20_000;
-/// After the faults have ended, a cluster must be founded within this many rounds. Leases expire in this time.
+/// After the faults have ended, a cluster must form within this many rounds. Leases expire in this time.
 const CALM_ROUNDS_MAX: usize = 60;
 
-/// One step of a history. The first number selects the machine.
+/// One step of a simulation run. The first field selects the machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     /// The machine handles its next event.
     Deliver(u8),
     /// The machine handles its next event and crashes after this many actions.
-    DeliverAndCrash(u8, u8),
-    /// The machine's oldest write is executed and answered, if the store is up.
+    DeliverAndCrash { host: u8, after_actions: u8 },
+    /// The machine's oldest write is executed and acknowledged, if the store is up.
     Write(u8),
     /// The machine stops waiting for its oldest write, which may still arrive.
     GiveUp(u8),
     /// The machine's oldest write arrives twice.
     Double(u8),
-    /// A write arrives for which no machine waits any more.
+    /// A write arrives that no machine is waiting for.
     ArriveLate(u8),
     /// The machine reads the store.
     Read(u8),
     /// The machine gets a timer event.
     Tick(u8),
     /// This many seconds pass.
-    Pass(u8),
+    AdvanceTime { seconds: u8 },
     /// The machine's clock jumps ahead by this many minutes.
-    Jump(u8, u8),
+    JumpClock { host: u8, minutes: u8 },
     /// The machine's process is killed.
     Crash(u8),
     /// The machine starts, if it is down; with a new boot id if the flag is set.
-    Start(u8, bool),
+    Start { host: u8, rebooted: bool },
     /// The machine loses its disk.
     Wipe(u8),
     /// The machine goes down and gets a new address: that of the second machine, if that is down too.
-    Move(u8, u8),
+    ChangeAddress { host: u8, to: u8 },
     /// The lease of the machine's claim expires.
     Expire(u8),
-    /// The peers that the machine has asked for a cluster answer or time out.
+    /// The peers that the machine has probed for a cluster respond or time out.
     Probe(u8),
     /// Agents elect a leader, if they have a majority.
     Form(u8),
     /// Packets from the first machine no longer reach the second.
-    Cut(u8, u8),
-    /// The machine's requests do not reach the store, or the answers do not reach the machine.
-    CutFromStore(u8, bool),
+    Cut { from: u8, to: u8 },
+    /// The machine's requests do not reach the store, or the responses do not reach the machine.
+    CutFromStore { host: u8, outward: bool },
     /// All packets arrive again.
     Heal,
     /// The store goes down.
@@ -71,20 +71,20 @@ pub(super) enum Step {
     Empty,
 }
 
-/// A kind of random history.
-pub(super) struct Births {
+/// A family of random simulation runs.
+pub(super) struct BootstrapSimulation {
     pub(super) name: &'static str,
     /// Whether the store may lose all data.
     pub(super) emptied: bool,
 }
 
-/// The machines of a history, derived from its seed.
+/// The machines of a simulation run, derived from its seed.
 struct Setup {
     expect: usize,
     machines: usize,
     /// The last machine is a clone of the first: of the whole disk, or only of its machine-id.
     clone: Option<bool>,
-    /// Whether the cluster is given a key.
+    /// Whether the cluster is given an encryption key.
     keyed: bool,
 }
 
@@ -98,7 +98,7 @@ impl Setup {
     }
 }
 
-impl Histories for Births {
+impl Histories for BootstrapSimulation {
     type Step = Step;
 
     fn name(&self) -> &'static str {
@@ -110,7 +110,8 @@ impl Histories for Births {
         let mut chance = Chance::new(seed);
         let hosts = setup.machines + usize::from(setup.clone.is_some());
         let length = chance.pick(&[80, 120, 160, 240, 400]);
-        // Each history has many faults of some kinds and none of the others, which finds more than an even mix.
+        // Each run has many faults of some kinds and none of the others, which finds more bugs than an even
+        // mix.
         let (crashing, network, storing) = (chance.below(3), chance.below(3), chance.below(3));
         let mut steps = Vec::with_capacity(length);
         let mut down = false;
@@ -119,24 +120,24 @@ impl Histories for Births {
             let step = match chance.below(64) {
                 18..=29 => Step::Write(host),
                 30..=42 => Step::Read(host),
-                43 | 44 => Step::Pass(chance.byte() % 12),
+                43 | 44 => Step::AdvanceTime { seconds: chance.byte() % 12 },
                 45 => Step::Tick(host),
                 46 | 47 => Step::Form(chance.byte()),
-                48 | 49 => Step::Start(host, chance.one_in(2)),
+                48 | 49 => Step::Start { host, rebooted: chance.one_in(2) },
                 50 | 51 => Step::Probe(host),
                 52 | 53 if crashing > 0 => match chance.below(if crashing == 1 { 3 } else { 7 }) {
                     0 => Step::Crash(host),
-                    1 | 2 => Step::DeliverAndCrash(host, chance.byte() % 4),
+                    1 | 2 => Step::DeliverAndCrash { host, after_actions: chance.byte() % 4 },
                     3 | 4 => Step::Wipe(host),
-                    5 => Step::Move(host, chance.byte() % u8::try_from(hosts).unwrap()),
-                    _ => Step::Jump(host, chance.byte()),
+                    5 => Step::ChangeAddress { host, to: chance.byte() % u8::try_from(hosts).unwrap() },
+                    _ => Step::JumpClock { host, minutes: chance.byte() },
                 },
                 54..=57 if network > 0 => match chance.below(if network == 1 { 3 } else { 7 }) {
                     0 => Step::GiveUp(host),
                     1 => Step::Double(host),
                     2 => Step::ArriveLate(chance.byte()),
-                    3 | 4 => Step::Cut(host, chance.byte() % u8::try_from(hosts).unwrap()),
-                    5 => Step::CutFromStore(host, chance.one_in(2)),
+                    3 | 4 => Step::Cut { from: host, to: chance.byte() % u8::try_from(hosts).unwrap() },
+                    5 => Step::CutFromStore { host, outward: chance.one_in(2) },
                     _ => Step::Heal,
                 },
                 58..=60 if storing > 0 => match chance.below(if storing == 1 { 2 } else { 5 }) {
@@ -225,35 +226,37 @@ fn tell(world: &mut World, names: &mut Names, story: &mut Vec<String>) {
 fn take(world: &mut World, step: Step) {
     match step {
         Step::Deliver(host) => world.deliver(host.into(), None),
-        Step::DeliverAndCrash(host, after) => world.deliver(host.into(), Some(after.into())),
+        Step::DeliverAndCrash { host, after_actions } => {
+            world.deliver(host.into(), Some(after_actions.into()));
+        }
         Step::Write(host) => world.write(host.into()),
         Step::GiveUp(host) => world.give_up(host.into()),
         Step::Double(host) => world.double(host.into()),
         Step::ArriveLate(pick) => world.arrive_late(pick.into()),
         Step::Read(host) => world.read(host.into()),
         Step::Tick(host) => world.tell(host.into(), Event::Timer),
-        Step::Pass(seconds) => world.now += Duration::from_secs(seconds.into()),
-        Step::Jump(host, minutes) => {
+        Step::AdvanceTime { seconds } => world.now += Duration::from_secs(seconds.into()),
+        Step::JumpClock { host, minutes } => {
             world.hosts[usize::from(host)].ahead += Duration::from_mins(minutes.into());
             world.tell(host.into(), Event::Timer);
         }
         Step::Crash(host) => world.crash(host.into()),
-        Step::Start(host, rebooted) => {
+        Step::Start { host, rebooted } => {
             if world.hosts[usize::from(host)].process.is_none() {
                 world.hosts[usize::from(host)].boot += u64::from(rebooted);
                 world.start(host.into());
             }
         }
         Step::Wipe(host) => world.wipe(host.into()),
-        Step::Move(host, to) => world.move_to(host.into(), to.into()),
+        Step::ChangeAddress { host, to } => world.move_to(host.into(), to.into()),
         Step::Expire(host) => {
             let machine_id = world.hosts[usize::from(host)].machine_id.clone();
             world.expire(&machine_id);
         }
         Step::Probe(host) => world.probe(host.into()),
         Step::Form(pick) => world.form(pick.into()),
-        Step::Cut(from, to) => world.cut(from.into(), to.into()),
-        Step::CutFromStore(host, outward) => {
+        Step::Cut { from, to } => world.cut(from.into(), to.into()),
+        Step::CutFromStore { host, outward } => {
             let host = &mut world.hosts[usize::from(host)];
             if outward { host.mute = true } else { host.deaf = true }
         }
@@ -267,7 +270,7 @@ fn take(world: &mut World, step: Step) {
     }
 }
 
-/// Ends all faults; clones stay down. Then the cluster must form, unless a majority of it lost the disks.
+/// Ends all faults; clones stay down. Then the cluster must form, unless a majority of it lost their disks.
 fn calm(world: &mut World, machines: usize) {
     world.heal();
     world.late.clear();
@@ -301,7 +304,7 @@ fn calm(world: &mut World, machines: usize) {
     }
     assert!(certificate.formed, "not formed: {certificate:?}");
     for host in &world.hosts[..machines] {
-        let process = host.process.as_ref().expect("it runs");
+        let process = host.process.as_ref().expect("the process is running");
         let plan = process.plan.as_ref().unwrap_or_else(|| panic!("{} has no agent", host.name));
         assert_eq!(plan.cluster_id.as_ref(), Some(&certificate.cluster_id), "{}", host.name);
         assert_eq!(host.disk.local.record.as_ref().map(|record| record.formed), Some(true));
@@ -320,25 +323,25 @@ fn is_settled(world: &World, machines: usize) -> bool {
         })
 }
 
-const THROUGH_A_STORE: Births =
-    Births { name: "machines_with_one_store_found_at_most_one_cluster", emptied: false };
-const EMPTIED: Births =
-    Births { name: "no_disk_gets_into_two_clusters_if_the_store_is_emptied", emptied: true };
+const THROUGH_A_STORE: BootstrapSimulation =
+    BootstrapSimulation { name: "machines_with_one_store_form_at_most_one_cluster", emptied: false };
+const EMPTIED: BootstrapSimulation =
+    BootstrapSimulation { name: "no_disk_gets_into_two_clusters_if_the_store_is_emptied", emptied: true };
 
 #[test]
-fn machines_with_one_store_found_at_most_one_cluster() {
+fn machines_with_one_store_form_at_most_one_cluster() {
     explore(&THROUGH_A_STORE, HISTORIES);
 }
 
 /// If the store is emptied, two clusters are possible (I1 does not hold). But no disk may belong to both, and no machine may
-/// found a cluster while it can reach a member of another.
+/// bootstrap a cluster while it can reach a member of another.
 #[test]
 fn no_disk_gets_into_two_clusters_if_the_store_is_emptied() {
     explore(&EMPTIED, HISTORIES_EMPTIED);
 }
 
 #[test]
-fn the_simulation_finds_a_planted_fault() {
+fn simulation_finds_an_injected_fault() {
     let recorded = 76;
     assert!(finds(&THROUGH_A_STORE, Mutant::StaleBirthList, recorded, &["two clusters can commit"], 2000));
 }

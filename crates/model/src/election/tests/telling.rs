@@ -1,4 +1,4 @@
-//! Describes actions in words, for transcripts and failed histories.
+//! Describes actions in words, for transcripts and failed simulation runs.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +61,7 @@ pub(super) fn describe(certificate: &Certificate) -> String {
     )
 }
 
-/// Describes an action with a store; `None` if it is not worth a line.
+/// Describes an action of the store-based bootstrap; `None` if it is left out of transcripts.
 pub(super) fn tell_action(action: &Action) -> Option<String> {
     Some(match action {
         Action::PutClaim { replaces: None, .. } => "claims".to_owned(),
@@ -101,7 +101,7 @@ pub(super) fn tell_action(action: &Action) -> Option<String> {
     })
 }
 
-/// Describes an action of a server without a store.
+/// Describes an action of the gossip-based bootstrap.
 pub(super) fn tell_gossip_action(action: &GossipAction) -> String {
     match action {
         GossipAction::Persist(record) => {

@@ -1,5 +1,5 @@
-//! Simulates a store, machines with disks, and a network. An agent's cluster forms as soon as a majority of its list runs and can
-//! talk. Checks the guarantees after every step.
+//! Simulates a store, machines with disks, and a network. A cluster forms as soon as a majority of its
+//! initial servers is running and connected. Checks the guarantees after every step.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(super) struct Disk {
     pub(super) raft: Option<ClusterId>,
     /// The formed cluster that this disk was part of. It must never join another.
     pub(super) served: Option<ClusterId>,
-    /// The keys that its agent has.
+    /// The encryption keys of the machine's agent.
     pub(super) ring: Option<KeyRing>,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct Process {
     pub(super) writes: VecDeque<Write>,
     pub(super) events: VecDeque<Event>,
     pub(super) probes: VecDeque<Vec<String>>,
-    /// Number of claims from members of formed clusters, in the last view that it got.
+    /// Number of claims from members of formed clusters in the last view that the process received.
     members_in_view: usize,
     started: u64,
 }
@@ -53,13 +53,13 @@ pub(super) struct Host {
     pub(super) boot: u64,
     pub(super) disk: Disk,
     pub(super) process: Option<Process>,
-    /// How far its clock is ahead of the simulation's.
+    /// How far the machine's clock is ahead of the simulation's.
     pub(super) ahead: Duration,
-    /// Its requests do not reach the store.
+    /// Whether the machine's requests to the store are dropped.
     pub(super) mute: bool,
-    /// The store's answers do not reach it.
+    /// Whether the store's responses to the machine are dropped.
     pub(super) deaf: bool,
-    /// The step at which it last started, stopped, moved or became a member.
+    /// The step at which the machine last started, stopped, moved or became a member.
     changed: u64,
 }
 
@@ -80,19 +80,19 @@ pub(super) enum Log {
 
 pub(super) struct World {
     keep: Log,
-    /// Whether clusters are given a key.
+    /// Whether clusters are given an encryption key.
     pub(super) keyed: bool,
     pub(super) now: Duration,
     pub(super) chance: Chance,
     pub(super) expect: usize,
     pub(super) store: Store,
     pub(super) hosts: Vec<Host>,
-    /// Writes that no machine waits for any more, but that may still arrive.
+    /// Writes that no machine is waiting for, but that may still arrive.
     pub(super) late: Vec<(usize, u64, Write)>,
     /// Packets from the first machine do not reach the second.
     cuts: BTreeSet<(usize, usize)>,
     cuts_changed: u64,
-    /// For each cluster, the incarnations that ran raft with the right to initialise it.
+    /// For each cluster, the incarnations that ran Raft with the right to initialise it.
     pub(super) started: BTreeMap<ClusterId, BTreeSet<Incarnation>>,
     pub(super) certificates: BTreeMap<ClusterId, Certificate>,
     pub(super) formed: BTreeSet<ClusterId>,
@@ -104,7 +104,7 @@ pub(super) struct World {
     pub(super) log: Vec<(String, Action)>,
 }
 
-/// The key that a machine would give to a cluster.
+/// The encryption key that a machine would generate for a cluster.
 fn key_of(incarnation: &Incarnation) -> ClusterKey {
     ClusterKey::new(&[incarnation.node_id().to_be_bytes(); 2].concat()).unwrap()
 }
@@ -230,7 +230,8 @@ impl World {
         }
     }
 
-    /// Whether the agents of two machines can talk. They also need a common key, or none.
+    /// Whether the agents of two machines can communicate. They must share an encryption key, or both have
+    /// none.
     fn talk(&self, one: usize, other: usize) -> bool {
         let has_common_key = match (&self.hosts[one].disk.ring, &self.hosts[other].disk.ring) {
             (Some(one), Some(other)) => one.shares_a_key_with(other),
@@ -301,10 +302,10 @@ impl World {
                     assert_eq!(served, cluster, "{} was in another cluster before", it.name);
                 }
                 if let Role::Server { initial: Some(certificate) } = &plan.role {
-                    assert!(certificate.member(&plan.incarnation).is_some(), "not a first server");
+                    assert!(certificate.member(&plan.incarnation).is_some(), "not an initial server");
                     assert_eq!(plan.cluster_id.as_ref(), Some(&certificate.cluster_id));
                     let id = certificate.cluster_id.clone();
-                    assert!(it.disk.raft.is_none() || it.disk.raft.as_ref() == Some(&id), "mixed raft state");
+                    assert!(it.disk.raft.is_none() || it.disk.raft.as_ref() == Some(&id), "mixed Raft state");
                     it.disk.raft = Some(id.clone());
                     self.started.entry(id.clone()).or_default().insert(plan.incarnation.clone());
                     self.certificates.insert(id, certificate.clone());
@@ -324,7 +325,7 @@ impl World {
             Action::StopAgentAndArchive { cluster_id } => {
                 assert!(
                     !self.formed.contains(&cluster_id),
-                    "the raft state of a formed cluster was archived"
+                    "the Raft state of a formed cluster was archived"
                 );
                 process.plan = None;
                 process.formed = false;
@@ -338,8 +339,8 @@ impl World {
         }
     }
 
-    /// No machine may found a cluster while it can find a member of another one: by its claim in the store, or because it answers
-    /// at a known address.
+    /// Checks that no machine bootstraps a cluster while it could find a member of another one, either by the
+    /// member's claim in the store or at a known address.
     fn check_no_member_is_near(&self, host: usize, action: &Action) {
         let (Action::CreateCertificate(certificate) | Action::SwapCertificate { certificate, .. }) = action
         else {
@@ -352,7 +353,7 @@ impl World {
         let Some(process) = &it.process else { return };
         assert_eq!(
             process.members_in_view, 0,
-            "{} founds a cluster although a member of another has a claim",
+            "{} bootstraps a cluster although a member of another has a claim",
             it.name
         );
         if !matches!(action, Action::CreateCertificate(_)) {
@@ -365,7 +366,7 @@ impl World {
             let all_the_time = other.changed.max(self.cuts_changed) < process.started;
             assert!(
                 number == host || !answers || !all_the_time,
-                "{} founds a cluster although it can reach the member {}",
+                "{} bootstraps a cluster although it can reach the member {}",
                 it.name,
                 other.name
             );
@@ -411,7 +412,7 @@ impl World {
         self.late.push((host, process.number, write.clone()));
     }
 
-    /// Executes a write that no machine waits for any more.
+    /// Executes a write that no machine is waiting for.
     pub(super) fn arrive_late(&mut self, pick: usize) {
         if !self.late.is_empty() {
             let (host, number, write) = self.late.swap_remove(pick % self.late.len());
@@ -498,7 +499,7 @@ impl World {
         self.store.claims.retain(|_, (_, owner)| alive.contains(owner));
     }
 
-    /// Asks the peers that the machine wanted to ask.
+    /// Executes the machine's oldest pending probe of its peers.
     pub(super) fn probe(&mut self, host: usize) {
         let Some(process) = &mut self.hosts[host].process else { return };
         let Some(peers) = process.probes.pop_front() else { return };
@@ -511,7 +512,8 @@ impl World {
         self.tell(host, Event::Probed { cluster: found });
     }
 
-    /// Forms every cluster of which a majority runs and can talk to the leader. Its running members learn of it.
+    /// Forms every cluster in which a majority is running and connected to the leader, and notifies its
+    /// running members.
     pub(super) fn form(&mut self, pick: usize) {
         let ids: Vec<ClusterId> = self.certificates.keys().cloned().collect();
         for id in ids {
@@ -525,7 +527,7 @@ impl World {
                 continue;
             }
             let leader = running[pick % running.len()];
-            // Two machines with the same incarnation count as one raft node.
+            // Two machines with the same incarnation count as one Raft node.
             let heard = running.iter().filter(|host| self.talk(**host, leader));
             let nodes: BTreeSet<_> = heard.map(|host| &self.hosts[*host].disk.incarnation).collect();
             if nodes.len() < self.certificates[&id].majority() {
@@ -586,7 +588,7 @@ impl World {
         panic!("{} never stops acting", self.hosts[host].name);
     }
 
-    /// The clusters that can commit: a majority of the list has run raft.
+    /// The clusters that can commit: a majority of the list has run Raft.
     fn can_commit(&self) -> impl Iterator<Item = (&ClusterId, &BTreeSet<Incarnation>)> {
         self.started.iter().filter(|(id, started)| started.len() >= self.certificates[*id].majority())
     }
