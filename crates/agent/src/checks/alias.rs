@@ -1,4 +1,4 @@
-//! Alias checks of other nodes. The agent's own copy of the catalog tells their health.
+//! Alias checks that refer to another node. Their status is read from the agent's catalog replica.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use corediscover_model::health::alias_result;
 use super::Finding;
 use crate::handle::{Replica, Topic};
 
-/// Tells the health of a service, or of a node if `service` is empty, and then every change of it.
+/// Reports the health of a service (or of the node, if `service` is empty), and then every change to it.
 pub(super) async fn follow(
     replica: &Arc<Replica>,
     node: &str,
@@ -30,7 +30,7 @@ pub(super) async fn follow(
     }
 }
 
-/// `None` while a new agent has no copy yet.
+/// Returns `None` while the replica of a new agent is still empty.
 fn find(catalog: &Catalog, node: &str, service: &str) -> Option<Finding> {
     if catalog.index() == 0 {
         return None;

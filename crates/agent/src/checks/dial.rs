@@ -1,4 +1,4 @@
-//! Connections of probes, with and without TLS. Their errors are in the words of Go's `net` and `tls` packages.
+//! Opens the connections for checks, with or without TLS. Error messages imitate Go's `net` and `tls` packages.
 
 use std::borrow::Cow;
 use std::io::ErrorKind;
@@ -17,7 +17,7 @@ use tokio_rustls::TlsConnector;
 
 use super::{AgentTls, system_text};
 
-/// The protocol that TLS negotiates for gRPC and for pings.
+/// The ALPN protocol ID used by gRPC and `H2PING` checks.
 const HTTP2: &[u8] = b"h2";
 
 /// An open connection.
@@ -25,15 +25,16 @@ pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// What will be spoken over a connection.
+/// The application protocol of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Protocol {
-    /// Nothing that TLS has to know.
+    /// No ALPN protocol is negotiated.
     Any,
     Http2,
 }
 
-/// TLS of all probes. The configurations share the machine's certificates, which take memory.
+/// TLS client configurations for all checks. They share one copy of the system's root certificates to save
+/// memory.
 pub(super) struct Dialer {
     verifying: ClientConfig,
     trusting_anybody: ClientConfig,
@@ -48,7 +49,7 @@ impl Dialer {
         })
     }
 
-    /// The configuration of a client that verifies certificates, or does not.
+    /// Returns the TLS client configuration, with or without certificate verification.
     pub(super) fn tls(&self, skip_verify: bool) -> ClientConfig {
         if skip_verify { self.trusting_anybody.clone() } else { self.verifying.clone() }
     }
@@ -74,11 +75,11 @@ impl Dialer {
         let stream = connect(address).await?;
         match tls {
             None => Ok(Box::new(stream)),
-            Some(tls) => self.shake_hands(address, stream, tls, protocol).await,
+            Some(tls) => self.handshake(address, stream, tls, protocol).await,
         }
     }
 
-    async fn shake_hands(
+    async fn handshake(
         &self,
         address: &str,
         stream: TcpStream,
@@ -92,7 +93,7 @@ impl Dialer {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = if tls.server_name.is_empty() { host } else { &tls.server_name };
         let name = ServerName::try_from(name.to_owned())
-            .map_err(|_| format!("tls: {name:?} cannot be the name of a server"))?;
+            .map_err(|_| format!("tls: {name:?} is not a valid server name"))?;
         let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         match connected {
             Ok(stream) => Ok(Box::new(stream)),
@@ -101,12 +102,12 @@ impl Dialer {
     }
 }
 
-/// The address with a host. As in Go, `:80` is on this machine.
+/// Adds `localhost` to an address without a host, such as `:80`, as Go does.
 pub(super) fn with_host(address: &str) -> Cow<'_, str> {
     if address.starts_with(':') { Cow::Owned(format!("localhost{address}")) } else { Cow::Borrowed(address) }
 }
 
-/// The addresses of `host:port`.
+/// Resolves `host:port`.
 pub(super) async fn resolve(network: &str, address: &str) -> Result<Vec<SocketAddr>, String> {
     let has_port = address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     if !has_port {
@@ -118,7 +119,7 @@ pub(super) async fn resolve(network: &str, address: &str) -> Result<Vec<SocketAd
     })
 }
 
-/// On failure names the first address that was tried, since a host name may have several.
+/// A host name may resolve to several addresses; the error names the first.
 async fn connect(address: &str) -> Result<TcpStream, String> {
     let found = resolve("tcp", address).await?;
     TcpStream::connect(&found[..]).await.map_err(|error| {
@@ -127,7 +128,7 @@ async fn connect(address: &str) -> Result<TcpStream, String> {
     })
 }
 
-/// Classifies an error of the operating system.
+/// Classifies an OS error.
 pub(super) fn failure(error: &std::io::Error) -> Failure {
     match error.kind() {
         ErrorKind::ConnectionRefused => Failure::Refused,
@@ -136,7 +137,7 @@ pub(super) fn failure(error: &std::io::Error) -> Failure {
     }
 }
 
-/// The text of Go for a certificate that is refused, if this is such an error.
+/// Returns Go's error message if `error` is a certificate verification failure.
 pub(super) fn tls_failure(error: &std::io::Error) -> Option<String> {
     let inner = error.get_ref()?;
     if let Some(wrapped) = inner.downcast_ref::<std::io::Error>() {

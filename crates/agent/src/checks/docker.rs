@@ -1,4 +1,4 @@
-//! Docker checks: a command in a container, by the engine's API. Its exit code is the result.
+//! Docker checks: run a command in a container through the Docker API. The exit code determines the status.
 
 use std::time::Duration;
 
@@ -15,18 +15,18 @@ use super::Finding;
 
 const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
 const REQUEST_TIMEOUT_SECONDS: u64 = 120;
-/// Pause before the engine is asked again whether a command has ended: it says so a moment after the last output.
+/// Interval for polling whether a command has exited. Docker reports the exit shortly after the last output.
 const END_PAUSE: Duration = Duration::from_millis(20);
 
-/// The connection to this machine's engine, opened by the first check.
+/// The connection to the local Docker daemon, opened by the first check.
 #[derive(Default)]
 pub(super) struct Engine {
     docker: OnceCell<Docker>,
 }
 
 impl Engine {
-    /// Runs a command in a container. `left` is the command of the previous run if it has not ended yet. Docker cannot
-    /// kill it, so no second one is started until it ends.
+    /// Runs a command in a container. `left` holds the exec ID of the previous run if that is still running.
+    /// Docker cannot kill an exec, so the next one starts only after it exits.
     pub(super) async fn ask(
         &self,
         container: &str,
@@ -78,13 +78,13 @@ impl Engine {
     }
 }
 
-/// Connects to the engine that `DOCKER_HOST` names, or to this machine's.
+/// Connects to the Docker daemon at `DOCKER_HOST`, or at the default socket.
 async fn open() -> Result<Docker, Error> {
     let host = std::env::var("DOCKER_HOST").unwrap_or_else(|_| DEFAULT_HOST.to_owned());
     docker_client::new(&host, REQUEST_TIMEOUT_SECONDS)?.negotiate_version().await
 }
 
-/// Waits for the end of a command; returns its exit code. The engine forgets it together with its container.
+/// Waits for a command to exit and returns its exit code, or `None` if the container has been removed.
 async fn ended(docker: &Docker, command: &str) -> Result<Option<i64>, Error> {
     loop {
         match docker.inspect_exec(command).await {

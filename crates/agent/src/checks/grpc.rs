@@ -1,4 +1,4 @@
-//! gRPC checks: ask the server's health service, `grpc.health.v1.Health`.
+//! gRPC checks: query the server's `grpc.health.v1.Health` service.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tonic_prost::ProstCodec;
 use super::Finding;
 use super::dial::{Dialer, Protocol, Stream, with_host};
 
-/// The method that tells the health of a service.
+/// The path of the health check method.
 const CHECK: &str = "/grpc.health.v1.Health/Check";
 /// The status of a healthy service.
 const SERVING: i32 = 1;
@@ -33,7 +33,7 @@ struct HealthCheckResponse {
     status: i32,
 }
 
-/// Asks `host:port` or `host:port/service`.
+/// Checks `host:port` or `host:port/service`.
 pub(super) async fn ask(dialer: &Dialer, target: &str, tls: Option<&ProbeTls>, timeout: Duration) -> Finding {
     let (address, service) = target.split_once('/').unwrap_or((target, ""));
     let connection = match dialer.connect(address, tls, Protocol::Http2, timeout).await {
@@ -52,7 +52,7 @@ pub(super) async fn ask(dialer: &Dialer, target: &str, tls: Option<&ProbeTls>, t
     }
 }
 
-/// What Go's client says when it has no connection.
+/// Formats the error that Go's gRPC client returns when it cannot connect.
 fn unavailable(reason: &str) -> String {
     format!(
         "rpc error: code = Unavailable desc = all SubConns are in TransientFailure, latest connection error: \
@@ -72,7 +72,7 @@ async fn check(stream: Box<dyn Stream>, address: &str, service: &str) -> Result<
     }
 }
 
-/// A channel over a connection that is open already.
+/// Creates a channel over an established connection.
 async fn open(stream: Box<dyn Stream>, address: &str) -> Result<Channel, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{}", with_host(address)))?;
     let mut stream = Some(TokioIo::new(stream));

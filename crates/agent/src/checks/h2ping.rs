@@ -1,4 +1,4 @@
-//! `H2PING` checks: pass if the server answers a ping of HTTP/2.
+//! `H2PING` checks: pass if the server acknowledges an HTTP/2 ping.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -29,9 +29,9 @@ pub(super) async fn ask(
 }
 
 async fn ping(stream: Box<dyn Stream>) -> Result<(), String> {
-    // The connection lasts as long as somebody could send a request over it.
+    // Keep the request handle alive, because dropping it closes the connection.
     let (_requests, mut connection) = client::handshake(stream).await.map_err(|error| error.to_string())?;
-    let mut pings = connection.ping_pong().ok_or("the connection takes no pings")?;
+    let mut pings = connection.ping_pong().ok_or("the connection does not support pings")?;
     let connection = pin!(connection);
     tokio::select! {
         pong = pings.ping(Ping::opaque()) => pong.map(drop).map_err(|error| error.to_string()),

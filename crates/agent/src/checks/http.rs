@@ -1,7 +1,7 @@
-//! HTTP checks: the status code of one request is the result, and the response's body is the output.
+//! HTTP checks: the response's status code determines the check's status, and its body becomes the output.
 //!
-//! Each run opens a new connection, as in Consul: a kept one would not notice that the port is closed. Proxy settings
-//! of the environment are ignored.
+//! As in Consul, each run opens a new connection, because a reused one would not detect that the port has
+//! been closed. Proxy environment variables are ignored.
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
@@ -24,10 +24,10 @@ use tokio::time::{Instant, timeout_at};
 use super::Finding;
 use super::dial::{Dialer, resolve, tls_failure};
 
-/// Longest chain of redirects (Go's limit).
+/// Maximum number of redirects (Go's limit).
 const REDIRECTS_MAX: usize = 10;
 
-/// Whether certificates are not verified, and whether redirects are not followed.
+/// `(tls_skip_verify, disable_redirects)`.
 type Options = (bool, bool);
 
 /// HTTP clients for each combination of options.
@@ -40,14 +40,15 @@ impl HttpProbes {
     pub(super) fn new(dialer: &Arc<Dialer>) -> anyhow::Result<Self> {
         let mut clients = BTreeMap::new();
         for options in [(false, false), (false, true), (true, false), (true, true)] {
-            let client = builder(dialer, options).build().context("cannot prepare HTTP for checks")?;
+            let client =
+                builder(dialer, options).build().context("cannot create the HTTP client for checks")?;
             clients.insert(options, client);
         }
         Ok(Self { dialer: dialer.clone(), clients })
     }
 
-    /// The client for a request. Where the certificate must have another name than the host, the URL gets that name, and a
-    /// client of its own knows the host's addresses by it.
+    /// Returns the client for a request. If `server_name` is set, it replaces the host in the URL, and a
+    /// dedicated client resolves it to the addresses of the original host.
     async fn client(
         &self,
         server_name: &str,
@@ -59,7 +60,7 @@ impl HttpProbes {
             return self.clients.get(&options).cloned().ok_or_else(|| "no HTTP client".to_owned());
         }
         if server_name.parse::<IpAddr>().is_ok() {
-            return Err(format!("TLSServerName: {server_name} is an address, and a name is needed"));
+            return Err(format!("TLSServerName: {server_name} must be a host name, not an IP address"));
         }
         let addresses = resolve("tcp", &address_of(url)).await?;
         let host = url.host_str().unwrap_or_default();
@@ -71,7 +72,7 @@ impl HttpProbes {
         client.map_err(|error| error.to_string())
     }
 
-    /// Sends one request. A check of another kind is critical.
+    /// Sends one request. Returns critical if `kind` is not an HTTP check.
     pub(super) async fn ask(&self, kind: &CheckKind, timeout: Duration, output_max: usize) -> Finding {
         let CheckKind::Http {
             url,
@@ -94,13 +95,13 @@ impl HttpProbes {
             Err(reason) => return critical("", &Failure::Other(reason)),
         };
         if body.is_empty() && [Method::POST, Method::PUT, Method::PATCH].contains(&verb) {
-            // As Go does. Some servers answer 411 without it, and hyper leaves it out.
+            // Go sends this header and hyper omits it. Some servers respond with 411 if it is missing.
             headers.entry(CONTENT_LENGTH).or_insert(HeaderValue::from_static("0"));
         }
         let address = address_of(&parsed);
         let options = (*tls_skip_verify, *disable_redirects);
         let end = Instant::now() + timeout;
-        // It may have to look up the host.
+        // Creating the client may need a DNS lookup, which counts towards the timeout.
         let client = self.client(tls_server_name, options, &mut parsed, &mut headers);
         let client = match timeout_at(end, client).await {
             Ok(Ok(client)) => client,
@@ -122,7 +123,7 @@ impl HttpProbes {
                 Ok(None) => break,
                 Err(error) => {
                     // As in Consul, the status code decides even if the body is incomplete.
-                    tracing::debug!("the answer of {address} was cut short: {error}");
+                    tracing::debug!("the response body from {address} is incomplete: {error}");
                     break;
                 }
             }
@@ -165,13 +166,13 @@ fn request_parts(
     }
     headers.entry(USER_AGENT).or_insert(HeaderValue::from_static(health::USER_AGENT));
     headers.entry(ACCEPT).or_insert(HeaderValue::from_static(health::ACCEPT));
-    // Then the server closes first, and the port on this side is free at once.
+    // Makes the server close the connection first, so that the local port is freed immediately.
     headers.entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
     Ok((parsed, verb, headers))
 }
 
 fn parse_url(url: &str) -> Result<Url, String> {
-    // As in Go, `http://:80/` is on this machine.
+    // As in Go, `http://:80/` means localhost.
     let parsed = Url::parse(url).or_else(|error| {
         let (scheme, rest) = url.split_once("://:").ok_or(error)?;
         Url::parse(&format!("{scheme}://localhost:{rest}"))

@@ -1,7 +1,8 @@
-//! Runs the checks whose results the agent looks for itself.
+//! Runs the health checks that the agent performs itself.
 //!
-//! The local state tells through [`ProbeBoard`] which checks to run and receives the results. `model::health` decides
-//! what a result means. TTL checks are reported from outside, and the local state follows aliases of its own services.
+//! The local state lists the checks to run, and receives their results, through [`ProbeBoard`].
+//! `model::health` interprets the results. TTL checks (updated by external callers) and aliases of local
+//! services (tracked by the local state) do not run here.
 
 mod alias;
 mod dial;
@@ -34,57 +35,61 @@ use self::dial::Dialer;
 use self::http::HttpProbes;
 use crate::handle::{ProbeBoard, ProbeOrder, ProbeOrders, Replica};
 
-/// Part of the open files that checks may use, each one for its socket. Dead machines keep one until its time is over.
-const FILES_PART: u64 = 4;
-/// More sockets than this are never needed at once.
+/// Checks may use at most `1 / OPEN_FILES_DIVISOR` of the open file limit. Each running check holds one socket, for
+/// the full timeout if its target is down.
+const OPEN_FILES_DIVISOR: u64 = 4;
+/// Upper bound on concurrent check sockets, however high the open file limit is.
 const SOCKETS_MAX: usize = 4096;
-/// Commands that run at the same time; others wait.
+/// Maximum number of concurrent commands. Further commands wait.
 const COMMANDS_MAX: usize = 256;
 /// Timeout of a check that sets none (Consul's default).
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for commands.
+/// Default timeout of checks that run a command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
-/// Shortest interval. Registrations with less than 1 s are refused anyway; this prevents a busy loop after a mistake.
+/// Minimum interval. Registration already rejects intervals below 1 s; this guards against a busy loop caused
+/// by a bug.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
-/// Checks that existed before the agent started first run within this time, because their saved status is old.
+/// Checks that existed before the agent started first run within this time, because their saved status is
+/// stale.
 const SOON: Duration = Duration::from_secs(1);
 
 /// The result of one run, and its output.
 type Finding = (Status, String);
 
-/// An error of the operating system as Go writes it: `network is unreachable`.
+/// Formats an OS error the way Go does: `network is unreachable`.
 fn system_text(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or_default().to_lowercase()
 }
 
-/// What checks with TLS have of the agent, if its configuration gives it to them.
+/// The agent's TLS material, if the configuration lets checks use it.
 #[derive(Default)]
 pub struct AgentTls {
-    /// For servers that ask for a certificate.
+    /// The client certificate, for servers that require one.
     pub identity: Option<Identity>,
-    /// Who signs the certificates of servers; `None` for those whom the machine trusts.
+    /// The CAs that verify server certificates; `None` uses the system's root certificates.
     pub authorities: Option<Authorities>,
 }
 
-/// What connects to servers, with TLS where a check wants it.
+/// The HTTP clients and the TCP/TLS dialer that checks connect with.
 pub struct Connectors {
     http: HttpProbes,
     dialer: Arc<Dialer>,
 }
 
 impl Connectors {
-    /// Prepares them.
+    /// Creates the connectors.
     ///
     /// # Errors
-    /// When TLS cannot be prepared.
+    /// Fails if the TLS configuration cannot be built.
     pub fn new(own: AgentTls) -> anyhow::Result<Self> {
         let dialer = Arc::new(Dialer::new(own)?);
         Ok(Self { http: HttpProbes::new(&dialer)?, dialer })
     }
 }
 
-/// Starts to run checks. `open_files_max` is the limit of this process. Each run takes the `connectors` that are there then.
+/// Starts the check runner. `open_files_max` is the process's open file limit. `connectors` is loaded anew
+/// for each run.
 pub fn start(
     board: Arc<dyn ProbeBoard>,
     replica: Arc<Replica>,
@@ -92,8 +97,8 @@ pub fn start(
     connectors: Arc<ArcSwap<Connectors>>,
     spawner: &Spawner,
 ) {
-    let sockets = usize::try_from(open_files_max / FILES_PART).unwrap_or(SOCKETS_MAX);
-    let tools = Tools {
+    let sockets = usize::try_from(open_files_max / OPEN_FILES_DIVISOR).unwrap_or(SOCKETS_MAX);
+    let tools = SharedResources {
         connectors,
         docker: docker::Engine::default(),
         replica,
@@ -104,19 +109,19 @@ pub fn start(
     spawner.start("checks", runner.run(spawner.stop_token()));
 }
 
-/// What all checks share.
-struct Tools {
+/// Resources shared by all checks.
+struct SharedResources {
     connectors: Arc<ArcSwap<Connectors>>,
     docker: docker::Engine,
     replica: Arc<Replica>,
-    /// Places for probes that need a socket.
+    /// Limits concurrent checks that need a socket.
     sockets: Semaphore,
-    /// Places for probes that run a command.
+    /// Limits concurrent checks that run a command.
     commands: Semaphore,
 }
 
 struct Runner {
-    tools: Arc<Tools>,
+    tools: Arc<SharedResources>,
     board: Arc<dyn ProbeBoard>,
     spawner: Spawner,
 }
@@ -147,7 +152,7 @@ impl Runner {
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
                 changed = orders.changed() => if changed.is_err() {
-                    // The local state has ended, so there are no checks left.
+                    // The local state has shut down, so there are no checks left.
                     stop.cancelled().await;
                     return Ok(());
                 },
@@ -167,7 +172,7 @@ impl Runner {
 }
 
 struct Probe {
-    tools: Arc<Tools>,
+    tools: Arc<SharedResources>,
     board: Arc<dyn ProbeBoard>,
     id: String,
     order: Arc<ProbeOrder>,
@@ -185,19 +190,19 @@ impl Probe {
         self.board.report(&self.id, self.order.generation, status, &output);
     }
 
-    /// Runs the check repeatedly. The first run is after a random part of the interval, so that checks that were
-    /// registered together are spread out; where it has to be soon, the second one is. The interval counts from the end of a
-    /// run.
+    /// Runs the check repeatedly. The first run is delayed by a random fraction of the interval, to spread
+    /// out checks that were registered together. If the first run must happen soon, the second run gets that
+    /// random delay instead. The interval is measured from the end of a run.
     async fn repeat(&self) -> Infallible {
         let interval = self.order.definition.interval.max(INTERVAL_MIN);
         let first_within = if self.order.soon { interval.min(SOON) } else { interval };
         let mut thresholds = Thresholds::new(&self.order.definition);
-        // The command in a container that the last run has left behind.
+        // The Docker exec ID of the previous run, if it is still running.
         let mut left = None;
         tokio::time::sleep(rand::random_range(Duration::ZERO..first_within)).await;
         let mut pause = if self.order.soon { rand::random_range(Duration::ZERO..interval) } else { interval };
         loop {
-            // In memory of its own: thousands of checks wait, and few run.
+            // Boxed to keep the task small: thousands of checks are sleeping while only a few run.
             let (result, output) = Box::pin(self.once(&mut left)).await;
             // Below its threshold the check keeps its status.
             if let Some(status) = thresholds.judge(result) {

@@ -1,4 +1,4 @@
-//! `OSService` checks: the state of a unit of this machine's systemd.
+//! `OSService` checks: report the state of a local systemd unit.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use corediscover_model::health::timed_out;
 
 use super::{Finding, script};
 
-/// More than the longest state.
+/// Longer than any unit state name.
 const OUTPUT_MAX: usize = 200;
 
-/// Asks systemd for a unit.
+/// Queries systemd for the state of a unit.
 pub(super) async fn ask(name: &str, timeout: Duration) -> Finding {
     let args = ["systemctl", "is-active", "--", name].map(str::to_owned);
     match script::run(&args, timeout, OUTPUT_MAX).await {
@@ -20,7 +20,7 @@ pub(super) async fn ask(name: &str, timeout: Duration) -> Finding {
     }
 }
 
-/// The result for a state of systemd, with the texts that Consul has for services of Windows.
+/// Maps a systemd unit state to a result, using Consul's messages for Windows services.
 fn judge(name: &str, state: &str) -> Finding {
     match state {
         "active" | "reloading" | "refreshing" => (Status::Passing, format!("Service \"{name}\" is healthy")),
@@ -38,7 +38,7 @@ mod tests {
     use super::judge;
 
     #[test]
-    fn a_unit_that_starts_or_stops_warns() {
+    fn activating_unit_warns_and_stopped_unit_is_critical() {
         for (state, status, output) in [
             ("active", Status::Passing, "Service \"web\" is healthy"),
             ("activating", Status::Warning, "service status: activating"),

@@ -1,6 +1,6 @@
-//! Script checks: a command whose exit code is the result.
+//! Script checks: run a command whose exit code determines the status.
 //!
-//! It runs as the agent's user, in a process group of its own, which is killed when the time is over.
+//! The command runs as the agent's user in its own process group, which is killed on timeout.
 
 use std::io::{ErrorKind, Read as _};
 use std::process::{ExitStatus, Stdio};
@@ -15,12 +15,12 @@ use tokio::net::unix::pipe::Receiver;
 
 use super::{Finding, system_text};
 
-/// Bytes of output that are read at once.
+/// Size of the output read buffer.
 const PART_BYTES: usize = 4096;
-/// As many parts as a pipe holds.
+/// Number of reads that drain a full pipe.
 const PARTS_MAX: usize = 16;
 
-/// Runs the program with these arguments.
+/// Runs a script check. `args` includes the program.
 pub(super) async fn ask(args: &[String], timeout: Duration, output_max: usize) -> Finding {
     match run(args, timeout, output_max).await {
         Ok((Some(status), output)) => (exit_status(status.code().map(i64::from)), output.into_captured()),
@@ -29,7 +29,7 @@ pub(super) async fn ask(args: &[String], timeout: Duration, output_max: usize) -
     }
 }
 
-/// Runs a command; returns how it ended, or `None` if it was killed because its time was over, and what it has said.
+/// Runs a command. Returns its exit status (`None` if it was killed on timeout) and its output.
 pub(super) async fn run(
     args: &[String],
     timeout: Duration,
@@ -49,7 +49,7 @@ pub(super) async fn run(
     Ok((status, tail))
 }
 
-/// Starts a command with one pipe for both outputs, so that their order is kept.
+/// Starts a command with stdout and stderr on the same pipe, which preserves their order.
 async fn start(args: &[String]) -> std::io::Result<(Handler, Receiver)> {
     let (reader, writer) = std::io::pipe()?;
     let mut command = Line::Program(args.to_vec()).command();
@@ -58,7 +58,8 @@ async fn start(args: &[String]) -> std::io::Result<(Handler, Receiver)> {
     Ok((handler, Receiver::from_owned_fd(reader.into())?))
 }
 
-/// Reads the output until the command has ended. What it leaves in the background may keep the pipe open for ever.
+/// Reads output until the command exits. Does not wait for EOF, because a background process may keep the
+/// pipe open forever.
 async fn follow(
     handler: &mut Handler,
     output: &mut Receiver,
@@ -77,11 +78,12 @@ async fn follow(
     }
 }
 
-/// Reads what the command had written before it ended. The runtime may not have heard of it yet, so the pipe itself is asked.
+/// Reads the output left in the pipe after the command exits. Reads the descriptor directly, because tokio
+/// may not have seen the readiness event yet.
 fn read_rest(output: Receiver, tail: &mut Tail) -> std::io::Result<()> {
     let mut pipe = std::fs::File::from(output.into_nonblocking_fd()?);
     let mut part = [0; PART_BYTES];
-    // What the command has left in the background may write for ever.
+    // Bounded, because a background process may keep writing forever.
     for _ in 0..PARTS_MAX {
         match pipe.read(&mut part) {
             Ok(0) => break,
@@ -94,7 +96,7 @@ fn read_rest(output: Receiver, tail: &mut Tail) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Why a command did not start, as Go says it.
+/// Formats a failure to start a command the way Go does.
 fn not_started(program: &str, error: &std::io::Error) -> String {
     if error.kind() == ErrorKind::NotFound && !program.contains('/') {
         return format!("exec: {program:?}: executable file not found in $PATH");

@@ -1,4 +1,4 @@
-//! TCP checks: pass if a connection can be opened, with TLS if they ask for it.
+//! TCP checks: pass if a connection can be opened, optionally with TLS.
 
 use std::time::Duration;
 

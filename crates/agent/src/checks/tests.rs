@@ -172,7 +172,7 @@ async fn http_codes_and_bodies_become_statuses_and_outputs() {
 }
 
 #[tokio::test]
-async fn a_url_without_a_host_is_on_this_machine() {
+async fn url_without_host_means_localhost() {
     let tasks = Tasks::default();
     let (address, _) = server(&tasks.spawner(), answer("200 OK", "fine")).await;
     let url = format!("http://{}/health", address.trim_start_matches("127.0.0.1"));
@@ -205,7 +205,7 @@ async fn method_headers_and_body_of_a_check_are_sent() {
 }
 
 #[tokio::test]
-async fn a_check_without_a_body_sends_its_length_where_servers_expect_one() {
+async fn bodyless_post_put_and_patch_send_content_length_zero() {
     let tasks = Tasks::default();
     let (address, requests) = server(&tasks.spawner(), answer("200 OK", "")).await;
     for (method, has_length) in
@@ -224,7 +224,7 @@ async fn a_check_without_a_body_sends_its_length_where_servers_expect_one() {
 }
 
 #[tokio::test]
-async fn redirects_are_followed_unless_the_check_forbids_it() {
+async fn redirects_are_followed_unless_disabled() {
     let tasks = Tasks::default();
     let (target, _) = server(&tasks.spawner(), answer("200 OK", "there")).await;
     let (address, _) =
@@ -241,9 +241,9 @@ async fn redirects_are_followed_unless_the_check_forbids_it() {
 }
 
 #[tokio::test]
-async fn a_server_that_asks_for_certificates_gets_that_of_the_agent_if_checks_have_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name);
+async fn https_check_presents_agent_certificate_when_configured() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
     let save = |name: &str, issued: &Issued| {
         write_atomic(&path(name), issued.certificate.as_bytes(), MODE_PRIVATE).unwrap();
         write_atomic(&path("key"), issued.key.as_bytes(), MODE_PRIVATE).unwrap();
@@ -291,7 +291,7 @@ async fn a_server_that_asks_for_certificates_gets_that_of_the_agent_if_checks_ha
 }
 
 #[tokio::test]
-async fn the_output_of_an_unanswered_check_names_the_cause() {
+async fn output_of_failed_request_names_the_cause() {
     // Bound and dropped, so this port is closed.
     let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let refused = format!("dial tcp {closed}: connect: connection refused");
@@ -305,7 +305,7 @@ async fn the_output_of_an_unanswered_check_names_the_cause() {
     let found = udp::ask(&closed.to_string(), wait).await;
     assert_eq!(found, (Status::Critical, format!("read udp {closed}: read: connection refused")));
 
-    // The kernel accepts connections, but nothing ever answers.
+    // The kernel accepts connections, but nothing ever responds.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/", silent.local_addr().unwrap());
     let late = probes().ask(&http(&url), Duration::from_millis(50), 8).await;
@@ -318,19 +318,20 @@ async fn the_output_of_an_unanswered_check_names_the_cause() {
 }
 
 #[test]
-fn the_time_of_an_https_check_includes_the_search_for_its_host() {
+fn https_check_timeout_includes_dns_lookup() {
     let mut kind = http("https://localhost:1/");
     if let CheckKind::Http { tls_server_name, .. } = &mut kind {
         "web.example".clone_into(tls_server_name);
     }
-    // Names are looked up on the only thread for such work, which is busy: the name server does not answer.
+    // Simulates an unresponsive name server by occupying the only blocking thread, on which lookups run.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build();
     runtime.unwrap().block_on(async {
         let (answer, answered) = std::sync::mpsc::channel::<()>();
         let silence = runtime::spawn_blocking(move || answered.recv().is_err());
         let probes = probes();
         let asked = probes.ask(&kind, Duration::from_millis(50), 8);
-        let found = tokio::time::timeout(Duration::from_mins(1), asked).await.expect("it ends in time");
+        let found =
+            tokio::time::timeout(Duration::from_mins(1), asked).await.expect("the check should time out");
         let text = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)";
         assert_eq!(found, (Status::Critical, format!("Get \"https://localhost:1/\": {text}")));
         drop(answer);
@@ -343,7 +344,7 @@ async fn run(args: &[&str], timeout: Duration, output_max: usize) -> Finding {
 }
 
 #[tokio::test]
-async fn the_exit_code_of_a_command_is_the_result() {
+async fn script_exit_code_determines_status() {
     let wait = Duration::from_mins(1);
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_str().unwrap();
@@ -354,7 +355,7 @@ async fn the_exit_code_of_a_command_is_the_result() {
         (&["sh", "-c", "exit 1"], Status::Warning, ""),
         (&["sh", "-c", "kill -9 $$"], Status::Critical, ""),
         (&["sh", "-c", "seq 2000"], Status::Passing, "Captured 10 of 8893 bytes\n...\n1999\n2000\n"),
-        // What stays in the background keeps the output open, and is not waited for.
+        // A background process keeps the pipe open, but the check does not wait for it.
         (&["sh", "-c", background, path], Status::Passing, "on\n"),
         (&["/none/x"], Status::Critical, "fork/exec /none/x: no such file or directory"),
         (
@@ -369,11 +370,11 @@ async fn the_exit_code_of_a_command_is_the_result() {
 }
 
 #[tokio::test]
-async fn a_command_that_takes_too_long_ends_with_all_that_it_has_started() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().to_str().unwrap();
+async fn script_timeout_kills_the_whole_process_group() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().to_str().unwrap();
     let script = "echo begun; sleep 600 & echo $! > \"$0/pid\"; wait";
-    let read_pid = || std::fs::read_to_string(folder.path().join("pid")).unwrap_or_default();
+    let read_pid = || std::fs::read_to_string(dir.path().join("pid")).unwrap_or_default();
     // On a busy machine the timeout can expire before the shell has started its background job.
     let started = async {
         loop {
@@ -392,22 +393,22 @@ async fn a_command_that_takes_too_long_ends_with_all_that_it_has_started() {
 }
 
 #[tokio::test]
-async fn a_check_never_runs_twice_at_the_same_time() {
+async fn runs_of_one_check_never_overlap() {
     let tasks = Tasks::default();
     let board = Board::new();
     start(&board, &tasks.spawner());
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().to_str().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().to_str().unwrap();
     let script = "mkdir \"$0/runs\" || touch \"$0/twice\"; sleep 0.05; rmdir \"$0/runs\"";
     let kind = CheckKind::Script { args: words(&["sh", "-c", script, path]) };
     board.order("slow", 1, definition(kind));
     until("it has run several times", || board.results.lock().len() >= 5).await;
-    assert!(!folder.path().join("twice").exists());
+    assert!(!dir.path().join("twice").exists());
     tasks.run_until(async {}).await.unwrap();
 }
 
 #[tokio::test]
-async fn checks_run_until_removed_and_follow_changes_of_their_definition() {
+async fn checks_run_until_removed_and_pick_up_definition_changes() {
     let tasks = Tasks::default();
     let board = Board::new();
     start(&board, &tasks.spawner());

@@ -1,5 +1,5 @@
-//! UDP checks: an empty datagram is sent. As in Consul, a server that keeps quiet is healthy, because few answer to that;
-//! only a closed port is critical, and a name that is not found in time.
+//! UDP checks: send an empty datagram. As in Consul, a server that does not reply is healthy, because few
+//! servers reply to an empty datagram. Only a closed port or a failed or timed-out name lookup is critical.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -12,12 +12,12 @@ use tokio::time::{Instant, timeout_at};
 use super::Finding;
 use super::dial::{failure, resolve};
 
-/// Sends to `host:port`, and waits for an answer.
+/// Sends a datagram to `host:port` and waits for a reply.
 pub(super) async fn ask(address: &str, timeout: Duration) -> Finding {
     ask_found(address, resolve("udp", address), timeout).await
 }
 
-/// `lookup` finds the addresses; its time counts too.
+/// Like `ask`, with `lookup` resolving the address. The timeout includes the lookup.
 async fn ask_found(
     address: &str,
     lookup: impl Future<Output = Result<Vec<SocketAddr>, String>>,
@@ -46,7 +46,7 @@ async fn send(address: &str, found: &[SocketAddr]) -> Result<UdpSocket, String> 
     Ok(socket)
 }
 
-/// Go's text without the port on this side, which would make every output another one.
+/// Formats Go's error message, but without the local port, which would change the output on every run.
 fn refused(address: &str, failure: &Failure) -> String {
     match failure {
         Failure::Refused => format!("read udp {address}: read: connection refused"),
@@ -63,7 +63,7 @@ mod tests {
     use super::ask_found;
 
     #[tokio::test(start_paused = true)]
-    async fn a_name_that_is_not_found_in_time_is_critical() {
+    async fn name_lookup_timeout_is_critical() {
         let found = ask_found("db:53", std::future::pending(), Duration::from_secs(3)).await;
         assert_eq!(found, (Status::Critical, "dial udp db:53: i/o timeout".to_owned()));
     }

@@ -1,4 +1,4 @@
-//! The keys for ACLs: `acl { … }`, and the older ones beside it, such as `acl_datacenter`.
+//! ACL configuration: the `acl { … }` block and the legacy top-level keys such as `acl_datacenter`.
 
 use std::time::Duration;
 
@@ -15,12 +15,12 @@ const DOWN_POLICIES: [(&str, DownPolicy); 4] = [
     ("deny", DownPolicy::Deny),
 ];
 
-/// The keys from one source.
+/// The ACL keys from one configuration source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names are the documented configuration keys")]
 pub struct AclFragment {
     pub enabled: Option<bool>,
-    /// Whether `acl_datacenter` names one, which switched ACLs on before `enabled` did.
+    /// Whether `acl_datacenter` is non-empty, which is the legacy way to enable ACLs.
     pub datacenter: Option<bool>,
     pub default_policy: Option<DefaultPolicy>,
     pub down_policy: Option<DownPolicy>,
@@ -30,20 +30,20 @@ pub struct AclFragment {
     pub tokens: Tokens,
 }
 
-/// ACLs of an agent.
+/// The validated ACL configuration of an agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Acl {
-    /// The settings, as the decisions need them.
+    /// The settings used for authorization.
     pub settings: acl::Settings,
-    /// Whether tokens that the API gives to the agent are kept in the data directory.
+    /// Whether agent tokens set through the API are saved in the data directory.
     pub persists_tokens: bool,
     /// Whether the configuration enables or disables ACLs explicitly. Only then can a server change the cluster's policy.
     pub(super) is_configured: bool,
 }
 
 impl AclFragment {
-    /// Reads a key that is carried out; `false` if it is not one for ACLs. As in Consul, a key counts before the older one that
-    /// it replaces, wherever they stand in the file.
+    /// Reads a supported key; returns `false` if it is not an ACL key. As in Consul, a current key takes
+    /// precedence over the legacy key that it replaces, regardless of their order in the file.
     pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         let mut given = Self::default();
         if !given.read_one(name, item)? {
@@ -119,7 +119,7 @@ impl AclFragment {
         let enabled = self.enabled.or(self.datacenter).unwrap_or(false);
         if !enabled && self.enabled.is_none() && self.default_policy == Some(DefaultPolicy::Deny) {
             warnings.push(
-                "`acl.default_policy = \"deny\"` has no effect without `acl.enabled = true`; add that to switch ACLs on".to_owned(),
+                "`acl.default_policy = \"deny\"` has no effect without `acl.enabled = true`; add that key to enable ACLs".to_owned(),
             );
         }
         let settings = acl::Settings {
@@ -135,7 +135,7 @@ impl AclFragment {
     }
 }
 
-/// The value with this name.
+/// Looks up `text` in `choices`.
 fn choice<T: Copy>(text: Option<String>, choices: &[(&str, T)]) -> Converted<Option<T>> {
     let Some(text) = text else { return Ok(None) };
     let found = choices.iter().find(|(name, _)| *name == text);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_of_all_releases_of_consul_say_the_same() {
+    fn legacy_and_current_acl_keys_are_equivalent() {
         let wanted = acl::Settings {
             enabled: true,
             default_policy: DefaultPolicy::Deny,
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_of_an_earlier_configuration_does_not_count_before_the_present_keys() {
+    fn current_keys_take_precedence_over_legacy_keys() {
         for text in [
             r#"{"acl": {"enabled": true, "default_policy": "deny", "tokens": {"agent_recovery": "new", "agent_master": "old"}},
                 "acl_default_policy": "allow", "acl_agent_master_token": "older"}"#,
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_word_about_it_everything_is_allowed() {
+    fn acls_are_disabled_unless_explicitly_enabled() {
         for text in [
             "{}",
             r#"{"acl": {"enabled": false, "default_policy": "deny"}, "acl_datacenter": "dc1"}"#,
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_that_does_not_exist_is_refused_and_no_secret_is_shown() {
+    fn rejects_unknown_policies_and_redacts_secrets() {
         for (text, words) in [
             (
                 r#"{"acl": {"default_policy": "none"}}"#,
@@ -237,10 +237,10 @@ mod tests {
             (r#"{"acl": {"down_policy": "x"}}"#, "is expected, not \"x\""),
             (r#"{"acl": {"tokens": {"rot": "x"}}}"#, "invalid config key acl.tokens.rot"),
         ] {
-            let told = acl(Dialect::Json, text).unwrap_err();
-            assert!(told.contains(words), "{text}: {told}");
+            let message = acl(Dialect::Json, text).unwrap_err();
+            assert!(message.contains(words), "{text}: {message}");
         }
-        let told = acl(Dialect::Json, r#"{"acl": {"enabled": true, "tokens": {"agent": "top-secret"}}}"#);
-        assert!(!format!("{told:?}").contains("top-secret"));
+        let message = acl(Dialect::Json, r#"{"acl": {"enabled": true, "tokens": {"agent": "top-secret"}}}"#);
+        assert!(!format!("{message:?}").contains("top-secret"));
     }
 }

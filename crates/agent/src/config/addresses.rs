@@ -16,11 +16,11 @@ use corediscover_model::address::{
 use super::HttpAddress;
 use super::fragment::Fragment;
 
-/// All addresses of an agent.
+/// The agent's listen and advertise addresses.
 pub(super) struct Addresses {
     pub(super) bind: IpAddr,
     pub(super) advertise: IpAddr,
-    /// Why this address was detected, if it was.
+    /// Why the advertise address was chosen, if it was auto-detected.
     pub(super) advertise_reason: Option<String>,
     pub(super) http: Vec<HttpAddress>,
     pub(super) https: Vec<IpAddr>,
@@ -28,13 +28,13 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    /// Determines the addresses from `fragment`; adds notes for the operator to `warnings`.
+    /// Determines the addresses from `fragment`, appending any warnings to `warnings`.
     pub(super) fn of(fragment: &Fragment, dev: bool, warnings: &mut Vec<String>) -> anyhow::Result<Self> {
         let machine = Machine::default();
         let bind = machine.bind(fragment.bind_addr.as_deref(), dev)?;
         let (advertise, advertise_reason) =
             machine.advertise(fragment.advertise_addr.as_deref(), bind, warnings)?;
-        // A socket on 0.0.0.0 hears nothing that is sent to an IPv6 address; one on :: hears both.
+        // A socket bound to 0.0.0.0 receives no IPv6 traffic; one bound to :: receives both IPv4 and IPv6.
         let bind = match bind {
             IpAddr::V4(Ipv4Addr::UNSPECIFIED) if advertise.is_ipv6() => Ipv6Addr::UNSPECIFIED.into(),
             bind => bind,
@@ -49,7 +49,7 @@ impl Addresses {
             (Some(1..), Some(own)) if own.contains("unix:") => {
                 return Err(fault(
                     "addresses.https: HTTPS is not served on unix sockets",
-                    "give an IP address, or serve plain HTTP there with addresses.http",
+                    "use an IP address, or serve plain HTTP on the socket with addresses.http",
                 ));
             }
             (Some(1..), own) => {
@@ -83,15 +83,15 @@ impl Machine {
         Ok(self.0.get_or_init(|| facts))
     }
 
-    /// `text` with its templates expanded.
+    /// Expands the templates in `text`.
     fn expand(&self, key: &str, text: &str) -> anyhow::Result<String> {
         if !text.contains("{{") {
             return Ok(text.to_owned());
         }
         let expanded = template::expand(text, self.facts()?);
         expanded
-            .with_context(|| format!("{key}: the template {text} cannot be used"))
-            .hint("templates are go-sockaddr's, for example `{{ GetInterfaceIP \"eth0\" }}`")
+            .with_context(|| format!("{key}: cannot evaluate the template {text}"))
+            .hint("templates use go-sockaddr syntax, for example `{{ GetInterfaceIP \"eth0\" }}`")
     }
 
     fn bind(&self, text: Option<&str>, dev: bool) -> anyhow::Result<IpAddr> {
@@ -105,13 +105,13 @@ impl Machine {
         let expanded = self.expand("bind_addr", text)?;
         match expanded.split_whitespace().collect::<Vec<_>>()[..] {
             [] => Err(fault(
-                format!("bind_addr: the template {text} gives no address"),
+                format!("bind_addr: the template {text} yields no address"),
                 "`corediscover address` lists the addresses of this machine",
             )),
             [one] => ip("bind_addr", one),
             _ => Err(fault(
                 "bind_addr cannot contain multiple addresses",
-                "`| limit 1` or `| attr \"address\"` takes the first of several",
+                "append `| limit 1` or `| attr \"address\"` to use only the first address",
             )),
         }
     }
@@ -138,43 +138,43 @@ impl Machine {
             if address.is_unspecified() {
                 return Err(fault(
                     "Advertise address cannot be 0.0.0.0, :: or [::]",
-                    "give the address at which the other machines reach this one",
+                    "use the address at which the other machines can reach this one",
                 ));
             }
             if address.is_multicast() || address == IpAddr::V4(Ipv4Addr::BROADCAST) {
                 return Err(fault(
-                    format!("advertise_addr: {address} does not belong to a single machine"),
-                    "give the address at which the other machines reach this one",
+                    format!("advertise_addr: {address} is a multicast or broadcast address"),
+                    "use the address at which the other machines can reach this one",
                 ));
             }
             warnings.extend(self.doubt(address));
             return Ok((address, None));
         }
         let source: AddressSource = text.parse().map_err(|error| {
-            fault(format!("advertise_addr: {error}"), "or give an address such as 10.0.0.1")
+            fault(format!("advertise_addr: {error}"), "alternatively, use an IP address such as 10.0.0.1")
         })?;
         take(choose(&source, self.facts()?))
     }
 
-    /// A warning about an address that is suspicious but accepted.
+    /// Returns a warning if `address` belongs to a container network interface.
     fn doubt(&self, address: IpAddr) -> Option<String> {
         let facts = self.facts().ok()?;
         let entry = facts.interface_of(address)?;
         is_container_interface(&entry.interface, facts).then(|| {
             format!(
-                "{address} is advertised, but {} is a container network inside this machine: other machines have \
-                 one like it and will not reach this one",
+                "the advertised address {address} belongs to the local container network {}, which other machines \
+                cannot reach because they have their own",
                 entry.interface
             )
         })
     }
 
-    /// The addresses of a list that must not be empty.
+    /// Expands `text` and splits it into addresses. Fails if there are none.
     fn words(&self, key: &str, text: &str) -> anyhow::Result<Vec<String>> {
         let words: Vec<String> = self.expand(key, text)?.split_whitespace().map(str::to_owned).collect();
         if words.is_empty() && text.contains("{{") {
             return Err(fault(
-                format!("{key}: the template {text} gives no address"),
+                format!("{key}: the template {text} yields no address"),
                 "`corediscover address` lists the addresses of this machine",
             ));
         }
@@ -192,7 +192,8 @@ impl Machine {
         self.words(key, text)?.iter().map(address).collect()
     }
 
-    /// For DNS and HTTPS. A unix socket can only serve HTTP; they listen on loopback then.
+    /// Parses the addresses for DNS or HTTPS. Only HTTP can use a unix socket, so loopback is used in its
+    /// place.
     fn ip_only(&self, key: &str, text: &str) -> anyhow::Result<Vec<IpAddr>> {
         let address = |word: &String| {
             if word.starts_with("unix:") { Ok(Ipv4Addr::LOCALHOST.into()) } else { ip(key, word) }
@@ -206,5 +207,5 @@ pub(super) fn ip(key: &str, text: &str) -> anyhow::Result<IpAddr> {
     let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     bare.parse()
         .with_context(|| format!("{key}: `{text}` is not an IP address"))
-        .hint("an address such as 10.0.0.1 or [fd00::1] is expected")
+        .hint("use an address such as 10.0.0.1 or [fd00::1]")
 }

@@ -1,5 +1,5 @@
-//! The keys of `autopilot`: the settings that the cluster gets from its first leader. Operators change them later with
-//! `operator autopilot set-config`.
+//! The `autopilot` configuration block. The first leader applies it to the cluster; after that, operators
+//! change it with `operator autopilot set-config`.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use corediscover_model::catalog::Autopilot;
 
 use super::item::{Converted, Item};
 
-/// The keys from one source.
+/// The autopilot keys from one configuration source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names are the documented configuration keys")]
 pub struct AutopilotFragment {
@@ -24,7 +24,7 @@ pub struct AutopilotFragment {
 }
 
 impl AutopilotFragment {
-    /// Reads a key that is carried out; `false` if it is not one of autopilot.
+    /// Reads a supported key; returns `false` if it is not an autopilot key.
     pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         let Some(key) = name.strip_prefix("autopilot.") else { return Ok(false) };
         match key {
@@ -56,7 +56,7 @@ impl AutopilotFragment {
         }
     }
 
-    /// The settings, with Consul's defaults for what is not given.
+    /// Validates the settings and fills in Consul's defaults.
     pub(super) fn check(self) -> anyhow::Result<Autopilot> {
         let default = Autopilot::default();
         let millis = |time: Option<Duration>, default: u64| {
@@ -85,7 +85,7 @@ fn count(key: &str, number: Option<i64>, default: u64) -> anyhow::Result<u64> {
             .with_context(|| {
                 format!("autopilot.{key} cannot be {number}. Must be greater than or equal to zero")
             })
-            .hint(format!("leave the key out for the default, {default}"))
+            .hint(format!("omit the key to use the default of {default}"))
     })
 }
 
@@ -96,7 +96,7 @@ mod tests {
     use crate::config::{Dialect, parse_file};
 
     #[test]
-    fn the_keys_of_autopilot_are_the_settings_that_a_cluster_begins_with() {
+    fn autopilot_keys_are_parsed_merged_and_validated() {
         let read = |text| parse_file("a.json", Dialect::Json, text).unwrap();
         let fragment = read(r#"{"autopilot": {"cleanup_dead_servers": false}}"#);
         assert_eq!(fragment.warnings, [""; 0]);

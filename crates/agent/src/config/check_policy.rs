@@ -1,4 +1,4 @@
-//! What the configuration says about all checks.
+//! Configuration that applies to all health checks.
 
 use anyhow::Context as _;
 use corediscover_host::hint::fault;
@@ -6,22 +6,22 @@ use corediscover_model::health::OUTPUT_BYTES_MAX;
 
 use super::fragment::Fragment;
 
-/// What the configuration says about all checks.
+/// Agent-wide check settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckPolicy {
     /// Clients may register checks that run commands on this machine (`enable_script_checks`).
     pub remote_commands: bool,
-    /// Most bytes of output kept for a check that sets no lower limit (`check_output_max_size`).
+    /// Maximum output size in bytes, unless the check sets a lower limit (`check_output_max_size`).
     pub output_max: usize,
-    /// Outputs are not kept (`discard_check_output`).
+    /// Check output is discarded (`discard_check_output`).
     pub discards_output: bool,
 }
 
 impl CheckPolicy {
-    /// Reads the keys.
+    /// Builds the policy from the merged configuration.
     ///
     /// # Errors
-    /// Also if a file has a check that runs a command, and no key allows that.
+    /// Fails if a key is invalid, or a file defines a script check while script checks are disabled.
     pub(super) fn of(fragment: &Fragment) -> anyhow::Result<Self> {
         let remote_commands = fragment.enable_script_checks.unwrap_or(false);
         let own_commands = remote_commands || fragment.enable_local_script_checks.unwrap_or(false);
@@ -32,7 +32,7 @@ impl CheckPolicy {
                     "Scripts are disabled on this agent; to enable, configure 'enable_script_checks' or \
                      'enable_local_script_checks' to true",
                 ),
-                "the second key is enough, and does not allow clients of the HTTP API to run commands here",
+                "`enable_local_script_checks` is sufficient, and does not let HTTP API clients run commands",
             ));
         }
         let output_max = match fragment.check_output_max_size {
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_run_only_where_a_file_of_the_machine_allows_them() {
+    fn script_checks_must_be_enabled_in_the_configuration() {
         let check = |key: &str| {
             format!(
                 r#"{{{key} "service": {{"name": "web", "check": {{"args": ["true"], "interval": "1s"}}}}}}"#
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn outputs_have_a_limit() {
+    fn check_output_max_size_defaults_to_4096_and_must_be_positive() {
         assert_eq!(policy("{}").unwrap().output_max, 4096);
         let given = policy(r#"{"check_output_max_size": 50, "discard_check_output": true}"#).unwrap();
         assert_eq!((given.output_max, given.discards_output), (50, true));

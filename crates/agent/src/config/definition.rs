@@ -1,7 +1,7 @@
 //! Services and checks defined in configuration files.
 //!
-//! Their keys are those of the HTTP API, written more loosely: `"port": "80"`, one tag without a list. They are converted
-//! to the strict form here, and then read by the API's own functions.
+//! They use the keys of the HTTP API, with looser types: `"port": "80"`, or a single tag instead of a list.
+//! This module converts them to the strict form, which the API's decoders then read.
 
 use std::fmt::Display;
 
@@ -17,17 +17,17 @@ use serde_json::{Map, Value};
 
 use super::item::{Converted, Item};
 
-/// What a definition defines.
+/// Whether a definition is a service or a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Service,
     Check,
 }
 
-/// What was found wrong while definitions were read.
+/// Errors and warnings collected while reading definitions.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
-    /// With their lines.
+    /// Error messages with their line numbers.
     pub(super) errors: Vec<(usize, String)>,
     pub(super) warnings: Vec<String>,
 }
@@ -37,16 +37,16 @@ pub(super) struct Notes {
 pub struct Definition {
     /// The file's name, for error messages.
     pub file: String,
-    /// The line on which it begins.
+    /// The line on which the definition starts.
     line: usize,
     /// The definition, as the HTTP API would receive it.
     value: Value,
-    /// Whether a check of it runs a command.
+    /// Whether any of its checks runs a command.
     pub(super) runs_command: bool,
 }
 
 impl Definition {
-    /// Reads a definition, which stands under `key`. `None` if it has errors; they are added to `notes`.
+    /// Reads the definition under `key`. If it is invalid, adds the errors to `notes` and returns `None`.
     pub(super) fn read(file: &str, kind: Kind, key: &str, item: Item<'_>, notes: &mut Notes) -> Option<Self> {
         let errors = notes.errors.len();
         let table = if kind == Kind::Service { &SERVICE } else { &CHECK };
@@ -54,7 +54,7 @@ impl Definition {
         let mut reader = Reader { file, label: &label, notes };
         let mut value = reader.object(table, key, item);
         if let (Kind::Check, Some(fields)) = (kind, value.as_object_mut()) {
-            // As in Consul, the id is also the name.
+            // As in Consul, the name defaults to the ID.
             let id = fields.get("CheckID").or_else(|| fields.get("ID")).cloned();
             if let (None, Some(id)) = (fields.get("Name"), id) {
                 fields.insert("Name".to_owned(), id);
@@ -80,36 +80,36 @@ impl Definition {
         }
     }
 
-    /// The definition, as the HTTP API takes it.
+    /// Returns the definition as an HTTP API request body.
     pub fn body(&self) -> &Value {
         &self.value
     }
 
-    /// The service that is defined.
+    /// Decodes the definition as a service.
     ///
     /// # Errors
-    /// If the definition is invalid; names the file and the line.
+    /// Fails if the definition is invalid. The error names the file and line.
     pub fn service(&self) -> anyhow::Result<ServiceRegistration> {
         decode_service(&self.value)
             .map_err(|error| self.wrong(&error))
-            .hint("its fields are those of `PUT /v1/agent/service/register`")
+            .hint("a service definition has the same fields as `PUT /v1/agent/service/register`")
     }
 
-    /// The check that is defined.
+    /// Decodes the definition as a check.
     ///
     /// # Errors
-    /// As [`Definition::service`].
+    /// Same as [`Definition::service`].
     pub fn check(&self) -> anyhow::Result<CheckRegistration> {
         decode_check(&self.value)
             .map_err(|error| self.wrong(&error))
-            .hint("its fields are those of `PUT /v1/agent/check/register`")
+            .hint("a check definition has the same fields as `PUT /v1/agent/check/register`")
     }
 
     fn wrong(&self, error: &ApiError) -> anyhow::Error {
         anyhow::anyhow!(self.located(error))
     }
 
-    /// What is wrong with the definition, with its file and line.
+    /// Prefixes an error message with the definition's file and line.
     pub(super) fn located(&self, wrong: impl Display) -> String {
         format!("failed to parse {}: line {}: {wrong}", self.file, self.line)
     }
@@ -141,7 +141,7 @@ impl Reader<'_> {
         converted.map_err(|wrong| self.error(item, &format!("{path}: {wrong}"))).ok()
     }
 
-    /// An object with the names that the API documents.
+    /// Converts an object, normalising its keys to the names that the API documents.
     fn object(&mut self, table: &Table, path: &str, item: Item<'_>) -> Value {
         let mut object = Map::new();
         for (written, item) in self.taken(path, item, item.members()).unwrap_or_default() {
@@ -152,7 +152,7 @@ impl Reader<'_> {
             };
             let Some(value) = self.field(name, &path, item) else { continue };
             if object.insert(name.to_owned(), value).is_some() {
-                self.error(item, &format!("{path} is there a second time, by another name"));
+                self.error(item, &format!("{path} duplicates a key that is already set under another name"));
             }
         }
         Value::Object(object)
@@ -162,18 +162,18 @@ impl Reader<'_> {
         item.elements().into_iter().map(|item| self.object(table, path, item)).collect()
     }
 
-    /// The strict form of a field; `None` after an error.
+    /// Converts a field to its strict form. Returns `None` if the field is invalid or ignored.
     fn field(&mut self, name: &str, path: &str, item: Item<'_>) -> Option<Value> {
         let value = match name {
             "Check" if item.elements().len() > 1 => {
-                self.error(item, &format!("{path} is one check; several stand in a list under `checks`"));
+                self.error(item, &format!("{path} must be a single check; use `checks` for a list"));
                 return None;
             }
             "Check" => self.object(&CHECK, path, item),
             "Checks" => self.objects(&CHECK, path, item),
             "Weights" => {
                 let mut weights = self.object(&WEIGHTS, path, item);
-                // As in Consul, a weight that a file leaves out is 1; over HTTP it is 0.
+                // As in Consul, an omitted weight is 1 in a file, but 0 in the HTTP API.
                 if let Some(fields) = weights.as_object_mut() {
                     for &name in WEIGHTS.names {
                         fields.entry(name).or_insert(Value::from(1));
@@ -192,7 +192,7 @@ impl Reader<'_> {
                 if asks_for_mesh(item.value) {
                     let (file, label, line) = (self.file, self.label, item.line());
                     let text = format!(
-                        "{file}: line {line}: {label}: {path} has no effect: there is no service mesh"
+                        "{file}: line {line}: {label}: {path} has no effect: service mesh is not supported"
                     );
                     self.notes.warnings.push(text);
                 }
@@ -201,7 +201,7 @@ impl Reader<'_> {
             "Proxy" => self.object(&PROXY, path, item),
             "Upstreams" => self.objects(&UPSTREAM, path, item),
             "Locality" => self.object(&LOCALITY, path, item),
-            // Parts of a proxy's settings.
+            // Proxy settings that are passed through unchanged.
             "Config" | "MeshGateway" | "Expose" | "TransparentProxy" | "AccessLogs" => {
                 item.single().value.clone()
             }

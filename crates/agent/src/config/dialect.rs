@@ -1,4 +1,4 @@
-//! The languages of configuration files.
+//! Configuration file formats: JSON and HCL.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use super::json::{self, Repeated};
 
-/// The language of a configuration file.
+/// The format of a configuration file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
     /// A JSON object.
@@ -20,7 +20,7 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// The language that the file's extension stands for.
+    /// Returns the format that the file extension indicates.
     pub fn of(path: &Path) -> Option<Self> {
         match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
             "json" => Some(Self::Json),
@@ -29,7 +29,7 @@ impl Dialect {
         }
     }
 
-    /// Parses a text into an object and the lines of its values; an empty text gives an empty object.
+    /// Parses `text` into an object and the line numbers of its values. Empty input yields an empty object.
     pub(super) fn read(self, name: &str, text: &str) -> anyhow::Result<(Map<String, Value>, Lines)> {
         let begin =
             text.trim_start_matches(|character: char| character.is_whitespace() || character == '\u{feff}');
@@ -38,18 +38,18 @@ impl Dialect {
         }
         let repeated = match self {
             Self::Json => Repeated::Refused,
-            // As HCL 1 reads it.
+            // HCL 1 parses such a file as JSON and merges repeated keys.
             Self::Hcl if begin.starts_with('{') => Repeated::Merged,
             Self::Hcl => {
                 return hcl::parse_with_lines(text).with_context(|| format!("failed to parse {name}")).hint(
-                    "HCL is `key = value` and `key { … }`, in its first version; the keys are Consul's",
+                    "use HCL 1 syntax (`key = value` and `key { … }`) with Consul's configuration keys",
                 );
             }
         };
         let (value, lines) =
-            json::parse(text, repeated)
-                .with_context(|| format!("failed to parse {name}"))
-                .hint("configuration files are JSON objects with Consul's keys; HCL needs a name in .hcl")?;
+            json::parse(text, repeated).with_context(|| format!("failed to parse {name}")).hint(
+                "use a JSON object with Consul's configuration keys, or name the file *.hcl if it is HCL",
+            )?;
         let Value::Object(object) = value else { bail!("failed to parse {name}: a JSON object is expected") };
         Ok((object, lines))
     }

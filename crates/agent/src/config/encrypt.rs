@@ -1,4 +1,4 @@
-//! The keys for the cluster key: `encrypt` and those beside it.
+//! Configuration of the cluster key: `encrypt` and related keys.
 
 use std::convert::Infallible;
 use std::os::unix::fs::PermissionsExt as _;
@@ -11,17 +11,17 @@ use corediscover_model::key_ring::{ClusterKey, WrongKey};
 
 use super::item::{Converted, Item};
 
-const ADVICE: &str = "`corediscover keygen` makes a key";
-/// Bits of a file's mode that let others read it.
+const ADVICE: &str = "generate a key with `corediscover keygen`";
+/// Mode bits that let other users read a file.
 const READ_BY_OTHERS: u32 = 0o044;
-/// Bits of a folder's mode that let others open the files in it.
+/// Mode bits that let other users traverse a directory.
 const ENTERED_BY_OTHERS: u32 = 0o011;
 
-/// A cluster key as it was given. The text of a wrong one is not kept, so that no message can show it.
+/// A configured cluster key, valid or not. Invalid input is discarded so that it cannot leak into a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GivenKey {
     key: Result<ClusterKey, WrongKey>,
-    /// The file and line that it is from; `None`: a flag.
+    /// The file and line that set the key; `None` for a flag.
     place: Option<String>,
 }
 
@@ -33,7 +33,7 @@ impl FromStr for GivenKey {
     }
 }
 
-/// The keys from one source.
+/// The encryption settings from one configuration source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names are the documented configuration keys")]
 pub struct EncryptFragment {
@@ -44,21 +44,21 @@ pub struct EncryptFragment {
     pub disable_keyring_file: Option<bool>,
 }
 
-/// The cluster key, and what is done about agents that do not have it.
+/// The cluster key, and the policy for agents that do not have it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Encrypt {
-    /// The key, if one was given. The ring in the data directory takes precedence.
+    /// The configured key, if any. The keyring in the data directory takes precedence.
     pub key: Option<ClusterKey>,
-    /// Whether agents without the key are refused; `None`: as the cluster says.
+    /// Whether agents without the key are rejected; `None` follows the cluster's setting.
     pub demanded: Option<bool>,
-    /// Never speak to agents without the key, even while the cluster moves to one.
+    /// Never send unencrypted traffic, even while the cluster is migrating to encryption.
     pub never_plain: bool,
-    /// Whether the ring is only kept in memory.
+    /// Whether the keyring is kept only in memory.
     pub in_memory: bool,
 }
 
 impl EncryptFragment {
-    /// Reads a key that is carried out; `false` if it is not one of these.
+    /// Reads a supported key; returns `false` if it is not an encryption setting.
     pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         match name {
             "encrypt" => {
@@ -75,7 +75,8 @@ impl EncryptFragment {
         Ok(true)
     }
 
-    /// Records where the key stands, for the message that refuses it when all files are merged.
+    /// Records the file and line of `encrypt`, for the error that is reported after merging if the key is
+    /// invalid.
     pub(super) fn stands_at(&mut self, file: &str, line: usize) {
         if let Some(given) = &mut self.encrypt {
             given.place = Some(format!("{file} line {line}"));
@@ -94,7 +95,7 @@ impl EncryptFragment {
         }
     }
 
-    /// Checks the keys. In development mode nothing is kept on disk.
+    /// Validates the settings. In development mode the keyring is not written to disk.
     pub(super) fn check(self, dev: bool, warnings: &mut Vec<String>) -> anyhow::Result<Encrypt> {
         let key = match (self.encrypt, self.encrypt_file) {
             (Some(GivenKey { key, place }), _) => {
@@ -113,25 +114,25 @@ impl EncryptFragment {
     }
 }
 
-/// Reads a file that holds nothing but a key.
+/// Reads a file that contains only a key.
 fn read_key(file: &Path, warnings: &mut Vec<String>) -> anyhow::Result<ClusterKey> {
-    let advice = format!("write a key into it: `(umask 077; corediscover keygen > {})`", file.display());
+    let advice = format!("generate the file with `(umask 077; corediscover keygen > {})`", file.display());
     let text = std::fs::read_to_string(file)
         .with_context(|| format!("cannot read the cluster key in {}", file.display()))
         .hint(&advice)?;
     let has = |path: &Path, bits: u32| {
         std::fs::metadata(path).is_ok_and(|found| found.permissions().mode() & bits != 0)
     };
-    let is_open = |folder: &Path| has(folder, ENTERED_BY_OTHERS);
+    let is_open = |dir: &Path| has(dir, ENTERED_BY_OTHERS);
     if has(file, READ_BY_OTHERS) && file.parent().is_none_or(is_open) {
         warnings.push(format!(
-            "other users of this machine can read the cluster key: `chmod 600 {}`",
+            "other users of this machine can read the cluster key; run `chmod 600 {}`",
             file.display()
         ));
     }
-    text.trim()
-        .parse()
-        .map_err(|wrong| fault(format!("{} has no cluster key: {wrong}", file.display()), advice))
+    text.trim().parse().map_err(|wrong| {
+        fault(format!("{} does not contain a valid cluster key: {wrong}", file.display()), advice)
+    })
 }
 
 #[cfg(test)]
@@ -153,10 +154,10 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_taken_from_the_configuration_or_a_file_of_its_own() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::set_permissions(folder.path(), Permissions::from_mode(0o755)).unwrap();
-        let (closed, open) = (folder.path().join("closed"), folder.path().join("open"));
+    fn key_is_read_from_encrypt_or_encrypt_file() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
+        let (closed, open) = (dir.path().join("closed"), dir.path().join("open"));
         write_atomic(&closed, format!("{KEY}\n").as_bytes(), 0o600).unwrap();
         write_atomic(&open, KEY.as_bytes(), 0o644).unwrap();
         let wanted = Encrypt { key: Some(KEY.parse().unwrap()), in_memory: true, ..Encrypt::default() };
@@ -172,16 +173,16 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_key_is_refused_in_consuls_words_and_not_shown() {
+    fn invalid_key_gives_consuls_error_without_revealing_the_key() {
         for (text, words) in [
             (r#"{"encrypt": "se!ret"}"#, "encrypt has invalid key: illegal base64 data at input byte 2"),
             (r#"{"encrypt": "c2VjcmV0"}"#, "encrypt has invalid key: key size must be 16, 24 or 32 bytes"),
             (r#"{"encrypt_file": "/none/key"}"#, "cannot read the cluster key in /none/key"),
         ] {
-            let told = settings(text).unwrap_err();
-            assert!(told.contains(words) && told.contains("corediscover keygen"), "{told}");
-            assert!(text.contains("encrypt_file") || told.contains("a line 1: "), "{told}");
-            assert!(!told.contains("c2Vj") && !told.contains("se!"), "{told}");
+            let message = settings(text).unwrap_err();
+            assert!(message.contains(words) && message.contains("corediscover keygen"), "{message}");
+            assert!(text.contains("encrypt_file") || message.contains("a line 1: "), "{message}");
+            assert!(!message.contains("c2Vj") && !message.contains("se!"), "{message}");
         }
     }
 }

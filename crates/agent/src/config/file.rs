@@ -1,4 +1,4 @@
-//! Reads the keys of a configuration file. What becomes of each key stands in [`super::keys`].
+//! Parses a configuration file into a [`Fragment`]. [`super::keys`] lists how each key is handled.
 
 use std::path::PathBuf;
 
@@ -11,13 +11,14 @@ use super::item::{Converted, Item};
 use super::keys::{self, Row, Support};
 use super::watch::WatchDefinition;
 
-/// Keys without effect that ask for something when they are `false`: with them Consul's DNS asks the leader each time.
-const ASKS_BY_FALSE: [&str; 1] = ["dns_config.allow_stale"];
+/// Unsupported keys that warrant a warning when set to `false`. With `allow_stale = false`, Consul sends
+/// every DNS query to the leader.
+const WARN_IF_FALSE: [&str; 1] = ["dns_config.allow_stale"];
 
-/// Parses the text of the configuration file `name`.
+/// Parses the content of the configuration file `name`.
 ///
 /// # Errors
-/// In Consul's words, with the lines: `failed to parse FILE: 1 error occurred: …`.
+/// Uses Consul's format, with line numbers: `failed to parse FILE: 1 error occurred: …`.
 pub fn parse_file(name: &str, dialect: Dialect, text: &str) -> anyhow::Result<Fragment> {
     let (object, lines) = dialect.read(name, text)?;
     let value = object.into();
@@ -34,12 +35,12 @@ pub fn parse_file(name: &str, dialect: Dialect, text: &str) -> anyhow::Result<Fr
     }
     if !without_effect.is_empty() {
         let list: Vec<String> = without_effect.into_iter().map(with_reason).collect();
-        fragment.warnings.push(format!("{name}: without effect: {}", list.join(", ")));
+        fragment.warnings.push(format!("{name}: these keys have no effect: {}", list.join(", ")));
     }
     Ok(fragment)
 }
 
-/// A key without effect, with the reason where it is a missing part.
+/// Formats a key that has no effect, adding the reason for gRPC keys.
 fn with_reason(key: &str) -> String {
     if key.contains("grpc") { format!("{key} (there is no gRPC port)") } else { key.to_owned() }
 }
@@ -47,14 +48,14 @@ fn with_reason(key: &str) -> String {
 struct Reader<'a> {
     file: &'a str,
     fragment: Fragment,
-    /// Keys that are accepted and do nothing.
+    /// Keys that are accepted but have no effect.
     without_effect: Vec<&'static str>,
-    /// With their lines.
+    /// Error messages with their line numbers.
     errors: Vec<(usize, String)>,
 }
 
 impl Reader<'_> {
-    /// Reads the keys of a group; the whole file is one without a name.
+    /// Reads the keys of a group. The top level of the file is the group with the empty name.
     fn group(&mut self, group: &str, item: Item<'_>) {
         let Some(members) = self.taken(group, item, Item::members) else { return };
         let mut seen: Vec<&'static str> = Vec::new();
@@ -63,9 +64,9 @@ impl Reader<'_> {
             match keys::find(&key) {
                 Row::Unknown => self.error(item, &format!("invalid config key {key}")),
                 Row::Group => self.group(&key, item),
-                // `Server` and `server`: JSON's reader sees two keys.
+                // The JSON parser treats `Server` and `server` as different keys.
                 Row::Key(name, _) if seen.contains(&name) => {
-                    self.error(item, &format!("{name} is there a second time, in other letters"));
+                    self.error(item, &format!("{name} is set twice (keys are case-insensitive)"));
                 }
                 Row::Key(name, support) => {
                     seen.push(name);
@@ -83,7 +84,7 @@ impl Reader<'_> {
                 Ok(false) => self.setting(name, item),
                 Err(wrong) => self.error(item, &format!("{name}: {wrong}")),
             },
-            Support::NoEffect if ASKS_BY_FALSE.contains(&name) && item.value.as_bool() == Some(false) => {
+            Support::NoEffect if WARN_IF_FALSE.contains(&name) && item.value.as_bool() == Some(false) => {
                 self.without_effect.push(name);
             }
             _ if !item.asks_for_something() => {}
@@ -102,7 +103,7 @@ impl Reader<'_> {
         self.errors.push((item.line(), text.to_owned()));
     }
 
-    /// The converted value; without it, there is an error in the list.
+    /// Converts a value. On failure, records an error and returns `None`.
     fn taken<'i, T>(
         &mut self,
         key: &str,
@@ -116,7 +117,7 @@ impl Reader<'_> {
         self.taken(key, item, Item::text).map(|text| text.trim().to_owned())
     }
 
-    /// A list of texts, without empty ones.
+    /// Converts a list of strings, dropping empty ones.
     fn texts(&mut self, key: &str, item: Item<'_>) -> Vec<String> {
         let texts = self.taken(key, item, Item::texts).unwrap_or_default();
         texts.iter().map(|text| text.trim().to_owned()).filter(|text| !text.is_empty()).collect()
@@ -141,19 +142,19 @@ impl Reader<'_> {
             }
         }
         if !unused.is_empty() {
-            let text = format!("{}: without effect: {}", self.file, unused.join(", "));
+            let text = format!("{}: these keys have no effect: {}", self.file, unused.join(", "));
             self.fragment.warnings.push(text);
         }
     }
 
-    /// Reads a key that is carried out.
+    /// Reads a supported key.
     fn setting(&mut self, name: &'static str, item: Item<'_>) {
         macro_rules! take {
             ($field:ident, $convert:ident) => {
                 self.fragment.$field = self.taken(name, item, Item::$convert)
             };
         }
-        // Tools write `""` for what was not given to them.
+        // Configuration management tools write `""` for unset values.
         if item.value.as_str().is_some_and(|text| text.trim().is_empty()) {
             return;
         }
@@ -236,9 +237,9 @@ impl Reader<'_> {
             "limits.kv_max_value_size" => take!(limits_kv_max_value_size, number),
             "limits.rpc_max_conns_per_client" => take!(limits_rpc_max_conns_per_client, number),
             "ui" | "ui_config.enabled" => take!(ui, boolean),
-            // It names the files of Consul's old interface; who wants that wants one.
+            // `ui_dir` points to the files of Consul's legacy UI, so setting it implies that the UI is wanted.
             "ui_dir" => self.fragment.ui = self.fragment.ui.or(Some(true)),
-            // A test finds keys of the table that are missing here.
+            // `every_key_that_works_is_read` fails if a supported key is missing from this match.
             _ => self.error(item, &format!("invalid config key {name}")),
         }
     }

@@ -10,12 +10,12 @@ use super::{
     TelemetryFragment, TlsFragment, WatchDefinition,
 };
 
-/// A key that protects the agent.
+/// An unsupported security key that appears in the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Protection {
-    /// Whether its value asks for protection.
+    /// Whether its value enables the security feature.
     pub asks: bool,
-    /// File and line.
+    /// The file and line that set the key.
     pub place: String,
 }
 
@@ -79,7 +79,7 @@ pub struct Fragment {
     pub soa_retry: Option<i64>,
     pub soa_expire: Option<i64>,
     pub soa_min_ttl: Option<i64>,
-    /// Keys that protect the agent and are not carried out.
+    /// Security keys that are set but not supported.
     pub protection: BTreeMap<&'static str, Protection>,
     pub encrypt: EncryptFragment,
     pub tls: TlsFragment,
@@ -88,11 +88,8 @@ pub struct Fragment {
     pub http: HttpFragment,
     pub log: LogFragment,
     pub telemetry: TelemetryFragment,
-    /// Service definitions.
     pub services: Vec<Definition>,
-    /// Check definitions.
     pub checks: Vec<Definition>,
-    /// Watches.
     pub watches: Vec<WatchDefinition>,
     /// Notes for the operator, such as accepted keys that have no effect.
     pub warnings: Vec<String>,
@@ -105,9 +102,9 @@ macro_rules! later_wins {
 }
 
 impl Fragment {
-    /// Reads a key that belongs to one of the groups with a type of their own; `false` if it does not.
+    /// Reads a key of a group that has its own fragment type; returns `false` for any other key.
     pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
-        // Tools write `""` for what was not given to them, also where a number belongs.
+        // Configuration management tools write `""` for unset values, even for numbers.
         let is_blank = item.value.as_str().is_some_and(|text| text.trim().is_empty());
         let optional = |read: Converted<bool>| if is_blank { Ok(read.unwrap_or(true)) } else { read };
         Ok(self.tls.read(name, item)?

@@ -1,4 +1,5 @@
-//! The keys of `http_config` and `unix_sockets`: what the HTTP API refuses, what its answers have, and who may use its sockets.
+//! The `http_config` and `unix_sockets` blocks: request restrictions, extra response headers and socket
+//! permissions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use corediscover_model::address::networks::Network;
 
 use super::item::{Converted, Item};
 
-/// The keys from one source.
+/// The HTTP keys from one configuration source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names are the documented configuration keys")]
 pub struct HttpFragment {
@@ -25,29 +26,29 @@ pub struct HttpFragment {
     pub max_query_time: Option<Duration>,
 }
 
-/// Rules of the HTTP API.
+/// Validated settings of the HTTP API.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HttpRules {
-    /// Header fields of every answer.
+    /// Headers added to every response.
     pub response_headers: BTreeMap<String, String>,
-    /// Beginnings of paths that are refused.
+    /// Path prefixes that are blocked.
     pub blocked: Vec<String>,
-    /// From where requests may change anything; empty for everywhere.
+    /// Networks from which write requests are allowed; empty allows all.
     pub writers: Vec<Network>,
     /// Host names, besides `localhost`, under which browsers may use a loopback listener.
     pub allowed_hosts: Vec<String>,
     /// Owner and permissions of unix sockets.
     pub sockets: Rights,
-    /// Longest TLS handshake; `None` for the usual one.
+    /// TLS handshake timeout; `None` uses the default.
     pub handshake: Option<Duration>,
-    /// How long a blocking query waits when the client does not say; `None` for the usual time.
+    /// Wait time of a blocking query that does not specify one; `None` uses the default.
     pub wait: Option<Duration>,
-    /// How long it waits at most; `None` for the usual time.
+    /// Maximum wait time of a blocking query; `None` uses the default.
     pub wait_max: Option<Duration>,
 }
 
 impl HttpFragment {
-    /// Reads a key that is carried out; `false` if it is not one of these.
+    /// Reads a supported key; returns `false` if it is not an HTTP key.
     pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         let texts = || -> Converted<Vec<String>> {
             let texts = item.texts()?.into_iter().map(|text| text.trim().to_owned());
@@ -94,11 +95,10 @@ impl HttpFragment {
     pub(super) fn check(self) -> anyhow::Result<HttpRules> {
         let network = |text: &String| -> anyhow::Result<Network> {
             text.parse::<Network>()
-                .hint("http_config.allow_write_http_from has networks, such as 10.0.0.0/8 and 127.0.0.0/8")
+                .hint("http_config.allow_write_http_from takes CIDR networks such as 10.0.0.0/8")
         };
         let mode = |text: &String| {
-            u32::from_str_radix(text, 8)
-                .hint("unix_sockets.mode is a number as chmod takes it, such as \"0770\"")
+            u32::from_str_radix(text, 8).hint("unix_sockets.mode must be an octal mode such as \"0770\"")
         };
         let is_name =
             |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));

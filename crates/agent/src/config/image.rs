@@ -23,7 +23,7 @@ const OWN_DATA: &str = "/data";
 /// An agent has run in a data directory that has one of these entries.
 const STATE: [&str; 4] = ["agent.lock", "peers.json", "raft", "replica"];
 
-/// The settings that a container was given in the way of Consul's image.
+/// Settings passed to the container using the conventions of Consul's image.
 pub struct ConsulImage {
     config_dir: Option<PathBuf>,
     data_dir: Option<PathBuf>,
@@ -71,7 +71,8 @@ impl ConsulImage {
     fn read_files(&self, paths: &[PathBuf], dialect: Option<Dialect>) -> anyhow::Result<Fragment> {
         let (own, given): (Vec<PathBuf>, Vec<PathBuf>) =
             paths.iter().cloned().partition(|path| path == Path::new(OWN_CONFIG));
-        // Command lines often name Consul's directory, or a file in it, once more. No file is read twice.
+        // Command lines often name Consul's directory, or a file in it, explicitly. Avoid reading any file
+        // twice.
         let position = given.iter().position(|path| Some(path) == self.config_dir.as_ref());
         let (before, after) = position.map_or((&[][..], &given[..]), |at| (&given[..at], &given[at + 1..]));
         let mut merged = read_paths(&own, dialect)?.merge(read_paths(before, dialect)?);

@@ -1,19 +1,19 @@
-//! All keys of configuration files, and what becomes of each.
+//! The table of all configuration keys and their level of support.
 //!
-//! This is the only list: the reader, its messages and the test of `docs/compatibility.md` follow it. A group without a row
-//! of its own, such as `ports`, has a row for each of its keys.
+//! The parser, its messages and the test of `docs/compatibility.md` all use this table. A group that has no
+//! row itself, such as `ports`, has a row for each of its keys.
 
 use Support::{NoEffect, NotSupported, Protects, Works};
 pub(super) use corediscover_model::configuration::table::Row;
 pub use corediscover_model::configuration::table::Support;
 use corediscover_model::configuration::table::{self, Keys};
 
-const ONE_DATACENTER: &str = "there is one datacenter";
+const ONE_DATACENTER: &str = "clusters have a single datacenter";
 const NO_AUTOMATIC_CERTIFICATES: &str =
-    "servers give clients no certificates (`tls.internal_rpc` names those that a machine has)";
-const NO_CLOUD: &str = "name the machines in `retry_join`";
+    "servers do not issue certificates to clients (configure certificates in `tls.internal_rpc`)";
+const NO_CLOUD: &str = "list the addresses in `retry_join`";
 
-/// Keys and what becomes of them. Dots stand between the names of groups and keys.
+/// Every key and its level of support. Nested keys are written as dotted paths.
 pub const KEYS: Keys = &[
     // Identity and data.
     ("node_name", Works),
@@ -65,8 +65,8 @@ pub const KEYS: Keys = &[
     ("raft_trailing_logs", NoEffect),
     ("protocol", NoEffect),
     ("rpc", NoEffect),
-    ("read_replica", NotSupported("every server votes")),
-    ("non_voting_server", NotSupported("every server votes")),
+    ("read_replica", NotSupported("all servers are voters")),
+    ("non_voting_server", NotSupported("all servers are voters")),
     // Other datacenters.
     ("retry_join_wan", NotSupported(ONE_DATACENTER)),
     ("start_join_wan", NotSupported(ONE_DATACENTER)),
@@ -92,7 +92,7 @@ pub const KEYS: Keys = &[
     ("advertise_addrs", NotSupported("use `advertise_addr`")),
     ("serf_lan", NotSupported("gossip listens on `bind_addr`")),
     ("serf_lan_bind", NotSupported("gossip listens on `bind_addr`")),
-    ("serf_lan_allowed_cidrs", NotSupported("gossip would answer every address")),
+    ("serf_lan_allowed_cidrs", NotSupported("gossip cannot be restricted by source address")),
     ("tagged_addresses", Works),
     ("addresses.http", Works),
     ("addresses.dns", Works),
@@ -177,7 +177,7 @@ pub const KEYS: Keys = &[
     ("disable_http_unprintable_char_filter", NoEffect),
     ("use_streaming_backend", NoEffect),
     ("cache", NoEffect),
-    // The web interface.
+    // The web UI.
     ("ui", Works),
     ("ui_dir", Works),
     ("ui_config.enabled", Works),
@@ -280,8 +280,8 @@ pub const KEYS: Keys = &[
     ("auto_encrypt.allow_tls", NoEffect),
     ("auto_encrypt.dns_san", NoEffect),
     ("auto_encrypt.ip_san", NoEffect),
-    ("auto_config", NotSupported("servers give clients no configuration")),
-    // The log and what is reported.
+    ("auto_config", NotSupported("servers do not distribute configuration to clients")),
+    // Logging and telemetry.
     ("log_level", Works),
     ("log_json", Works),
     ("log_file", Works),
@@ -331,7 +331,7 @@ pub const KEYS: Keys = &[
     ("disable_update_check", NoEffect),
     ("auto_reload_config", NoEffect),
     ("reap", NoEffect),
-    // The service mesh, paid editions and services of HashiCorp.
+    // Service mesh, Consul Enterprise and HashiCorp's hosted services.
     ("connect", NoEffect),
     ("config_entries", NoEffect),
     ("enable_central_service_config", NoEffect),
@@ -353,7 +353,7 @@ pub const KEYS: Keys = &[
     ("atlas_token", NoEffect),
 ];
 
-/// Finds a key, whose name may be written in capitals.
+/// Looks up a key, ignoring case.
 pub(super) fn find(key: &str) -> Row {
     table::find(KEYS, key)
 }

@@ -1,4 +1,4 @@
-//! The keys for the log: its form, and where it goes besides standard error.
+//! Logging configuration: the format, and destinations other than stderr.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::item::{Converted, Item};
 /// Consul's `log_rotate_duration`.
 const AGE_MAX: Duration = Duration::from_hours(24);
 
-/// The keys from one source.
+/// The logging keys from one configuration source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names are the documented configuration keys, without `log_`")]
 pub struct LogFragment {
@@ -25,7 +25,7 @@ pub struct LogFragment {
 }
 
 impl LogFragment {
-    /// Reads a key that is carried out; `false` if it is not one for the log.
+    /// Reads a supported key; returns `false` if it is not a logging key.
     pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         match name {
             "log_json" => self.json = Some(item.boolean()?),
@@ -60,7 +60,7 @@ impl LogFragment {
             path,
             bytes_max: self.rotate_bytes.and_then(positive),
             age_max: self.rotate_duration.filter(|age| !age.is_zero()).unwrap_or(AGE_MAX),
-            // As in Consul, 0 keeps all of them, and a negative number none.
+            // As in Consul, 0 keeps all rotated files and a negative number keeps none.
             kept_max: self
                 .rotate_max_files
                 .filter(|number| *number != 0)
@@ -68,7 +68,9 @@ impl LogFragment {
         });
         let facility = self.syslog_facility.filter(|name| !name.is_empty());
         let syslog = self.enable_syslog.unwrap_or(false).then(|| match &facility {
-            Some(name) => name.parse::<Facility>().hint("syslog_facility is a name such as LOCAL0 or DAEMON"),
+            Some(name) => {
+                name.parse::<Facility>().hint("syslog_facility must be a name such as LOCAL0 or DAEMON")
+            }
             None => Ok(Facility::default()),
         });
         Ok(Outputs { json: self.json.unwrap_or(false), file, syslog: syslog.transpose()? })

@@ -1,8 +1,8 @@
-//! What the configuration asks for to protect the agent and is not carried out. An agent does not start open when its
-//! operator believes that it is closed.
+//! Rejects security settings that are configured but not supported, so that an agent never runs unprotected
+//! while its operator believes it is secured.
 //!
-//! Release 0.1 accepted these keys with a warning. Machines that it ran start with the next release, too; so a data
-//! directory remembers whether its agent was ever started without such keys.
+//! Release 0.1 accepted these keys with a warning, and machines upgraded from it must still start. The data
+//! directory therefore records whether its agent has ever started without such keys.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -19,17 +19,17 @@ use super::Settings;
 use super::fragment::Protection;
 use super::keys::{KEYS, Support};
 
-/// File in the data directory with [`REQUIRED`] or [`IGNORED`].
+/// File in the data directory that contains [`REQUIRED`] or [`IGNORED`].
 pub const PROTECTION_FILE: &str = "protection";
-/// Keys that are not carried out are refused.
+/// Unsupported security keys are rejected.
 const REQUIRED: &str = "required\n";
-/// The agent has run with them since release 0.1.
+/// Unsupported security keys are ignored, because the agent has run with them since release 0.1.
 const IGNORED: &str = "ignored\n";
 
-/// The keys that ask for protection in vain. `asked` has the keys that were given.
+/// Returns the keys in `asked` that enable an unsupported security feature.
 ///
 /// # Errors
-/// If there are any, and the data directory is not from release 0.1.
+/// Fails if there are any and the data directory is not from release 0.1.
 pub(super) fn ignored(
     asked: &BTreeMap<&'static str, Protection>,
     data_dir: Option<&Path>,
@@ -50,11 +50,11 @@ pub(super) fn ignored(
             keys.join(", "),
             reason.unwrap_or_default()
         ),
-        "remove the key, and let a firewall decide who reaches the agent's ports",
+        "remove the key and restrict access to the agent's ports with a firewall",
     ))
 }
 
-/// Whether the agent of this data directory has run without what such keys ask for since release 0.1.
+/// Whether this data directory was created by release 0.1 and its agent has ignored security keys ever since.
 fn ran_without(data_dir: &Path) -> bool {
     match std::fs::read_to_string(data_dir.join(PROTECTION_FILE)) {
         Ok(remembered) => remembered == IGNORED,
@@ -67,14 +67,14 @@ fn ran_without(data_dir: &Path) -> bool {
     }
 }
 
-/// Notes in the data directory whether its agent runs with such keys. Only the agent that has locked it may call this.
-/// `waits_for_acls` is what [`Settings::waits_for_acls`] said before.
+/// Records in the data directory whether the agent ignores security keys. The caller must hold the lock on
+/// the directory. `waits_for_acls` is the earlier result of [`Settings::waits_for_acls`].
 pub fn remember_protection(settings: &Settings, waits_for_acls: bool) {
     let is_without = !settings.ignored_protection.is_empty() || waits_for_acls;
     remember(settings, if is_without { IGNORED } else { REQUIRED });
 }
 
-/// Notes that the cluster has ACLs: from now on the agent never runs without them.
+/// Records that the cluster has ACLs, so that the agent never runs without them again.
 pub fn remember_acls(settings: &Settings) {
     if settings.ignored_protection.is_empty() {
         remember(settings, REQUIRED);
@@ -87,15 +87,16 @@ fn remember(settings: &Settings, present: &str) {
     if std::fs::read_to_string(&path).is_ok_and(|remembered| remembered == present) {
         return;
     }
-    // On a full disk the agent still serves; the next start tries again.
+    // The agent keeps running if the disk is full; the next start tries again.
     if let Err(error) = files::write_atomic(&path, present.as_bytes(), MODE_PRIVATE) {
         tracing::warn!("{error:#}");
     }
 }
 
 impl Settings {
-    /// Whether release 0.1 ran this agent with the same keys for ACLs, and without ACLs. So it goes on until its cluster has
-    /// some: an upgrade locks nobody out.
+    /// Whether ACLs are configured but not enforced yet, because the agent was upgraded from release 0.1,
+    /// which ignored them. Enforcement starts when the cluster's ACLs are bootstrapped, so that an upgrade
+    /// locks nobody out.
     pub fn waits_for_acls(&self) -> bool {
         self.acl.settings.enabled && self.data_dir.as_deref().is_some_and(ran_without)
     }
@@ -106,22 +107,22 @@ impl Settings {
         self.acl.is_configured.then(|| Announcement { enforcement, waits: self.waits_for_acls() })
     }
 
-    /// Writes what the operator should know about the configuration to the log.
+    /// Logs the configuration warnings, and an error for each security feature that is not enforced.
     pub fn log_notes(&self) {
         for warning in &self.warnings {
             tracing::warn!("{warning}");
         }
         if !self.ignored_protection.is_empty() {
             tracing::error!(
-                "this agent is open to everybody who reaches it, although its configuration asks for protection: {} \
-                 is not supported; release 0.1 accepted it, and new machines refuse it",
+                "this agent is not protected as configured and is open to anyone who can reach it: {} is not \
+                supported; it is only accepted here because this machine was upgraded from release 0.1",
                 self.ignored_protection.join(", ")
             );
         }
         if self.waits_for_acls() {
             tracing::error!(
-                "the configuration asks for ACLs, which release 0.1 did not have: until `corediscover acl bootstrap` makes the \
-                 first management token, this agent is open to everybody who reaches it"
+                "ACLs are configured but not enforced after the upgrade from release 0.1: this agent is open to \
+                anyone who can reach it until `corediscover acl bootstrap` creates the first management token"
             );
         }
     }

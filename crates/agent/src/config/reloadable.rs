@@ -2,8 +2,8 @@
 
 use super::Settings;
 
-/// Lists the keys of `$fields` that differ. A new field of the settings does not compile until it is added to one
-/// list.
+/// Returns the keys of the non-reloadable fields that differ. A new `Settings` field is a compile error until
+/// it is added to one of the two lists.
 macro_rules! differing {
     ($old:ident, $new:ident, reloadable: $($reloadable:ident)+, others: $($field:ident $key:literal)+) => {{
         let Settings { $($reloadable: _,)+ $($field: _,)+ } = $old;
@@ -77,7 +77,7 @@ impl Settings {
                 replace "replace"
                 replace_after "replace_after"
                 check_update_interval "check_update_interval"
-                check_policy "the keys for all checks"
+                check_policy "agent-wide check settings"
                 remote_exec "disable_remote_exec"
         )
     }

@@ -1,4 +1,4 @@
-//! Settings of servers: how their cluster is founded, how dead ones are replaced, and when an agent leaves.
+//! Server settings: how the cluster is bootstrapped, how dead servers are replaced, and when an agent leaves.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -30,8 +30,8 @@ impl Settings {
 /// Whether one of `named` is this machine: its advertised address, any other of its addresses, or its host name.
 ///
 /// # Errors
-/// If a name cannot be resolved on a machine that has never been in a cluster (`is_new`). The name could be its own;
-/// as a client, the machine would then wait for a cluster that needs it as a server.
+/// Fails if a name cannot be resolved on a machine that has never been in a cluster (`is_new`). The name might be
+/// its own, and by starting as a client it would wait forever for a cluster that needs it as a server.
 pub(super) fn is_named(
     named: &[String],
     server: Option<bool>,
@@ -42,8 +42,8 @@ pub(super) fn is_named(
 ) -> anyhow::Result<bool> {
     if server.is_some() {
         return Err(fault(
-            "-server and -server-at both say whether this machine is a server",
-            "-server-at is for flags that are the same on all machines; give one of the two",
+            "-server and -server-at cannot be used together",
+            "use only one; -server-at lets all machines share the same flags",
         ));
     }
     let own: Vec<IpAddr> = interfaces::addresses()?.into_iter().map(|(_, address)| address).collect();
@@ -69,9 +69,9 @@ pub(super) fn is_named(
         if is_new {
             return Err(fault(
                 format!(
-                    "-server-at {name}: cannot resolve this name, so it may be this machine's own: {error}"
+                    "-server-at {name}: cannot resolve this name to check whether it is this machine: {error}"
                 ),
-                "correct the name, or start the agent again once DNS works (the systemd unit does that by itself)",
+                "correct the name, or start the agent again once DNS works (the systemd unit retries automatically)",
             ));
         }
         warnings.push(format!(
@@ -81,7 +81,7 @@ pub(super) fn is_named(
     Ok(found)
 }
 
-pub(super) fn birth(
+pub(super) fn bootstrap_settings(
     bootstrap: Option<bool>,
     expect: Option<i64>,
     server: bool,
@@ -96,7 +96,7 @@ pub(super) fn birth(
     if expect > i64::from(SERVERS_MAX) {
         return Err(fault(
             format!("bootstrap_expect cannot be {expect}. Must be at most {SERVERS_MAX}"),
-            "3 or 5 servers are usual; all other machines join as clients",
+            "most clusters have 3 or 5 servers; all other machines join as clients",
         ));
     }
     if expect > 0 && dev {
@@ -146,7 +146,7 @@ pub(super) fn replace_after(duration: Option<Duration>) -> anyhow::Result<Durati
         return Err(fault(
             format!("replace_after cannot be {duration:?}"),
             format!(
-                "at least {REPLACE_AFTER_MIN:?}: a restart or a short pause must not cost a server its place"
+                "use at least {REPLACE_AFTER_MIN:?}, so that a restart or a short pause does not get a server replaced"
             ),
         ));
     }

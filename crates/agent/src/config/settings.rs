@@ -16,8 +16,8 @@ use corediscover_model::sync::servers::Mode;
 use super::addresses::{Addresses, ip};
 use super::fragment::Fragment;
 use super::protection;
-use super::servers::{birth, is_named, replace_after, replace_mode};
-use super::tls::{Place, Tls};
+use super::servers::{bootstrap_settings, is_named, replace_after, replace_mode};
+use super::tls::{Tls, TlsContext};
 use super::{Acl, CheckPolicy, Definition, Encrypt, HttpRules, WatchDefinition};
 use crate::formation::members;
 use crate::telemetry;
@@ -31,18 +31,18 @@ const PORT_SERF_LAN: u16 = 8301;
 const HTTP_CONNECTIONS_PER_CLIENT: usize = 200;
 /// Consul's `kv_max_value_size`.
 const KV_VALUE_BYTES: usize = 512 * 1024;
-/// Largest `kv_max_value_size`: each value is one log entry and one message between servers.
+/// Upper limit of `kv_max_value_size`: each value must fit in one Raft log entry and one RPC message.
 const KV_VALUE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Pause between two attempts to join. Consul's `retry_interval` is 30 s; a machine that boots a second before its
-/// peer should not wait that long.
+/// Interval between join attempts. Consul's `retry_interval` is 30 s, which is too long to wait for a peer
+/// that boots a second later.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Consul's `check_update_interval`: how long a change of only a check's output may wait to be synchronised.
+/// Consul's `check_update_interval`: how long syncing may be deferred when only a check's output has changed.
 const CHECK_UPDATE_INTERVAL: Duration = Duration::from_mins(5);
 /// Consul's `recursor_timeout`.
 const RECURSOR_TIMEOUT: Duration = Duration::from_secs(2);
 /// Consul's `udp_answer_limit`: answers in a UDP response without EDNS.
 const UDP_ANSWER_LIMIT: u16 = 3;
-/// Most pairs of node metadata (Consul's limit).
+/// Maximum number of node metadata pairs (Consul's limit).
 const NODE_META_PAIRS_MAX: usize = 64;
 
 /// Ports of the agent; `None` disables a listener.
@@ -76,7 +76,7 @@ impl Ports {
         Ok(Self {
             dns: port("dns", fragment.port_dns, PORT_DNS)?,
             http: port("http", fragment.port_http, PORT_HTTP)?,
-            // As in Consul, 0 and negative numbers switch it off.
+            // As in Consul, 0 and negative numbers disable HTTPS.
             https: match fragment.port_https {
                 Some(1..) => port("https", fragment.port_https, 0)?,
                 _ => None,
@@ -107,14 +107,11 @@ pub struct DnsTtl {
     pub service: BTreeMap<String, Duration>,
 }
 
-/// The numbers of the SOA record, in seconds.
+/// The timer fields of the SOA record, in seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Soa {
-    /// Refresh.
     pub refresh: u32,
-    /// Retry.
     pub retry: u32,
-    /// Expire.
     pub expire: u32,
     /// Negative TTL.
     pub min_ttl: u32,
@@ -129,53 +126,51 @@ pub struct Settings {
     pub node_id: Option<String>,
     /// Metadata of the node.
     pub node_meta: BTreeMap<String, String>,
-    /// Further addresses of the node, by name.
+    /// Additional addresses of the node, by name.
     pub tagged_addresses: BTreeMap<String, String>,
-    /// Datacenter.
     pub datacenter: Datacenter,
     /// DNS zone, without leading or trailing dots.
     pub domain: String,
     /// Second DNS zone.
     pub alt_domain: Option<String>,
-    /// Folder for the agent's state; `None` keeps it in memory (`-dev`).
+    /// Directory for the agent's state; `None` keeps it in memory (`-dev`).
     pub data_dir: Option<PathBuf>,
     /// Development mode.
     pub dev: bool,
     /// Whether the agent is a server or a client.
     pub server: bool,
-    /// Found a cluster at once, as its only server.
+    /// Bootstrap a cluster immediately, with this agent as its only server.
     pub bootstrap: bool,
-    /// Found a cluster as soon as this many servers see each other.
+    /// Bootstrap a cluster once this many servers have discovered each other.
     pub expect: Option<usize>,
     /// Address that gossip and RPC listen on.
     pub bind: IpAddr,
     /// Address at which other machines reach this agent.
     pub advertise: IpAddr,
-    /// Why this address was detected, if it was.
+    /// Why the advertise address was chosen, if it was auto-detected.
     pub advertise_reason: Option<String>,
     /// Addresses on which the HTTP API listens.
     pub http: Vec<HttpAddress>,
-    /// Addresses on which it listens with TLS, if that has a port.
+    /// Addresses on which the HTTPS API listens, if it has a port.
     pub https: Vec<IpAddr>,
-    /// TLS of the HTTPS API, and between agents.
+    /// TLS settings for the HTTPS API and for connections between agents.
     pub tls: Tls,
     /// The cluster key.
     pub encrypt: Encrypt,
-    /// Who may do what.
+    /// Access control settings.
     pub acl: Acl,
     /// Addresses that DNS listens on.
     pub dns: Vec<IpAddr>,
-    /// Ports.
     pub ports: Ports,
     /// Addresses of agents to join.
     pub retry_join: Vec<String>,
-    /// Pause between two attempts to join.
+    /// Interval between join attempts.
     pub retry_interval: Duration,
     /// DNS servers for names outside the agent's zones.
     pub recursors: Vec<String>,
-    /// Timeout of a request to one of them.
+    /// Timeout of a query to a recursor.
     pub recursor_timeout: Duration,
-    /// Ask the recursors in random order.
+    /// Query the recursors in random order.
     pub recursor_random: bool,
     /// DNS answers contain only instances whose checks pass.
     pub only_passing: bool,
@@ -183,25 +178,25 @@ pub struct Settings {
     pub enable_truncate: bool,
     /// TTLs of DNS answers.
     pub dns_ttl: DnsTtl,
-    /// Most answers in a UDP response without EDNS.
+    /// Maximum number of answers in a UDP response without EDNS.
     pub udp_answer_limit: u16,
-    /// Most address records in any response; 0 means no limit.
+    /// Maximum number of address records in any response; 0 means no limit.
     pub a_record_limit: u16,
-    /// Numbers of the SOA record.
+    /// Timer fields of the SOA record.
     pub soa: Soa,
-    /// Most HTTP connections of one address (`limits.http_max_conns_per_client`); `None` means no limit.
+    /// Maximum HTTP connections per client address (`limits.http_max_conns_per_client`); `None` means no limit.
     pub http_connections_per_client: Option<usize>,
-    /// Most RPC connections of one address (`limits.rpc_max_conns_per_client`), if that was given.
+    /// Maximum RPC connections per client address (`limits.rpc_max_conns_per_client`), if configured.
     pub rpc_connections_per_client: Option<usize>,
-    /// What the HTTP API refuses and adds.
+    /// Request restrictions and extra response headers of the HTTP API.
     pub http_rules: HttpRules,
-    /// What is reported under which names.
+    /// Metric names, filters and sinks.
     pub telemetry: telemetry::Settings,
-    /// The form of the log, and where it goes.
+    /// Log format and destinations.
     pub log: Outputs,
-    /// Most bytes of a key's value (`limits.kv_max_value_size`).
+    /// Maximum size of a KV value (`limits.kv_max_value_size`).
     pub kv_value_bytes: usize,
-    /// Whether every client of the HTTP API gets the web interface, or nobody; by default only this machine does.
+    /// Whether the web UI is served to all HTTP clients or to none. `None` serves it to local clients only.
     pub ui: Option<bool>,
     /// `trace`, `debug`, `info`, `warn` or `error`.
     pub log_level: String,
@@ -209,19 +204,19 @@ pub struct Settings {
     pub pid_file: Option<PathBuf>,
     /// Leave the cluster on SIGTERM. `None` is Consul's default: clients leave, servers do not.
     pub leave_on_terminate: Option<bool>,
-    /// Leave the cluster on SIGINT; `None` as above.
+    /// Leave the cluster on SIGINT. `None` has the same meaning as for `leave_on_terminate`.
     pub leave_on_interrupt: Option<bool>,
-    /// What a cluster without autopilot settings gets from this server when it leads.
+    /// Initial autopilot settings, applied if this server becomes leader of a cluster that has none.
     pub autopilot: Autopilot,
     /// Whether dead servers are replaced.
     pub replace: Mode,
     /// How long a server must be dead before it is replaced.
     pub replace_after: Duration,
-    /// How long a change of only a check's output may wait to be synchronised.
+    /// How long syncing may be deferred when only a check's output has changed.
     pub check_update_interval: Duration,
-    /// What applies to all checks.
+    /// Agent-wide check settings.
     pub check_policy: CheckPolicy,
-    /// Whether commands of `corediscover exec` are run here.
+    /// Whether this agent runs commands sent by `corediscover exec`.
     pub remote_exec: bool,
     /// Services from the configuration.
     pub services: Vec<Definition>,
@@ -231,7 +226,7 @@ pub struct Settings {
     pub watches: Vec<WatchDefinition>,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
-    /// Keys that ask for protection and are not carried out, on a machine that release 0.1 ran with them.
+    /// Unsupported security keys that are ignored because this machine was upgraded from release 0.1.
     pub ignored_protection: Vec<&'static str>,
 }
 
@@ -239,11 +234,11 @@ impl Settings {
     /// Validates a merged configuration. `hostname` is the default for the node's name.
     ///
     /// # Errors
-    /// In Consul's words, each with a hint.
+    /// Fails if a setting is invalid. Errors use Consul's wording and add a hint.
     pub fn check(mut fragment: Fragment, hostname: &str) -> anyhow::Result<Self> {
         let dev = fragment.dev.unwrap_or(false);
         let mut warnings = std::mem::take(&mut fragment.warnings);
-        let data_dir = data_folder(fragment.data_dir.take(), dev)?;
+        let data_dir = resolve_data_dir(fragment.data_dir.take(), dev)?;
         let Addresses { bind, advertise, advertise_reason, http, https, dns } =
             Addresses::of(&fragment, dev, &mut warnings)?;
         let (ports, soa, check_policy) =
@@ -257,14 +252,14 @@ impl Settings {
         let server = named.or(fragment.server).unwrap_or(dev);
         // With `-server-at` all machines have the same flags, so clients must ignore `-bootstrap-expect`.
         let expect = fragment.bootstrap_expect.filter(|_| named != Some(false));
-        let (bootstrap, expect) = birth(fragment.bootstrap, expect, server, dev, &mut warnings)?;
+        let (bootstrap, expect) = bootstrap_settings(fragment.bootstrap, expect, server, dev, &mut warnings)?;
         let ignored_protection = protection::ignored(&fragment.protection, data_dir.as_deref())?;
         if fragment.node_meta.len() > NODE_META_PAIRS_MAX {
             bail!("node_meta cannot contain more than {NODE_META_PAIRS_MAX} key/value pairs");
         }
         let node_name = fragment.node_name.unwrap_or_else(|| hostname.to_owned());
         if node_name.trim().is_empty() {
-            return Err(fault("node_name cannot be empty", "give a name with -node"));
+            return Err(fault("node_name cannot be empty", "set a name with -node"));
         }
         if let Some(reason) = node_name.split('.').find_map(hidden_from_dns) {
             warnings
@@ -274,7 +269,7 @@ impl Settings {
         let alt_domain =
             fragment.alt_domain.as_deref().filter(|text| !text.is_empty()).map(zone).transpose()?;
         let datacenter = datacenter_of(fragment.datacenter)?;
-        let tls = fragment.tls.check(Place::of(&ports, server, &datacenter, &domain), &mut warnings)?;
+        let tls = fragment.tls.check(TlsContext::of(&ports, server, &datacenter, &domain), &mut warnings)?;
         Ok(Self {
             node_name,
             node_id: fragment.node_id,
@@ -301,7 +296,7 @@ impl Settings {
             retry_join: fragment.retry_join,
             retry_interval: fragment.retry_interval.unwrap_or(RETRY_INTERVAL),
             recursors: recursors(fragment.recursors)?,
-            // As in Consul, 0 stands for the default.
+            // As in Consul, 0 means the default.
             recursor_timeout: fragment
                 .dns_recursor_timeout
                 .filter(|time| !time.is_zero())
@@ -346,15 +341,15 @@ impl Settings {
     }
 }
 
-/// The folder for the agent's state, which development mode does not have.
-fn data_folder(given: Option<PathBuf>, dev: bool) -> anyhow::Result<Option<PathBuf>> {
+/// Returns the data directory, or `None` in development mode.
+fn resolve_data_dir(given: Option<PathBuf>, dev: bool) -> anyhow::Result<Option<PathBuf>> {
     if dev {
         return Ok(None);
     }
-    match given.filter(|folder| !folder.as_os_str().is_empty()) {
-        Some(folder) => Ok(Some(folder)),
+    match given.filter(|dir| !dir.as_os_str().is_empty()) {
+        Some(dir) => Ok(Some(dir)),
         None => {
-            Err(fault("data_dir cannot be empty", "give a folder with -data-dir, or try things with -dev"))
+            Err(fault("data_dir cannot be empty", "set a directory with -data-dir, or use -dev for testing"))
         }
     }
 }
@@ -387,7 +382,7 @@ fn connections_per_client(number: Option<i64>) -> Option<usize> {
     })
 }
 
-/// Zero and negative numbers mean no limit here too.
+/// Converts a limit for which zero and negative numbers mean unlimited.
 fn positive_or_all(number: i64) -> usize {
     usize::try_from(number).ok().filter(|max| *max > 0).unwrap_or(usize::MAX)
 }
@@ -395,9 +390,9 @@ fn positive_or_all(number: i64) -> usize {
 fn kv_value_bytes(number: Option<i64>) -> anyhow::Result<usize> {
     let Some(number) = number else { return Ok(KV_VALUE_BYTES) };
     let bytes = usize::try_from(number).ok().filter(|bytes| (1..=KV_VALUE_BYTES_MAX).contains(bytes));
-    bytes.with_context(|| format!("limits.kv_max_value_size cannot be {number}")).hint(format!(
-        "a number of bytes up to {KV_VALUE_BYTES_MAX} is expected; the default is {KV_VALUE_BYTES}"
-    ))
+    bytes
+        .with_context(|| format!("limits.kv_max_value_size cannot be {number}"))
+        .hint(format!("use a size of 1 to {KV_VALUE_BYTES_MAX} bytes; the default is {KV_VALUE_BYTES}"))
 }
 
 fn seconds(key: &str, number: Option<i64>, default: u32) -> anyhow::Result<u32> {

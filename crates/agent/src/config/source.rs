@@ -1,4 +1,4 @@
-//! Reads an agent's settings again while it runs.
+//! Reloads an agent's settings at runtime.
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -6,19 +6,19 @@ use tokio::sync::Notify;
 use super::Settings;
 
 type Read = Box<dyn Fn() -> anyhow::Result<Settings> + Send + Sync>;
-type Taken = Box<dyn Fn(&Settings) + Send + Sync>;
+type OnReload = Box<dyn Fn(&Settings) + Send + Sync>;
 
 /// The sources of the settings, and the settings in use. Survives a restart of the agent within the same process.
 pub struct Source {
     read: Read,
-    taken: Taken,
+    taken: OnReload,
     in_force: Mutex<Settings>,
     asked: Notify,
 }
 
 impl Source {
-    /// `settings` were read at the start, and `read` reads them again. `taken` is called after a reload, for settings
-    /// outside of the agent, such as the log level.
+    /// `settings` are the initial settings, and `read` reads them again. `taken` is called after each reload
+    /// to apply settings that live outside the agent, such as the log level.
     pub fn new(
         settings: Settings,
         read: impl Fn() -> anyhow::Result<Settings> + Send + Sync + 'static,
@@ -37,7 +37,7 @@ impl Source {
         self.in_force.lock().clone()
     }
 
-    /// Requests a reload, for SIGHUP. If no agent runs, the next one does it.
+    /// Requests a reload, on SIGHUP. If no agent is running, the next one to start performs it.
     pub fn ask(&self) {
         self.asked.notify_one();
     }
@@ -50,12 +50,12 @@ impl Source {
     /// Reads flags and files again, without applying them.
     ///
     /// # Errors
-    /// As when the agent starts.
+    /// Fails on the same configuration errors as at startup.
     pub fn read(&self) -> anyhow::Result<Settings> {
         (self.read)()
     }
 
-    /// Applies the settings that can change at runtime; returns the names of the others that differ.
+    /// Applies the reloadable settings. Returns the names of changed settings that need a restart.
     pub fn take(&self, read: Settings) -> Vec<&'static str> {
         let mut in_force = self.in_force.lock();
         let others = in_force.take_reloadable(read);

@@ -1,4 +1,4 @@
-//! The keys of `telemetry`, and the older ones that Consul had beside it.
+//! The `telemetry` block and Consul's legacy top-level telemetry keys.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use corediscover_host::hint::fault;
 use super::item::{Converted, Item};
 use crate::telemetry::Settings;
 
-/// The keys from one source.
+/// The telemetry keys from one configuration source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names are the documented configuration keys")]
 pub struct TelemetryFragment {
@@ -23,7 +23,7 @@ pub struct TelemetryFragment {
 }
 
 impl TelemetryFragment {
-    /// Reads a key that is carried out; `false` if it is not one of these.
+    /// Reads a supported key; returns `false` if it is not a telemetry key.
     pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         let texts = || -> Converted<Vec<String>> {
             Ok(item.texts()?.into_iter().filter(|text| !text.trim().is_empty()).collect())

@@ -22,7 +22,7 @@ fn refused(fragment: Fragment, text: &str) {
 }
 
 #[test]
-fn defaults_are_consuls() {
+fn defaults_match_consul() {
     let settings = Settings::check(valid(), "host").unwrap();
     assert_eq!((settings.node_name.as_str(), settings.datacenter.as_str()), ("host", "dc1"));
     assert_eq!((settings.ports.dns, settings.ports.http), (Some(8600), Some(8500)));
@@ -31,7 +31,7 @@ fn defaults_are_consuls() {
 }
 
 #[test]
-fn errors_have_consuls_wording() {
+fn errors_use_consuls_wording() {
     let fragment = Fragment::default;
     refused(Fragment { data_dir: Some(PathBuf::new()), ..fragment() }, "data_dir cannot be empty");
     refused(
@@ -87,19 +87,19 @@ fn later_sources_replace_scalars_and_append_to_lists() {
 }
 
 #[test]
-fn limits_are_consuls_and_can_be_changed() {
+fn limits_default_to_consuls_and_are_configurable() {
     let defaults = Settings::check(valid(), "host").unwrap();
     assert_eq!((defaults.http_connections_per_client, defaults.kv_value_bytes), (Some(200), 524_288));
     let text = r#"{"limits": {"http_max_conns_per_client": 5, "kv_max_value_size": 1000, "rpc_rate": 3}}"#;
     let fragment = parse_file("a.json", Dialect::Json, text).unwrap();
-    assert_eq!(fragment.warnings, ["a.json: without effect: limits.rpc_rate"]);
+    assert_eq!(fragment.warnings, ["a.json: these keys have no effect: limits.rpc_rate"]);
     let settings = Settings::check(valid().merge(fragment), "host").unwrap();
     assert_eq!((settings.http_connections_per_client, settings.kv_value_bytes), (Some(5), 1000));
     let fresh = parse_file("a.json", Dialect::Json, r#"{"dns_config": {"allow_stale": false}}"#).unwrap();
-    assert_eq!(fresh.warnings, ["a.json: without effect: dns_config.allow_stale"]);
+    assert_eq!(fresh.warnings, ["a.json: these keys have no effect: dns_config.allow_stale"]);
     let mesh =
         parse_file("a.json", Dialect::Json, r#"{"tls": {"grpc": {"verify_incoming": true}}}"#).unwrap();
-    assert_eq!(mesh.warnings, ["a.json: without effect: tls.grpc (there is no gRPC port)"]);
+    assert_eq!(mesh.warnings, ["a.json: these keys have no effect: tls.grpc (there is no gRPC port)"]);
     let off = parse_file("a.json", Dialect::Json, r#"{"limits": {"http_max_conns_per_client": 0}}"#).unwrap();
     assert_eq!(Settings::check(valid().merge(off), "host").unwrap().http_connections_per_client, None);
     let error = parse_file("a.json", Dialect::Json, r#"{"limits": {"http_max_cons": 5}}"#).unwrap_err();
@@ -109,7 +109,7 @@ fn limits_are_consuls_and_can_be_changed() {
 }
 
 #[test]
-fn no_time_for_recursors_is_the_usual_time() {
+fn zero_recursor_timeout_means_the_default() {
     for (time, seconds) in [("0s", 2), ("5s", 5)] {
         let text = format!(r#"{{"dns_config": {{"recursor_timeout": "{time}"}}}}"#);
         let fragment = parse_file("a.json", Dialect::Json, &text).unwrap();
@@ -143,7 +143,7 @@ fn log_telemetry_and_http_rules_are_read_and_checked() {
     let filter = error(r#"{"telemetry": {"prefix_filter": ["consul.http"]}}"#);
     assert!(filter.contains("must begin with either '+' or '-': \"consul.http\""), "{filter}");
     let network = error(r#"{"http_config": {"allow_write_http_from": ["everywhere"]}}"#);
-    assert!(network.contains("http_config.allow_write_http_from has networks"), "{network}");
+    assert!(network.contains("http_config.allow_write_http_from takes CIDR networks"), "{network}");
     let host = error(r#"{"http_config": {"allowed_hosts": ["ui.test:8500"]}}"#);
     assert!(host.contains("http_config.allowed_hosts: `ui.test:8500` is not a host name"), "{host}");
 }
@@ -172,12 +172,12 @@ fn hcl_and_json_give_the_same_settings() {
     let (fragment, services) = read(Dialect::Hcl, hcl);
     assert_eq!((fragment, services.clone()), read(Dialect::Json, json));
     assert_eq!((services.len(), services[0].checks[0].check_id.as_str()), (2, "up"));
-    // HCL 1 takes a file that begins with a brace for JSON.
+    // HCL 1 parses a file that begins with a brace as JSON.
     assert_eq!(read(Dialect::Hcl, &format!("\n {json}")).1, services);
 }
 
 #[test]
-fn a_weight_that_a_file_leaves_out_is_one() {
+fn omitted_weight_defaults_to_one() {
     for (text, want) in
         [("passing = 5", (5, 1)), ("warning = 2", (1, 2)), ("passing = 5 warning = 0", (5, 0)), ("", (1, 1))]
     {
@@ -190,9 +190,11 @@ fn a_weight_that_a_file_leaves_out_is_one() {
 
 #[test]
 fn errors_in_hcl_name_file_line_and_column() {
-    let told = |text| format!("{:#}", parse_file("a.hcl", Dialect::Hcl, text).unwrap_err());
-    assert!(told("server = yes").contains("failed to parse a.hcl: line 1, column 10: `yes` is not a value"));
-    assert!(told("srever = true").contains("invalid config key srever"), "{}", told("srever = true"));
+    let message = |text| format!("{:#}", parse_file("a.hcl", Dialect::Hcl, text).unwrap_err());
+    assert!(
+        message("server = yes").contains("failed to parse a.hcl: line 1, column 10: `yes` is not a value")
+    );
+    assert!(message("srever = true").contains("invalid config key srever"), "{}", message("srever = true"));
 }
 
 #[test]
@@ -208,7 +210,7 @@ fn addresses_can_be_templates_as_in_consul() {
     assert_eq!((settings.bind, settings.advertise), ([127, 0, 0, 1].into(), [127, 0, 0, 1].into()));
     assert_eq!(settings.dns, [[127, 0, 0, 9].into(), std::net::IpAddr::from([127, 0, 0, 1])]);
     assert_eq!(settings.http.len(), 2);
-    assert_eq!(settings.advertise_reason, None, "nothing was chosen");
+    assert_eq!(settings.advertise_reason, None, "the address was not auto-detected");
 }
 
 #[test]
@@ -217,7 +219,7 @@ fn a_bind_template_must_give_exactly_one_address() {
     let advertise = |text: &str| Fragment { advertise_addr: Some(text.to_owned()), ..Fragment::default() };
     refused(bind("127.0.0.1 127.0.0.2"), "bind_addr cannot contain multiple addresses");
     let none = "{{ GetInterfaceIP \"none0\" }}";
-    refused(bind(none), &format!("bind_addr: the template {none} gives no address"));
+    refused(bind(none), &format!("bind_addr: the template {none} yields no address"));
     let error = Settings::check(valid().merge(advertise("eth0")), "host").unwrap_err();
     assert!(format!("{error:#}").contains("interface:NAME"), "{error:#}");
     let error = Settings::check(valid().merge(advertise("{{ GetMyIP }}")), "host").unwrap_err();
@@ -227,7 +229,7 @@ fn a_bind_template_must_give_exactly_one_address() {
 }
 
 #[test]
-fn a_new_machine_refuses_server_names_that_it_cannot_resolve() {
+fn new_machine_rejects_unresolvable_server_names() {
     let data_dir = tempfile::tempdir().unwrap();
     let fragment = |servers: &[&str]| Fragment {
         server_at: servers.iter().map(|name| (*name).to_owned()).collect(),
@@ -248,30 +250,30 @@ fn a_new_machine_refuses_server_names_that_it_cannot_resolve() {
 }
 
 #[test]
-fn files_that_a_folder_does_not_give_are_named() {
-    let folder = tempfile::tempdir().unwrap();
+fn warns_about_skipped_entries_of_a_config_directory() {
+    let dir = tempfile::tempdir().unwrap();
     for name in ["a.json", "web.yaml", "web.conf", "WEB.JSON", ".web.json.swp"] {
-        write_atomic(&folder.path().join(name), b"{}", MODE_PUBLIC).unwrap();
+        write_atomic(&dir.path().join(name), b"{}", MODE_PUBLIC).unwrap();
     }
-    // The second one is for `corediscover template`.
+    // `templates` belongs to `corediscover template` and is skipped silently.
     for name in ["more", "templates"] {
-        std::fs::create_dir(folder.path().join(name)).unwrap();
+        std::fs::create_dir(dir.path().join(name)).unwrap();
     }
-    let warnings = read_paths(&[folder.path().to_owned()], None).unwrap().warnings;
+    let warnings = read_paths(&[dir.path().to_owned()], None).unwrap().warnings;
     assert_eq!(warnings.len(), 4, "{warnings:?}");
     for (warning, words) in warnings.iter().zip([
-        "WEB.JSON is not read: only names that end in .json or .hcl",
-        "more is not read: it is a folder",
-        "web.conf is not read",
-        "web.yaml is not read",
+        "WEB.JSON: the file name must end in .json or .hcl",
+        "more: it is a directory",
+        "web.conf: the file name must end in",
+        "web.yaml: the file name must end in",
     ]) {
         assert!(warning.contains(words), "{warning}");
     }
 }
 
 #[test]
-fn files_are_read_however_they_were_saved() {
-    let folder = tempfile::tempdir().unwrap();
+fn reads_files_with_crlf_bom_or_utf16() {
+    let dir = tempfile::tempdir().unwrap();
     let json =
         "{\r\n  // ours\r\n  \"Datacenter\": \" dc7 \",\r\n  \"PORTS\": [{\"HTTP\": \"8501\"}]\r\n}\r\n";
     let hcl = "# ours\r\nDatacenter = \"dc7\"\r\nPORTS {\r\n  HTTP = 8501\r\n}\r\n";
@@ -282,24 +284,27 @@ fn files_are_read_however_they_were_saved() {
             [b"\xef\xbb\xbf", text.as_bytes()].concat(),
             [b"\xff\xfe".to_vec(), utf16].concat(),
         ] {
-            let path = folder.path().join(name);
+            let path = dir.path().join(name);
             write_atomic(&path, &bytes, MODE_PUBLIC).unwrap();
             let fragment = read_paths(&[path], None).unwrap();
             assert_eq!((fragment.datacenter.as_deref(), fragment.port_http), (Some("dc7"), Some(8501)));
         }
     }
-    let path = folder.path().join("a.json");
+    let path = dir.path().join("a.json");
     write_atomic(&path, b"{\n\"node_name\": \"gr\xf6\xdfe\"}", MODE_PUBLIC).unwrap();
-    let told = format!("{:#}", read_paths(&[path], None).unwrap_err());
-    assert!(told.contains("a.json") && told.contains("line 2") && told.contains("UTF-8"), "{told}");
+    let message = format!("{:#}", read_paths(&[path], None).unwrap_err());
+    assert!(
+        message.contains("a.json") && message.contains("line 2") && message.contains("UTF-8"),
+        "{message}"
+    );
 }
 
 #[test]
-fn with_a_given_language_all_files_of_a_folder_are_read() {
-    let folder = tempfile::tempdir().unwrap();
-    write_atomic(&folder.path().join("consul.conf"), b"datacenter = \"zz\"\n", MODE_PUBLIC).unwrap();
-    std::fs::create_dir(folder.path().join("more")).unwrap();
-    let paths = [folder.path().to_owned()];
+fn explicit_format_reads_all_files_of_a_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    write_atomic(&dir.path().join("consul.conf"), b"datacenter = \"zz\"\n", MODE_PUBLIC).unwrap();
+    std::fs::create_dir(dir.path().join("more")).unwrap();
+    let paths = [dir.path().to_owned()];
     assert_eq!(read_paths(&paths, None).unwrap().datacenter, None);
     assert_eq!(read_paths(&paths, Some(Dialect::Hcl)).unwrap().datacenter.as_deref(), Some("zz"));
     assert!(read_paths(&paths, Some(Dialect::Json)).is_err());
@@ -324,7 +329,7 @@ fn multicast_and_broadcast_addresses_are_not_advertised() {
     for address in ["224.0.0.1", "255.255.255.255", "ff02::1"] {
         let fragment = Fragment { advertise_addr: Some(address.to_owned()), ..valid() };
         let error = format!("{:#}", Settings::check(fragment, "host-9").unwrap_err());
-        assert!(error.contains(&format!("{address} does not belong to a single machine")), "{error}");
+        assert!(error.contains(&format!("{address} is a multicast or broadcast address")), "{error}");
     }
 }
 
@@ -344,9 +349,9 @@ fn server_at_decides_whether_this_machine_is_a_server() {
     assert_eq!(check(named(&["240.0.2.1", "240.0.2.2"], "240.0.2.3")), (false, None));
     assert_eq!(check(named(&["HOST-9"], "240.0.2.3")), (true, Some(3)));
     assert_eq!(check(named(&["127.0.0.1"], "240.0.2.3")), (true, Some(3)));
-    // A name that only this machine's /etc/hosts has; every machine knows localhost.
+    // A name that resolves to loopback through /etc/hosts; `localhost` does so on every machine.
     assert_eq!(check(named(&["localhost"], "240.0.2.3")), (true, Some(3)));
     let both = Fragment { server: Some(true), ..named(&["240.0.2.1"], "240.0.2.2") };
     let error = format!("{:#}", Settings::check(both, "host-9").unwrap_err());
-    assert!(error.contains("-server and -server-at both say"), "{error}");
+    assert!(error.contains("-server and -server-at cannot be used together"), "{error}");
 }

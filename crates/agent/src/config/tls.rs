@@ -1,4 +1,5 @@
-//! The keys for TLS: `tls { defaults, https, internal_rpc }`, and the older ones beside them, such as `cert_file`.
+//! TLS configuration: `tls { defaults, https, internal_rpc }` and the legacy top-level keys such as
+//! `cert_file`.
 
 use std::path::PathBuf;
 
@@ -25,7 +26,7 @@ struct Keys {
 }
 
 impl Keys {
-    /// These settings, completed by `others`.
+    /// Fills unset fields from `others`.
     fn or(self, others: Self) -> Self {
         Self {
             ca_file: self.ca_file.or(others.ca_file),
@@ -40,57 +41,57 @@ impl Keys {
         }
     }
 
-    /// The files of the certificate and its private key.
+    /// Returns the paths of the certificate and its private key.
     fn certificate(&self) -> anyhow::Result<Option<(PathBuf, PathBuf)>> {
         match (given(self.cert_file.as_ref()), given(self.key_file.as_ref())) {
             (Some(certificate), Some(key)) => Ok(Some((certificate, key))),
             (None, None) => Ok(None),
             _ => Err(fault(
-                "cert_file and key_file belong together, and one of them is missing",
-                "give both, or neither for a certificate that is made at the start",
+                "cert_file and key_file must be set together",
+                "set both, or omit both to generate a certificate at startup",
             )),
         }
     }
 
-    /// Files and folders with certificates of authorities.
+    /// Returns the files and directories that contain CA certificates.
     fn authorities(&self) -> Vec<PathBuf> {
         given(self.ca_file.as_ref()).into_iter().chain(given(self.ca_path.as_ref())).collect()
     }
 
-    /// The authorities that sign the certificates of clients.
+    /// Returns the CAs for verifying client certificates. Fails if there are none.
     fn authorities_of_clients(&self) -> anyhow::Result<Vec<PathBuf>> {
         let authorities = self.authorities();
         if authorities.is_empty() {
             return Err(fault(
                 "VerifyIncoming set, and no CA certificate provided!",
-                "name the authority that signs the certificates of clients with ca_file",
+                "set ca_file to the CA that signs client certificates",
             ));
         }
         Ok(authorities)
     }
 }
 
-/// An empty text takes back what an earlier file says.
+/// Treats an empty path as unset, which lets a later file clear an earlier setting.
 fn given(path: Option<&PathBuf>) -> Option<PathBuf> {
     path.filter(|path| !path.as_os_str().is_empty()).cloned()
 }
 
-/// The keys for TLS from one source.
+/// The TLS keys from one configuration source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsFragment {
     defaults: Keys,
     https: Keys,
     internal_rpc: Keys,
-    /// These older keys ask for more than `verify_incoming` does, never for less.
+    /// These legacy keys can enable verification when `verify_incoming` is off, but cannot disable it.
     verify_incoming_https: Option<bool>,
     verify_incoming_rpc: Option<bool>,
     /// `enable_agent_tls_for_checks`.
     for_checks: Option<bool>,
 }
 
-/// What the rest of the configuration says about connections.
+/// The other settings that TLS validation depends on.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place<'a> {
+pub(super) struct TlsContext<'a> {
     /// Whether the agent has a port for HTTPS.
     serves_https: bool,
     is_server: bool,
@@ -98,59 +99,61 @@ pub(super) struct Place<'a> {
     domain: &'a str,
 }
 
-impl<'a> Place<'a> {
+impl<'a> TlsContext<'a> {
     pub(super) fn of(ports: &Ports, is_server: bool, datacenter: &'a Datacenter, domain: &'a str) -> Self {
         Self { serves_https: ports.https.is_some(), is_server, datacenter: datacenter.as_str(), domain }
     }
 }
 
-/// TLS of the HTTPS API, and between agents.
+/// TLS settings for the HTTPS API and for connections between agents.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// Files of the certificate and its private key; `None` for a certificate made at the start.
+    /// Paths of the certificate and its private key; `None` generates a certificate at startup.
     pub certificate: Option<(PathBuf, PathBuf)>,
-    /// Files and folders with the authorities that sign the certificates of clients, if those need one.
+    /// CA files and directories for verifying client certificates; `None` if clients need no certificate.
     pub client_authorities: Option<Vec<PathBuf>>,
-    /// TLS 1.3 and no earlier version.
+    /// Whether TLS 1.3 is the minimum version.
     pub newest_only: bool,
-    /// The cipher suites beside those of TLS 1.3; `None` for all good ones.
+    /// Cipher suites offered in addition to those of TLS 1.3; `None` offers all supported suites.
     pub cipher_suites: Option<Vec<CipherSuite>>,
-    /// Certificates between agents, if there are any.
+    /// TLS between agents, if certificates are configured for it.
     pub rpc: Option<RpcTls>,
-    /// The files that checks use; `None` for those that only look at certificates of others.
+    /// The agent's TLS files, if checks may use them (`enable_agent_tls_for_checks`).
     pub checks: Option<CheckTls>,
 }
 
-/// TLS of checks that use the files for connections between agents.
+/// The TLS files for connections between agents, as used by checks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CheckTls {
-    /// Files of the certificate and its private key, for servers that ask for one.
+    /// Paths of the certificate and its private key, for servers that require a client certificate.
     pub certificate: Option<(PathBuf, PathBuf)>,
-    /// Files and folders with the authorities that sign the certificates of servers; without any, the machine's are trusted.
+    /// CA files and directories for verifying server certificates. If empty, the system's root certificates
+    /// are used.
     pub authorities: Vec<PathBuf>,
 }
 
-/// Certificates between agents. These connections always have TLS 1.3.
+/// TLS settings for connections between agents, which always use TLS 1.3.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RpcTls {
-    /// Files of the certificate and its private key.
+    /// Paths of the certificate and its private key.
     pub certificate: Option<(PathBuf, PathBuf)>,
-    /// Files and folders with the authorities that sign the certificates of agents.
+    /// CA files and directories for verifying the certificates of other agents.
     pub authorities: Vec<PathBuf>,
-    /// Whoever connects needs a certificate.
+    /// Incoming connections must present a certificate.
     pub verify_incoming: bool,
-    /// Servers need a certificate.
+    /// Servers must present a certificate.
     pub verify_outgoing: bool,
-    /// The name that must be in it.
+    /// The name that a server's certificate must contain.
     pub server_name: Option<String>,
 }
 
 impl TlsFragment {
-    /// Reads a key that is carried out; `false` if it is not one for TLS. An empty value counts: it takes back what an
-    /// earlier file says.
+    /// Reads a supported key; returns `false` if it is not a TLS key. An empty value clears the setting of an
+    /// earlier file.
     pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         let switch = || Ok::<_, String>(item.asks_for_something() && item.boolean()?);
-        // Both forms of a key may be in one file. The one that asks for protection holds.
+        // A file may contain both the legacy and the current form of a key. Verification is on if either
+        // enables it.
         let more = |before: Option<bool>| Ok::<_, String>(Some(switch()? || before == Some(true)));
         match name {
             "verify_incoming_https" => {
@@ -183,7 +186,7 @@ impl TlsFragment {
             "key_file" => keys.key_file = Some(path()?),
             "tls_min_version" => keys.min_version = Some(text()?),
             "tls_cipher_suites" => {
-                // One text with commas, or a list.
+                // Either a comma-separated string or a list.
                 let texts = item.texts()?.join(",");
                 let names = texts.split(',').map(|name| name.trim().to_owned());
                 keys.cipher_suites = Some(names.filter(|name| !name.is_empty()).collect());
@@ -209,8 +212,8 @@ impl TlsFragment {
         }
     }
 
-    /// Checks the keys.
-    pub(super) fn check(self, around: Place<'_>, warnings: &mut Vec<String>) -> anyhow::Result<Tls> {
+    /// Validates the TLS settings.
+    pub(super) fn check(self, around: TlsContext<'_>, warnings: &mut Vec<String>) -> anyhow::Result<Tls> {
         let mut rpc = self.internal_rpc.or(self.defaults.clone());
         rpc.verify_incoming = rpc.verify_incoming.max(self.verify_incoming_rpc);
         let checks = if self.for_checks == Some(true) {
@@ -228,8 +231,8 @@ impl TlsFragment {
                 && (given(https.cert_file.as_ref()).is_some() || given(https.key_file.as_ref()).is_some())
             {
                 warnings.push(
-                    "cert_file and key_file are not used yet: ports.https switches the HTTPS API on, and \
-                     verify_outgoing makes agents show each other their certificates"
+                    "cert_file and key_file are not used yet: set ports.https to enable the HTTPS API, or \
+                    verify_outgoing to verify certificates between agents"
                         .to_owned(),
                 );
             }
@@ -251,14 +254,14 @@ impl TlsFragment {
     }
 }
 
-/// Checks the keys for connections between agents; `None` if there are none.
-fn check_rpc(keys: &Keys, around: Place<'_>) -> anyhow::Result<Option<RpcTls>> {
+/// Validates the settings for connections between agents; returns `None` if they use no certificates.
+fn check_rpc(keys: &Keys, around: TlsContext<'_>) -> anyhow::Result<Option<RpcTls>> {
     let verify_incoming = keys.verify_incoming == Some(true);
     let names_count = keys.verify_server_hostname == Some(true);
-    // As in Consul: a name can only be verified in a certificate.
+    // As in Consul, verifying the host name implies verifying the certificate.
     let verify_outgoing = names_count || keys.verify_outgoing == Some(true);
     if !verify_incoming && !verify_outgoing {
-        // Half of a pair may be for HTTPS, which says what is missing.
+        // An incomplete certificate/key pair may be meant for HTTPS, whose validation reports the error.
         let certificate = keys.certificate().ok().flatten();
         let authorities = keys.authorities();
         return Ok(certificate.map(|own| RpcTls {
@@ -272,32 +275,32 @@ fn check_rpc(keys: &Keys, around: Place<'_>) -> anyhow::Result<Option<RpcTls>> {
     if verify_outgoing && authorities.is_empty() {
         return Err(fault(
             "VerifyOutgoing set, and no CA certificate provided!",
-            "name the authority that signs the certificates of servers with ca_file",
+            "set ca_file to the CA that signs server certificates",
         ));
     }
     if verify_incoming && certificate.is_none() {
         return Err(fault(
             "VerifyIncoming set, and no Cert/Key pair provided!",
-            "name this agent's certificate with cert_file and key_file; `corediscover tls cert create` makes one",
+            "set cert_file and key_file; `corediscover tls cert create` creates a certificate",
         ));
     }
     if verify_outgoing && certificate.is_none() && around.is_server {
         return Err(fault(
-            "verify_outgoing makes the others ask this server for a certificate, and it has none",
-            "name it with cert_file and key_file; `corediscover tls cert create -server` makes one",
+            "verify_outgoing requires servers to present a certificate, but this server has none",
+            "set cert_file and key_file; `corediscover tls cert create -server` creates a certificate",
         ));
     }
     let server_name = names_count.then(|| format!("server.{}.{}", around.datacenter, around.domain));
     Ok(Some(RpcTls { certificate, authorities, verify_incoming, verify_outgoing, server_name }))
 }
 
-/// The suites with these names that are good.
+/// Looks up cipher suites by name, dropping weak or unknown ones with a warning.
 fn cipher_suites(names: &[String], warnings: &mut Vec<String>) -> Vec<CipherSuite> {
     let unknown: Vec<&str> =
         names.iter().map(String::as_str).filter(|name| cipher_suite(name).is_none()).collect();
     if !unknown.is_empty() {
         warnings.push(format!(
-            "tls_cipher_suites: never offered, because weak or unknown: {}",
+            "tls_cipher_suites: ignoring weak or unknown cipher suites: {}",
             unknown.join(", ")
         ));
     }
@@ -312,7 +315,7 @@ fn newest_only(min_version: Option<&str>) -> anyhow::Result<bool> {
         }
         Some("TLSv1_3" | "tls13") => Ok(true),
         Some(other) => Err(fault(
-            format!("tls_min_version: there is no version {other:?}"),
+            format!("tls_min_version: unknown TLS version {other:?}"),
             "use \"TLSv1_2\" or \"TLSv1_3\"",
         )),
     }
@@ -330,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn both_forms_of_the_keys_say_the_same() {
+    fn legacy_and_current_tls_keys_are_equivalent() {
         let files = |certificate: &str, authority: Option<&str>| Tls {
             certificate: Some((certificate.into(), "k".into())),
             client_authorities: authority.map(|path| vec![path.into()]),
@@ -367,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn agents_show_each_other_certificates_as_consul_says() {
+    fn rpc_verification_keys_behave_as_in_consul() {
         let wanted = RpcTls {
             certificate: Some(("c".into(), "k".into())),
             authorities: vec!["a".into()],
@@ -403,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn checks_use_the_files_of_the_agent_where_they_are_told_to() {
+    fn checks_use_agent_tls_files_only_when_enabled() {
         let files = r#""cert_file": "c", "key_file": "k", "tls": {"internal_rpc": {"ca_file": "a"}}"#;
         let checks = |key: &str| tls(Dialect::Json, &format!("{{{files}{key}}}")).unwrap().tls.checks;
         assert_eq!(checks(""), None);
@@ -412,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_carried_out_is_refused_with_the_reason() {
+    fn invalid_tls_settings_are_rejected_with_a_reason() {
         for (text, words) in [
             (r#"{"verify_incoming": true}"#, "VerifyIncoming set, and no CA certificate provided!"),
             (r#"{"verify_incoming_rpc": "true"}"#, "VerifyIncoming set, and no CA certificate provided!"),
@@ -422,21 +425,21 @@ mod tests {
             ),
             (r#"{"verify_outgoing": true}"#, "VerifyOutgoing set, and no CA certificate provided!"),
             (r#"{"verify_outgoing": true, "ca_file": "a"}"#, "tls cert create -server"),
-            (r#"{"auto_encrypt": {"tls": true}}"#, "servers give clients no certificates"),
+            (r#"{"auto_encrypt": {"tls": true}}"#, "servers do not issue certificates"),
             (r#"{"verify_incoming_https": true}"#, "VerifyIncoming set, and no CA certificate provided!"),
-            (r#"{"cert_file": "c"}"#, "cert_file and key_file belong together"),
+            (r#"{"cert_file": "c"}"#, "cert_file and key_file must be set together"),
             (r#"{"tls": {"https": {"cert": "c"}}}"#, "invalid config key tls.https.cert"),
             (r#"{"tls": {"http": {}}}"#, "invalid config key tls.http"),
-            (r#"{"tls_min_version": "SSLv3"}"#, "there is no version \"SSLv3\""),
+            (r#"{"tls_min_version": "SSLv3"}"#, "unknown TLS version \"SSLv3\""),
             (r#"{"addresses": {"https": "unix:///run/a.sock"}}"#, "HTTPS is not served on unix sockets"),
         ] {
-            let told = tls(Dialect::Json, text).unwrap_err();
-            assert!(told.contains(words), "{text}: {told}");
+            let message = tls(Dialect::Json, text).unwrap_err();
+            assert!(message.contains(words), "{text}: {message}");
         }
     }
 
     #[test]
-    fn cipher_suites_are_those_of_the_list_that_are_good() {
+    fn weak_cipher_suites_are_dropped_with_a_warning() {
         let text = r#"{"tls_cipher_suites":
             "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305,TLS_RSA_WITH_AES_128_CBC_SHA"}"#;
         let settings = tls(Dialect::Json, text).unwrap();
@@ -445,19 +448,19 @@ mod tests {
             |settings: &Settings| settings.warnings.iter().any(|text| text.contains("weak or unknown"));
         assert!(warned(&settings), "{:?}", settings.warnings);
         let weak = tls(Dialect::Json, r#"{"tls_cipher_suites": "TLS_RSA_WITH_AES_128_CBC_SHA"}"#).unwrap();
-        assert_eq!(weak.tls.cipher_suites, Some(Vec::new()), "TLS 1.3 is left");
+        assert_eq!(weak.tls.cipher_suites, Some(Vec::new()), "only the TLS 1.3 suites remain");
         assert!(warned(&weak), "{:?}", weak.warnings);
     }
 
     #[test]
-    fn without_a_port_for_https_a_certificate_only_brings_a_warning() {
+    fn certificate_without_https_port_only_warns() {
         let text = r#"{"cert_file": "c", "key_file": "k", "ports": {"https": -1}}"#;
         let flags = Fragment { dev: Some(true), ..Fragment::default() };
         let fragment = parse_file("a", Dialect::Json, text).unwrap().merge(flags);
         let settings = Settings::check(fragment, "m1").unwrap();
         assert_eq!((settings.ports.https, settings.tls.certificate), (None, None));
         assert!(
-            settings.warnings[0].contains("ports.https switches the HTTPS API on"),
+            settings.warnings[0].contains("set ports.https to enable the HTTPS API"),
             "{:?}",
             settings.warnings
         );

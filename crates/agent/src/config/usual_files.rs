@@ -1,11 +1,11 @@
-//! Configurations as packages, documentation and roles of Consul write them: they start an agent, or are refused for what
-//! they ask for and do not get.
+//! Tests with typical Consul configurations from packages, documentation and configuration management tools.
+//! Each must either start an agent or be rejected for an unsupported feature.
 
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 
 use super::{Dialect, Fragment, KEYS, Settings, Support, parse_file, remember_acls, remember_protection};
 
-/// The file of the distributions' packages, after an operator has made a server of it.
+/// The file from the distribution packages, edited to configure a server.
 const PACKAGE: &str = r#"
 # A server.
 datacenter = "my-dc-1"
@@ -20,7 +20,7 @@ bootstrap_expect=3
 retry_join = ["server-1.example"]
 "#;
 
-/// Ansible's role with its defaults, for a server; without the gossip key that it adds.
+/// The Ansible role's defaults for a server, without the gossip key that the role adds.
 const ANSIBLE: &str = r#"{
     "addresses": {"dns": "127.0.0.1", "grpc": "127.0.0.1", "http": "127.0.0.1", "https": "127.0.0.1"},
     "advertise_addr": "127.0.0.1", "advertise_addr_wan": "127.0.0.1", "bind_addr": "127.0.0.1",
@@ -37,7 +37,7 @@ const ANSIBLE: &str = r#"{
     "retry_max": 0, "retry_max_wan": 0, "server": true, "translate_wan_addrs": false, "ui_config": {"enabled": true}
 }"#;
 
-/// The same role for a client, which is its default; with the ports and addresses of old releases.
+/// The Ansible role's defaults for a client, with the ports and addresses of old Consul releases.
 const ANSIBLE_CLIENT: &str = r#"{
     "node_name": "two", "datacenter": "dc1", "domain": "consul", "data_dir": "/var/consul", "server": false, "ui": true,
     "performance": {"raft_multiplier": 1, "leave_drain_time": "5s", "rpc_hold_timeout": "7s"}, "raft_protocol": 1,
@@ -47,7 +47,7 @@ const ANSIBLE_CLIENT: &str = r#"{
     "retry_interval": "30s", "retry_join": ["127.0.0.2"], "retry_max": 0
 }"#;
 
-/// Chef's cookbook with its defaults.
+/// The Chef cookbook's defaults.
 const CHEF: &str = r#"{
     "ca_file": "/etc/consul/ssl/CA/ca.crt", "cert_file": "/etc/consul/ssl/certs/consul.crt",
     "key_file": "/etc/consul/ssl/private/consul.key", "client_addr": "127.0.0.1", "bind_addr": "127.0.0.1",
@@ -55,14 +55,14 @@ const CHEF: &str = r#"{
     "ports": {"dns": 8600, "http": 8500, "rpc": 8400, "serf_lan": 8301, "serf_wan": 8302, "server": 8300}
 }"#;
 
-/// The example of Puppet's module.
+/// The example from the Puppet module.
 const PUPPET: &str = r#"{
     "bootstrap_expect": 1, "data_dir": "/opt/consul", "datacenter": "east-aws", "log_level": "INFO",
     "node_name": "server", "server": true, "ui_dir": "/opt/consul/ui", "client_addr": "127.0.0.1",
     "bind_addr": "127.0.0.1", "watches": [], "acl_datacenter": ""
 }"#;
 
-/// What Puppet's module writes for a service, a check and a watch; each has a file of its own.
+/// The files that the Puppet module writes for a service, a check and a watch.
 const PUPPET_PARTS: [&str; 3] = [
     r#"{"service": {"checks": [{"http": "http://127.0.0.1:42/status", "interval": "5s"}], "enable_tag_override": false,
         "id": "redis", "name": "redis", "port": 6379, "tags": ["master"]}}"#,
@@ -71,7 +71,7 @@ const PUPPET_PARTS: [&str; 3] = [
         "type": "service"}]}"#,
 ];
 
-/// A server as the documentation describes it, without the protection that its example asks for.
+/// The server example from Consul's documentation, without its security settings.
 const SERVER: &str = r#"
 node_name  = "consul-server"
 server     = true
@@ -84,7 +84,7 @@ addresses { http = "0.0.0.0" }
 connect   { enabled = true }
 "#;
 
-/// A client as the documentation describes it.
+/// The client example from Consul's documentation.
 const CLIENT: &str = r#"
 node_name  = "consul-client"
 server     = false
@@ -115,18 +115,18 @@ fn with(text: &str, more: &str) -> String {
     format!("{}, {more}}}", text.trim_end().trim_end_matches('}'))
 }
 
-/// All errors of a file, or of the settings that it gives.
+/// Returns all errors from parsing and validating a file.
 fn errors(dialect: Dialect, text: &str) -> Vec<String> {
     let settings = parse_file("a", dialect, text).and_then(|fragment| Settings::check(fragment, "host"));
     let Err(error) = settings else { return Vec::new() };
-    let told = format!("{error:#}");
+    let message = format!("{error:#}");
     let listed: Vec<String> =
-        told.lines().filter_map(|line| Some(line.strip_prefix("\t* ")?.to_owned())).collect();
-    if listed.is_empty() { vec![told] } else { listed }
+        message.lines().filter_map(|line| Some(line.strip_prefix("\t* ")?.to_owned())).collect();
+    if listed.is_empty() { vec![message] } else { listed }
 }
 
 #[test]
-fn usual_configurations_start_an_agent_or_are_refused_for_the_protection_that_they_ask_for() {
+fn typical_configurations_are_accepted_unless_they_use_unsupported_keys() {
     let encrypt =
         r#""encrypt": "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=", "encrypt_verify_incoming": true"#;
     let acl = r#""acl": {"enabled": true, "default_policy": "deny", "tokens": {"agent": "x"}}"#;
@@ -150,7 +150,7 @@ fn usual_configurations_start_an_agent_or_are_refused_for_the_protection_that_th
         (
             Dialect::Json,
             with(CHEF, r#""retry_join_ec2": {"tag_key": "role", "tag_value": "consul"}"#),
-            &["retry_join_ec2 is not supported: name the machines in `retry_join`"],
+            &["retry_join_ec2 is not supported: list the addresses in `retry_join`"],
         ),
         (Dialect::Hcl, SERVER.to_owned(), &[]),
         (Dialect::Hcl, CLIENT.to_owned(), &[]),
@@ -162,7 +162,7 @@ fn usual_configurations_start_an_agent_or_are_refused_for_the_protection_that_th
 }
 
 #[test]
-fn files_of_services_checks_and_watches_bring_no_warning() {
+fn service_check_and_watch_files_produce_no_warnings() {
     for text in PUPPET_PARTS {
         let fragment = parse_file("a", Dialect::Json, text).unwrap();
         assert_eq!(fragment.warnings, [""; 0], "{text}");
@@ -171,16 +171,16 @@ fn files_of_services_checks_and_watches_bring_no_warning() {
 }
 
 #[test]
-fn an_agent_of_release_0_1_goes_on_without_acls_until_its_cluster_has_some() {
-    let folder = tempfile::tempdir().unwrap();
+fn agent_upgraded_from_0_1_ignores_acls_until_they_are_bootstrapped() {
+    let dir = tempfile::tempdir().unwrap();
     let fragment = parse_file("a", Dialect::Json, r#"{"acl": {"enabled": true}, "bind_addr": "127.0.0.1"}"#);
-    let data_dir = Some(folder.path().to_owned());
+    let data_dir = Some(dir.path().to_owned());
     let fragment = fragment.unwrap().merge(Fragment { data_dir, ..Fragment::default() });
     let settings = Settings::check(fragment, "host").unwrap();
     assert!(!settings.waits_for_acls(), "a new machine");
     for file in ["peers.json", "incarnation"] {
         assert!(!settings.waits_for_acls(), "without {file}");
-        write_atomic(&folder.path().join(file), b"", MODE_PRIVATE).unwrap();
+        write_atomic(&dir.path().join(file), b"", MODE_PRIVATE).unwrap();
     }
     for _ in 0..2 {
         assert!(settings.waits_for_acls());
@@ -191,9 +191,9 @@ fn an_agent_of_release_0_1_goes_on_without_acls_until_its_cluster_has_some() {
 }
 
 #[test]
-fn a_data_directory_of_release_0_1_starts_with_what_is_not_supported_until_its_agent_has_run_without() {
-    let folder = tempfile::tempdir().unwrap();
-    let data_dir = folder.path().to_owned();
+fn data_directory_from_0_1_tolerates_unsupported_security_keys_until_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let data_dir = dir.path().to_owned();
     let settings = |asks: bool| {
         let text = format!(r#"{{"auto_encrypt": {{"tls": {asks}}}, "bind_addr": "127.0.0.1"}}"#);
         let data_dir = Some(data_dir.clone());
@@ -219,16 +219,16 @@ fn every_key_that_works_is_read() {
     for (key, support) in KEYS.iter().filter(|(_, support)| *support == Support::Works) {
         let whole =
             key.rsplit('.').fold(serde_json::json!("10s"), |inner, name| serde_json::json!({ name: inner }));
-        let told = parse_file("a", Dialect::Json, &whole.to_string()).err().map(|error| error.to_string());
-        assert!(told.is_none_or(|told| !told.contains("invalid config key")), "{key}: {support:?}");
+        let message = parse_file("a", Dialect::Json, &whole.to_string()).err().map(|error| error.to_string());
+        assert!(message.is_none_or(|message| !message.contains("invalid config key")), "{key}: {support:?}");
     }
     let mut names: Vec<&str> = KEYS.iter().map(|(key, _)| *key).collect();
     names.sort_unstable();
     assert!(names.windows(2).all(|pair| pair[0] != pair[1]), "a key has two rows");
 }
 
-/// What a service file becomes: the errors and warnings, or the service.
-fn told(text: &str) -> String {
+/// Parses a service file and formats its errors, its warnings, or else its definitions.
+fn describe(text: &str) -> String {
     match parse_file("web.json", Dialect::Json, text) {
         Err(error) => format!("{error:#}"),
         Ok(fragment) if !fragment.warnings.is_empty() => fragment.warnings.join("\n"),
@@ -243,7 +243,7 @@ fn told(text: &str) -> String {
 }
 
 #[test]
-fn service_files_are_read_as_people_write_them_or_refused_with_line_and_key() {
+fn service_files_are_parsed_leniently_or_rejected_with_line_and_key() {
     for (text, words) in [
         (
             r#"{"service":{"name":"web","port":80,"check":{"id":"web-up","ttl":"1m"}}}"#,
@@ -279,7 +279,7 @@ fn service_files_are_read_as_people_write_them_or_refused_with_line_and_key() {
         ),
         (
             r#"{"service":{"name":"web","connect":{"sidecar_service":{}}}}"#,
-            "service \"web\": service.connect has no effect: there is no service mesh",
+            "service \"web\": service.connect has no effect: service mesh is not supported",
         ),
         (
             r#"{"service":{"name":"p","kind":"connect-proxy","port":1,"proxy":{"destination_service_name":"web"}}}"#,
@@ -289,13 +289,10 @@ fn service_files_are_read_as_people_write_them_or_refused_with_line_and_key() {
             "{\"service\":{\"name\":\"p\",\n\"proxy\":{\"destination\":\"web\"}}}",
             "line 2: service \"p\": invalid config key service.proxy.destination",
         ),
-        (r#"{"service":{"name":"web"},"service":{"name":"db"}}"#, "\"service\" is there a second time"),
-        (
-            r#"{"service":{"name":"web","check":[{"ttl":"1s"},{"ttl":"2s"}]}}"#,
-            "several stand in a list under `checks`",
-        ),
+        (r#"{"service":{"name":"web"},"service":{"name":"db"}}"#, "duplicate key \"service\""),
+        (r#"{"service":{"name":"web","check":[{"ttl":"1s"},{"ttl":"2s"}]}}"#, "use `checks` for a list"),
     ] {
-        let told = told(text);
-        assert!(told.contains(words), "{text}\n{told}");
+        let message = describe(text);
+        assert!(message.contains(words), "{text}\n{message}");
     }
 }

@@ -1,4 +1,4 @@
-//! The key `watches`: what the agent watches, and who hears of its changes.
+//! Parses the `watches` key: the data to watch, and the handlers to invoke when it changes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,63 +9,62 @@ use corediscover_model::watch::{Parameters, Watch};
 
 use super::item::{Converted, Item};
 
-/// How long the server at a URL may take to answer (Consul's).
+/// Default timeout of an HTTP handler (Consul's default).
 const POST_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Consul's types for parts that this agent does not have, such as the service mesh.
-const FOREIGN: [&str; 4] = ["connect_roots", "connect_leaf", "connect_proxy_config", "agent_service"];
+/// Consul watch types for features that this agent does not have, such as the service mesh.
+const UNSUPPORTED_TYPES: [&str; 4] =
+    ["connect_roots", "connect_leaf", "connect_proxy_config", "agent_service"];
 
-/// A request that tells a change.
+/// The HTTP request that a handler sends on each change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PostSettings {
-    /// Where it goes.
     pub url: String,
-    /// Its method.
     pub method: String,
-    /// Header fields, beside `Content-Type` and `X-Consul-Index`.
+    /// Headers sent in addition to `Content-Type` and `X-Consul-Index`.
     pub header: BTreeMap<String, Vec<String>>,
-    /// Longest time for the whole request.
+    /// Timeout of the whole request.
     pub timeout: Duration,
-    /// Accept every certificate.
+    /// Skip certificate verification.
     pub skip_verify: bool,
 }
 
 impl PostSettings {
-    /// A plain `POST` to this URL.
+    /// Returns the default settings: a `POST` to `url`.
     pub fn to(url: String) -> Self {
         let method = "POST".to_owned();
         Self { url, method, header: BTreeMap::new(), timeout: POST_TIME_MAX, skip_verify: false }
     }
 }
 
-/// Who hears of changes.
+/// The handler that is invoked on each change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchHandler {
-    /// A command.
+    /// Runs a command.
     Run(Line),
-    /// A server.
+    /// Sends an HTTP request.
     Post(PostSettings),
 }
 
 /// One element of `watches`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WatchDefinition {
-    /// What is watched.
+    /// The data to watch.
     pub watch: Watch,
-    /// In which datacenter; `None` for the agent's.
+    /// The datacenter to query; `None` for the agent's own.
     pub datacenter: Option<String>,
-    /// The ACL token with which it reads; if empty, that of the agent.
+    /// The ACL token for the queries; if empty, the agent's token is used.
     pub token: Secret,
-    /// Who hears of it.
     pub handler: WatchHandler,
 }
 
-/// An error with its line.
-type Wrong = (usize, String);
+/// A line number and an error message.
+type LineError = (usize, String);
 
 impl WatchDefinition {
-    /// Reads a definition; `None` if there is nothing to watch here. `unused` gets the names of what has no effect.
-    pub(super) fn read(item: Item<'_>, unused: &mut Vec<String>) -> Result<Option<Self>, Wrong> {
+    /// Reads a definition; returns `None` if its type is not supported. Settings that have no effect are
+    /// added to `unused`.
+    pub(super) fn read(item: Item<'_>, unused: &mut Vec<String>) -> Result<Option<Self>, LineError> {
         let mut given = Parameters::default();
         let (mut datacenter, mut token) = (None, Secret::default());
         let (mut script, mut args, mut kind, mut post) = (None, None, String::new(), None);
@@ -91,7 +90,7 @@ impl WatchDefinition {
                 "args" => args = Some(taken(key, value, Item::texts)?),
                 "handler_type" => kind = taken(key, value, Item::text)?,
                 "http_handler_config" => post = Some(post_settings(value)?),
-                // Parameters of the types in `FOREIGN`.
+                // Parameters of the types in `UNSUPPORTED_TYPES`.
                 "service_id" | "proxy_service_id" => {}
                 _ => return Err((value.line(), format!("invalid config key watches.{key}"))),
             }
@@ -108,10 +107,10 @@ impl WatchDefinition {
             ("" | "script", None, Some(args), _) => WatchHandler::Run(Line::Program(args)),
             ("" | "script", None, None, _) => return Err(wrong("Must define a watch handler")),
             ("" | "script" | "http", ..) => return Err(wrong("Only one watch handler allowed")),
-            (other, ..) => return Err(wrong(&format!("handler_type is script or http, not {other:?}"))),
+            (other, ..) => return Err(wrong(&format!("handler_type must be script or http, not {other:?}"))),
         };
-        if FOREIGN.contains(&given.kind.as_str()) {
-            unused.push(format!("watches of the type {}", given.kind));
+        if UNSUPPORTED_TYPES.contains(&given.kind.as_str()) {
+            unused.push(format!("watches of type {}", given.kind));
             return Ok(None);
         }
         let watch = Watch::new(given).map_err(|error| wrong(&error.to_string()))?;
@@ -120,12 +119,12 @@ impl WatchDefinition {
     }
 }
 
-fn post_settings(item: Item<'_>) -> Result<PostSettings, Wrong> {
+fn post_settings(item: Item<'_>) -> Result<PostSettings, LineError> {
     let mut post = PostSettings::to(String::new());
     for (key, value) in members(item, "http_handler_config")? {
         match key.to_ascii_lowercase().as_str() {
             "path" => post.url = taken(key, value, Item::text)?,
-            // Tools write `""` for what was not given to them.
+            // Configuration management tools write `""` for unset values.
             "method" | "timeout" if !value.asks_for_something() => {}
             "method" => post.method = taken(key, value, Item::text)?.to_ascii_uppercase(),
             "timeout" => post.timeout = taken(key, value, Item::duration)?,
@@ -144,11 +143,11 @@ fn post_settings(item: Item<'_>) -> Result<PostSettings, Wrong> {
     Ok(post)
 }
 
-fn members<'a>(item: Item<'a>, name: &str) -> Result<Vec<(&'a str, Item<'a>)>, Wrong> {
+fn members<'a>(item: Item<'a>, name: &str) -> Result<Vec<(&'a str, Item<'a>)>, LineError> {
     item.members().map_err(|wrong| (item.line(), format!("{name}: {wrong}")))
 }
 
-fn taken<'a, T>(key: &str, item: Item<'a>, convert: fn(Item<'a>) -> Converted<T>) -> Result<T, Wrong> {
+fn taken<'a, T>(key: &str, item: Item<'a>, convert: fn(Item<'a>) -> Converted<T>) -> Result<T, LineError> {
     convert(item).map_err(|wrong| (item.line(), format!("watches.{key}: {wrong}")))
 }
 
@@ -186,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_told_by_post_within_ten_seconds_if_nothing_else_is_said() {
+    fn http_handler_defaults_to_post_with_ten_second_timeout() {
         let text = r#"{"watches": [{"type": "nodes", "handler_type": "http", "http_handler_config":
             {"path": "http://127.0.0.1:1/", "method": "", "timeout": ""}}]}"#;
         let watches = parse_file("a.json", Dialect::Json, text).unwrap().watches;
@@ -195,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named_with_their_lines_in_consuls_words() {
+    fn errors_have_line_numbers_and_consuls_wording() {
         for (watch, want) in [
             (r#""type": "key", "args": "a""#, "line 2: watches: Must specify a single key to watch"),
             (r#""type": "nodes""#, "line 2: watches: Must define a watch handler"),
@@ -218,11 +217,11 @@ mod tests {
         }
         let text = r#"{"watches": [{"type": "nodes", "args": "a", "token": "secret", "stale": true}]}"#;
         let fragment = parse_file("a.json", Dialect::Json, text).unwrap();
-        assert_eq!(fragment.warnings, ["a.json: without effect: watches.stale"]);
+        assert_eq!(fragment.warnings, ["a.json: these keys have no effect: watches.stale"]);
         assert_eq!(fragment.watches[0].token.expose(), "secret");
         let text = r#"{"watches": [{"type": "connect_roots", "args": "a"}]}"#;
         let fragment = parse_file("a.json", Dialect::Json, text).unwrap();
         assert!(fragment.watches.is_empty());
-        assert_eq!(fragment.warnings, ["a.json: without effect: watches of the type connect_roots"]);
+        assert_eq!(fragment.warnings, ["a.json: these keys have no effect: watches of type connect_roots"]);
     }
 }

@@ -1,17 +1,17 @@
-//! Queue of questions while more arrive than can be answered. Clients take turns, so a client that floods the server
-//! delays only itself.
+//! A fair queue for DNS queries that arrive faster than they can be answered. Clients are served round-robin,
+//! so a client that floods the server delays only itself.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 
-/// Most waiting questions, as many as are answered within 25 ms. When the queue is full, the client with the most
-/// questions loses one.
+/// Queue capacity: the number of queries that can be answered in 25 ms. When the queue is full, the client
+/// with the most queued queries loses one.
 const WAITING_MAX: usize = 4096;
 
-/// Waiting questions by client.
+/// Queued queries by client.
 pub(super) struct Backlog<Question> {
     of: HashMap<IpAddr, VecDeque<Question>>,
-    /// Clients with waiting questions, in the order in which they are served.
+    /// Clients with queued queries, in the order in which they are served.
     turns: VecDeque<IpAddr>,
     count: usize,
 }
@@ -27,13 +27,13 @@ impl<Question> Backlog<Question> {
         self.count == 0
     }
 
-    /// Queues a question. If the queue is full, one question is dropped: this one if its client has the most, else
-    /// one of the largest client. Returns false when one was dropped.
+    /// Queues a query. If the queue is full, drops a query of the client that has the most, which may be this
+    /// query. Returns `false` if one was dropped.
     pub(super) fn push(&mut self, client: IpAddr, question: Question) -> bool {
         let full = self.count >= WAITING_MAX;
         if full {
             let own = self.of.get(&client).map_or(0, VecDeque::len);
-            // Quick check for a client that floods the server: it has more than an equal share.
+            // Fast path: a client with more than its fair share is flooding the server.
             if own > WAITING_MAX / self.turns.len().max(1) || !self.drop_one_of_the_largest(own) {
                 return false;
             }
@@ -47,7 +47,7 @@ impl<Question> Backlog<Question> {
         !full
     }
 
-    /// Takes the next question, one per client in turn.
+    /// Takes the next query, visiting the clients round-robin.
     pub(super) fn pop(&mut self) -> Option<Question> {
         let client = self.turns.pop_front()?;
         let waiting = self.of.get_mut(&client)?;
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_take_turns_however_many_questions_they_have() {
+    fn clients_are_served_round_robin() {
         let mut backlog = Backlog::default();
         for question in 0..100 {
             assert!(backlog.push(client(1), (1, question)));
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_floods_loses_only_its_own_questions() {
+    fn flooding_client_loses_only_its_own_queries() {
         let mut backlog = Backlog::default();
         let mut lost = 0;
         for question in 0..3 * WAITING_MAX {
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_client_for_each_question_the_backlog_keeps_its_limit() {
+    fn capacity_holds_when_every_query_has_a_different_client() {
         let mut backlog = Backlog::default();
         for number in 0..2 * WAITING_MAX {
             let [_, high, low, _] = u32::try_from(number * 256).unwrap().to_be_bytes();

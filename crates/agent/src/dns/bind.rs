@@ -6,18 +6,18 @@ use anyhow::Context as _;
 use corediscover_host::interfaces::not_bound;
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// Most workers per address; with more, the network card is the limit.
+/// Maximum number of workers per address. Beyond this, the network card is the bottleneck.
 const WORKERS_MAX: usize = 8;
 /// Receive buffer of a UDP socket in bytes: room for about 4,000 questions while the worker is busy. The kernel may
 /// grant less.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
-/// TCP connections that the kernel accepts ahead of us.
+/// The `listen` backlog of a TCP socket.
 const TCP_BACKLOG: i32 = 128;
-/// With port 0: how many ports are tried until one is free for both TCP and UDP.
+/// When binding port 0, the number of attempts to find a port that is free for both TCP and UDP.
 const FREE_PORT_ATTEMPTS_MAX: usize = 16;
-/// Advice for a port that cannot be used.
+/// Hint for a port that cannot be bound.
 const IN_USE: &str =
-    "another DNS server may use the port (see `ss -lnptu`); ports below 1024 need CAP_NET_BIND_SERVICE";
+    "another DNS server may be using the port (see `ss -lnptu`); ports below 1024 need CAP_NET_BIND_SERVICE";
 
 /// Sockets that are bound but not served yet.
 #[derive(Debug)]
@@ -37,14 +37,15 @@ impl Bound {
     }
 }
 
-/// Binds UDP and TCP on `port` of each address. With port 0 all use the same free port. `::` alone is for IPv4 too, as in HTTP.
+/// Binds UDP and TCP on `port` of each address. With port 0, all sockets share one free port. As for HTTP,
+/// `::` also covers IPv4 unless an IPv4 address is listed.
 ///
 /// # Errors
-/// If an address does not exist here or is in use, or the process may not use the port.
+/// Fails if an address is not local or is in use, or if the process may not bind the port.
 pub fn bind(addresses: &[IpAddr], port: u16) -> anyhow::Result<Bound> {
     if addresses.contains(&Ipv6Addr::UNSPECIFIED.into()) && !addresses.iter().any(IpAddr::is_ipv4) {
         let both = bind_port(&[addresses, &[IpAddr::V4(Ipv4Addr::UNSPECIFIED)]].concat(), port);
-        // Such as a port 53 that systemd-resolved has at 127.0.0.53.
+        // The IPv4 wildcard may be unavailable, for example if systemd-resolved holds 127.0.0.53:53.
         return both.or_else(|error| {
             let bound = bind_port(addresses, port)?;
             tracing::warn!("DNS is served over IPv6 only: {error:#}");
@@ -82,7 +83,7 @@ fn bind_all(addresses: &[IpAddr], mut port: u16) -> anyhow::Result<Bound> {
         // TCP first: its port is exclusive, while UDP sockets of one user can share a port.
         let tcp_address = SocketAddr::new(*address, port);
         let tcp: TcpListener = advised(tcp_address, tcp_socket(tcp_address))?.into();
-        let address = tcp.local_addr().context("cannot tell the port of DNS")?;
+        let address = tcp.local_addr().context("cannot get the local address of the DNS listener")?;
         port = address.port();
         let udp = (0..workers).map(|_| advised(address, udp_socket(address)).map(UdpSocket::from));
         sockets.push((address, udp.collect::<anyhow::Result<Vec<_>>>()?, tcp));
@@ -110,7 +111,8 @@ fn udp_socket(address: SocketAddr) -> std::io::Result<Socket> {
     socket.set_reuse_port(true)?;
     socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
     if address.ip().is_unspecified() {
-        // A reply must come from the address that was asked, so the kernel has to report it with each datagram.
+        // A reply must come from the query's destination address, so the kernel has to report it with each
+        // datagram.
         if address.is_ipv6() {
             socket.set_recv_pktinfo_v6()?;
         } else {

@@ -10,36 +10,36 @@ use corediscover_model::dns::{Outside, Target, Transport};
 
 use super::responder::{Basis, Responder};
 
-/// Variants of one answer that are cached, each with its records in another order.
-const ORDERS_MAX: usize = 4;
+/// Number of cached variants per answer, each with its records in a different order.
+const VARIANTS_MAX: usize = 4;
 /// How often one variant of a small answer is sent before the next is prepared. Most clients use the first address,
 /// so the order has to vary.
 const USES_MIN: u32 = 16;
-/// The same for the largest answers.
+/// How often one variant of the largest answers is sent before the next is prepared.
 const USES_MAX: u32 = 128;
-/// A variant may be sent once more for each of this many bytes, because the cost of preparing it grows with its size.
+/// A variant gets one use per this many bytes, because the cost of encoding it grows with its size.
 const BYTES_PER_USE: usize = 16;
-/// Most answers in one generation; two generations are kept.
+/// Maximum number of answers in one cache generation; two generations are kept.
 const ANSWERS_MAX: usize = 16_384;
-/// Most bytes in one generation, per worker.
+/// Maximum size of one cache generation, per worker.
 const BYTES_MAX: usize = 4 << 20;
-/// Estimated memory of an answer beyond its bytes.
+/// Estimated memory overhead per cached answer.
 const ANSWER_OVERHEAD_BYTES: usize = 256;
 
 /// Outcome of a question.
 pub(super) enum Served {
     /// The answer was appended to the output.
     Answered,
-    /// The worker cannot answer it: the slow path must.
+    /// The query must be handed to the slow path.
     Unusual,
 }
 
-struct Order {
+struct Variant {
     bytes: Vec<u8>,
     uses_left: u32,
 }
 
-impl Order {
+impl Variant {
     fn new(bytes: Vec<u8>) -> Self {
         let uses = u32::try_from(bytes.len() / BYTES_PER_USE).unwrap_or(USES_MAX);
         Self { bytes, uses_left: uses.clamp(USES_MIN, USES_MAX) }
@@ -52,7 +52,7 @@ struct Entry {
     hidden: Arc<BTreeSet<Arc<str>>>,
     /// See [`Responder::sight_number`].
     sight: u64,
-    orders: Vec<Order>,
+    orders: Vec<Variant>,
     next: usize,
 }
 
@@ -83,7 +83,7 @@ impl Cache {
         if let Some(entry) = self.young.get_mut(self.key.as_slice())
             && is_current(entry, version, &self.responder)
         {
-            entry.next = (entry.next + 1) % ORDERS_MAX;
+            entry.next = (entry.next + 1) % VARIANTS_MAX;
             if let Some(order) = entry.orders.get_mut(entry.next)
                 && order.uses_left > 0
             {
@@ -116,7 +116,7 @@ impl Cache {
             return Served::Answered;
         }
         let size = response.bytes.len();
-        let order = Order::new(response.bytes);
+        let order = Variant::new(response.bytes);
         match self.young.get_mut(self.key.as_slice()) {
             Some(entry) if entry.version == version => {
                 if let Some(place) = entry.orders.get_mut(entry.next) {

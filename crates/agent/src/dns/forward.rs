@@ -10,16 +10,16 @@ use rand::seq::SliceRandom as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 
-/// The order in which recursors are asked (`recursor_strategy`).
+/// The order in which recursors are tried (`recursor_strategy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strategy {
-    /// In the configured order; the next one is asked only after a failure.
+    /// In the configured order; the next one is tried only after a failure.
     Sequential,
     /// In random order, to spread the load.
     Random,
 }
 
-/// Asks recursors.
+/// Sends queries to the recursors.
 pub(super) struct Forwarder {
     recursors: Vec<SocketAddr>,
     strategy: Strategy,
@@ -31,7 +31,7 @@ impl Forwarder {
         Self { recursors, strategy, timeout }
     }
 
-    /// The first answer with records or with "no such name"; `None` if no recursor gives one.
+    /// Returns the first NOERROR or NXDOMAIN response, or `None` if all recursors fail.
     pub(super) async fn ask(&self, question: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let mut recursors = self.recursors.clone();
         if self.strategy == Strategy::Random {
@@ -59,10 +59,10 @@ async fn ask_one(recursor: SocketAddr, question: &[u8], transport: Transport) ->
     };
     let rcode = answer[3] & 0x0f;
     if rcode != 0 && rcode != 3 {
-        bail!("answered with code {rcode}");
+        bail!("responded with RCODE {rcode}");
     }
     answer[..2].copy_from_slice(&question[..2]);
-    // Some servers do not copy the RD flag. Recursion is available (RA), since it was just done.
+    // Some servers do not copy the RD flag. RA is set because this agent offers recursion.
     answer[2] = answer[2] & !1 | question[2] & 1;
     answer[3] |= 0x80;
     Ok(answer)
@@ -78,9 +78,9 @@ fn is_answer(sent: &[u8], end: usize, answer: &[u8]) -> bool {
 
 async fn over_udp(recursor: SocketAddr, sent: &[u8], end: usize) -> anyhow::Result<Vec<u8>> {
     let any: IpAddr = if recursor.is_ipv4() { [0, 0, 0, 0].into() } else { [0_u16; 8].into() };
-    let socket = UdpSocket::bind((any, 0)).await.context("cannot get a socket")?;
+    let socket = UdpSocket::bind((any, 0)).await.context("cannot create a UDP socket")?;
     // On a connected socket the kernel drops datagrams from other senders.
-    socket.connect(recursor).await.context("cannot reach it")?;
+    socket.connect(recursor).await.context("cannot connect")?;
     socket.send(sent).await.context("cannot send")?;
     let mut buffer = vec![0; MESSAGE_BYTES_MAX];
     loop {
@@ -100,7 +100,7 @@ async fn over_tcp(recursor: SocketAddr, sent: &[u8], end: usize) -> anyhow::Resu
     let mut answer = vec![0; usize::from(length)];
     stream.read_exact(&mut answer).await.context("cannot receive")?;
     if !is_answer(sent, end, &answer) {
-        bail!("sent an answer to another question");
+        bail!("the response does not match the query");
     }
     Ok(answer)
 }

@@ -1,4 +1,4 @@
-//! Fuzz targets: any datagram as a question to a small catalog, and as the answer of a recursor.
+//! Fuzz targets: arbitrary bytes as a query against a small catalog, and as a recursor's response.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -35,8 +35,8 @@ static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
     catalog
 });
 
-/// Reads any bytes as a question over both transports. An answer must be within its size limit and readable by
-/// hickory.
+/// Parses arbitrary bytes as a query over both transports. Any response must be within its size limit and
+/// decodable by hickory.
 pub fn message(bytes: &[u8]) {
     let peer = ([127, 0, 0, 1], 53).into();
     for transport in [Transport::Udp, Transport::Tcp] {
@@ -54,9 +54,10 @@ pub fn message(bytes: &[u8]) {
     }
 }
 
-/// Adds the records of a recursor's answer to one of ours, which stays within its size limit.
+/// Merges arbitrary bytes, as a recursor's response, into a local answer. The result must stay within its
+/// size limit.
 pub fn recursors_answer(bytes: &[u8]) {
-    let name: Name = "web.service.consul".parse().expect("this is a name");
+    let name: Name = "web.service.consul".parse().expect("the literal is a valid name");
     let ours = encode_query(&name, RecordType::A);
     for edns in [None, Some(1232)] {
         let limit = bytes_max(Transport::Udp, edns);
@@ -67,8 +68,8 @@ pub fn recursors_answer(bytes: &[u8]) {
 
 fn reply(head: Head, transport: Transport) {
     let zones = Zones {
-        primary: "consul".parse().expect("this is a name"),
-        alternative: Some("alt.example".parse().expect("this is a name")),
+        primary: "consul".parse().expect("the literal is a valid name"),
+        alternative: Some("alt.example".parse().expect("the literal is a valid name")),
         datacenter: "dc1".to_owned(),
     };
     let policy = Policy::default();

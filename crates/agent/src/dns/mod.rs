@@ -1,7 +1,8 @@
-//! DNS over UDP and TCP. Dedicated threads answer common questions; async tasks answer all others.
+//! The DNS server, over UDP and TCP. Dedicated threads answer common queries; async tasks answer all others.
 //!
-//! A name in our own zone never waits for the network (I5), except for a CNAME to a name outside. `model::dns`
-//! decides what to answer; this module has the sockets, caches, limits and recursors.
+//! A query for the agent's own zone never waits for the network (invariant I5), except to resolve a CNAME to
+//! an external name. `model::dns` computes the answers; this module provides the sockets, caches, limits and
+//! recursion.
 
 mod backlog;
 mod bind;
@@ -40,15 +41,15 @@ use crate::handle::AgentHandle;
 pub struct DnsSettings {
     /// The zone, usually `consul`.
     pub zone: Name,
-    /// Another name for the zone.
+    /// A second zone with the same content (`alt_domain`).
     pub alternative_zone: Option<Name>,
     /// TTLs, limits, and whether failing instances are returned.
     pub policy: Policy,
-    /// Servers to ask for names outside our zones. Without any, such questions are refused.
+    /// Upstream servers for names outside our zones. If there are none, such queries get REFUSED.
     pub recursors: Vec<SocketAddr>,
-    /// The order in which they are asked.
+    /// The order in which the recursors are tried.
     pub strategy: Strategy,
-    /// Timeout of each of them.
+    /// Timeout per recursor.
     pub recursor_timeout: Duration,
 }
 
@@ -66,25 +67,25 @@ impl DnsSettings {
     }
 }
 
-/// Counters since the start.
+/// Overload counters since startup.
 #[derive(Debug, Default)]
 pub struct Counters {
-    /// Questions answered with SERVFAIL because too many unusual or recursive ones were in progress.
+    /// Queries answered with SERVFAIL because too many slow-path or recursive queries were in progress.
     pub overflowed: AtomicU64,
-    /// Questions dropped because more arrived than could be answered.
+    /// Queries dropped because more arrived than could be answered.
     pub lost: AtomicU64,
-    /// TCP connections closed at once because there were too many.
+    /// TCP connections closed immediately because the connection limit was reached.
     pub connections_refused: AtomicU64,
 }
 
 impl Counters {
     fn overflow(&self) {
         let before = self.overflowed.fetch_add(1, Ordering::Relaxed);
-        // Logged at powers of two: the first time at once, and a flood does not fill the log.
+        // Log at powers of two, so that the first event is visible but a flood does not fill the log.
         if (before + 1).is_power_of_two() {
             tracing::warn!(
                 total = before + 1,
-                "too many unusual or recursive DNS questions at once: answered SERVFAIL"
+                "too many concurrent slow-path or recursive DNS queries; responding with SERVFAIL"
             );
         }
     }
@@ -95,7 +96,7 @@ impl Counters {
         if (before + questions).leading_zeros() < before.leading_zeros() {
             tracing::warn!(
                 total = before + questions,
-                "more DNS questions arrive than can be answered: dropping some of the busiest clients' questions"
+                "DNS queries arrive faster than they can be answered; dropping queries of the busiest clients"
             );
         }
     }
@@ -103,15 +104,15 @@ impl Counters {
     fn refuse_connection(&self) {
         let before = self.connections_refused.fetch_add(1, Ordering::Relaxed);
         if (before + 1).is_power_of_two() {
-            tracing::warn!(total = before + 1, "too many DNS connections at once: closed");
+            tracing::warn!(total = before + 1, "too many concurrent DNS connections; closing new ones");
         }
     }
 }
 
-/// Starts to serve the bound sockets. Must be called within a tokio runtime.
+/// Starts serving the bound sockets. Must be called within a tokio runtime.
 ///
 /// # Errors
-/// If the system refuses threads or sockets.
+/// Fails if a thread cannot be spawned or a socket cannot be set up.
 pub fn start(
     bound: Bound,
     agent: &AgentHandle,
@@ -128,7 +129,7 @@ pub fn start(
     let (loops, recursors): (Vec<_>, Vec<_>) =
         settings.recursors.into_iter().partition(|recursor| own.iter().any(|own| is_at(*own, *recursor)));
     for recursor in loops {
-        tracing::warn!(%recursor, "ignoring this recursor: it is this agent itself");
+        tracing::warn!(%recursor, "ignoring a recursor that points to this agent itself");
     }
     let recursion = !recursors.is_empty();
     let forwarder = forward::Forwarder::new(recursors, settings.strategy, settings.recursor_timeout);

@@ -16,7 +16,7 @@ use corediscover_model::dns::{
 use crate::acl::{DnsSight, Seen};
 use crate::handle::Replica;
 
-/// The data for answers.
+/// The state from which answers are computed.
 pub(super) struct Responder {
     pub(super) replica: Arc<Replica>,
     pub(super) dead_nodes: Arc<ArcSwap<BTreeSet<Arc<str>>>>,
@@ -26,11 +26,11 @@ pub(super) struct Responder {
     pub(super) recursion: bool,
     /// The name of this agent's node.
     pub(super) agent: String,
-    /// What may be seen of the catalog, if there are ACLs.
+    /// The part of the catalog that DNS may expose, if ACLs are enabled.
     pub(super) sight: Option<Arc<DnsSight>>,
 }
 
-/// The data that an answer depends on; tells when a cached answer expires.
+/// The data that an answer depends on, which determines when a cached answer expires.
 #[derive(Debug, Clone)]
 pub(super) enum Basis {
     /// The whole catalog.
@@ -57,12 +57,12 @@ impl Responder {
         Question::parse(name, kind, &self.zones)
     }
 
-    /// Whether each client may get another answer, so that none can be kept for all.
+    /// Whether the answer varies by client and therefore cannot be cached.
     pub(super) fn depends_on_client(&self, question: &Question) -> bool {
         depends_on_client(&self.replica.load(), question)
     }
 
-    /// Differs after a change of what may be seen.
+    /// Returns a number that changes whenever the ACL visibility of the catalog changes.
     pub(super) fn sight_number(&self) -> u64 {
         self.sight.as_ref().map_or(0, |sight| sight.number())
     }
@@ -71,7 +71,7 @@ impl Responder {
         self.sight.as_ref()?.restricted()
     }
 
-    /// The index of a service, as [`Basis::Service`] has it.
+    /// Returns the index of a service, for comparison with [`Basis::Service`].
     pub(super) fn service_index(&self, name: &str) -> u64 {
         match self.restricted() {
             Some(seen) => seen.visible.part.service_index(name),
@@ -111,7 +111,7 @@ impl Responder {
             queries,
         };
         let mut found = answer(&view, question);
-        // Besides the SOA record, the answer names the zone's servers.
+        // An SOA answer also lists the zone's name servers, so it depends on more than one service.
         let has_servers = question.kind == RecordType::SOA;
         let basis = match &question.target {
             _ if found.rcode == Rcode::ServFail => Basis::Catalog,
@@ -130,8 +130,8 @@ impl Responder {
     }
 }
 
-/// Whether all instances have IP addresses. Behind a host name may be other nodes and services, whose changes do not
-/// raise this service's index.
+/// Whether all instances have IP addresses. A host name may resolve to other nodes or services, whose changes
+/// do not raise this service's index.
 fn has_addresses_only(catalog: &Catalog, service: &str) -> bool {
     catalog.instances(service).all(|instance| instance.address().parse::<IpAddr>().is_ok())
 }

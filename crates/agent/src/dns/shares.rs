@@ -46,7 +46,7 @@ mod tests {
     use super::Shares;
 
     #[test]
-    fn a_client_is_limited_until_it_frees_a_unit() {
+    fn client_is_limited_until_it_frees_a_unit() {
         let shares = Shares::default();
         let (one, other) = ([10, 0, 0, 1].into(), [10, 0, 0, 2].into());
         let held: Vec<_> = (0..3).map(|_| shares.take(one, 3).unwrap()).collect();

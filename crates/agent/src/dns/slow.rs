@@ -17,24 +17,27 @@ use super::udp::ReplyTo;
 use super::unusual::{Reading, error_reply, read, with_records_of};
 use crate::telemetry::{DNS_DOMAIN_QUERY, DNS_PTR_QUERY};
 
-/// Most unusual UDP questions that wait; any more get SERVFAIL at once.
+/// Capacity of the slow path's UDP queue. Further queries get SERVFAIL immediately.
 pub(super) const UNUSUAL_WAITING_MAX: usize = 1024;
-/// Most waiting unusual questions of one client. They take a few milliseconds, so no other client waits long.
+/// Maximum number of queued slow-path queries per client. They take a few milliseconds, so other clients
+/// never wait long.
 pub(super) const UNUSUAL_WAITING_PER_CLIENT_MAX: usize = 128;
-/// Most recursions in progress; any more get SERVFAIL at once. Each needs a socket for as long as the recursors take.
+/// Maximum number of concurrent recursions; further queries get SERVFAIL immediately. Each recursion holds a
+/// socket until the recursors respond.
 const RECURSIONS_MAX: usize = 256;
-/// Most recursions of one client. At least half of all, because this machine's resolver asks for all its programs.
+/// Maximum number of concurrent recursions per client. This is half the total, because the local resolver
+/// forwards the queries of every program on the machine.
 const RECURSIONS_PER_CLIENT_MAX: usize = 128;
 
 /// A UDP question that a worker handed to the slow path.
 pub(super) struct UnusualQuestion {
     pub(super) bytes: Vec<u8>,
     pub(super) reply_to: ReplyTo,
-    /// The client's share of the waiting questions, which this one holds.
+    /// This query's slot in the client's share of the queue.
     pub(super) share: Option<Share>,
 }
 
-/// Answers any question.
+/// The slow path, which can answer any query.
 pub(super) struct Slow {
     responder: Arc<Responder>,
     forwarder: Forwarder,
@@ -43,13 +46,13 @@ pub(super) struct Slow {
     counters: Arc<Counters>,
 }
 
-/// The result without using the network.
+/// The outcome of handling a query without using the network.
 enum Local {
     /// The complete answer.
     Answer(Vec<u8>),
     /// Not a DNS request.
     Noise,
-    /// Recursors have to be asked.
+    /// The query needs a recursor.
     Recursion(Recursion),
 }
 
@@ -63,12 +66,13 @@ struct Recursion {
 enum Part {
     /// The whole question, as it arrived.
     Question(Vec<u8>),
-    /// The name at the end of our answer's CNAME.
+    /// The external name that our answer's CNAME chain ends in.
     Name { answer: Vec<u8>, name: Name, kind: RecordType, edns: Option<u16> },
 }
 
-/// Starts to answer the questions that the workers hand over. One task answers those that need no network, one after
-/// the other: so they never wait for recursors (I5), and searches of the whole catalog use one core at most.
+/// Starts answering the queries that the workers hand over. A single task handles the local work sequentially
+/// and spawns recursions separately. Local queries thus never wait for recursors (invariant I5), and full
+/// catalog scans use at most one core.
 pub(super) fn start(mut waiting: mpsc::Receiver<UnusualQuestion>, slow: &Arc<Slow>, spawner: &Spawner) {
     let (slow, helpers, stop) = (slow.clone(), spawner.clone(), spawner.stop_token());
     spawner.start("dns unusual", async move {
@@ -77,7 +81,7 @@ pub(super) fn start(mut waiting: mpsc::Receiver<UnusualQuestion>, slow: &Arc<Slo
                 question = waiting.recv() => question,
                 () = stop.cancelled() => None,
             };
-            // All workers have ended, or the process stops.
+            // All workers have exited, or the process is shutting down.
             let Some(UnusualQuestion { bytes, reply_to, share }) = question else { return Ok(()) };
             drop(share);
             let Some(peer) = reply_to.peer() else { continue };
@@ -117,7 +121,7 @@ impl Slow {
         }
     }
 
-    /// Answers as far as that needs no network, and measures how long it took.
+    /// Does the part of a query that needs no network, and records its duration.
     fn local(&self, bytes: &[u8], peer: SocketAddr, transport: Transport) -> Local {
         let begin = Instant::now();
         let local = self.look_up(bytes, peer, transport);
@@ -176,7 +180,7 @@ impl Slow {
                 let answer = self.forwarder.ask(&bytes, transport).await;
                 answer.or_else(|| {
                     let mut reply = error_reply(&bytes, Rcode::ServFail)?;
-                    // RA: recursion is available, just not at the moment.
+                    // Set RA: recursion is offered even though it failed this time.
                     reply[3] |= 0x80;
                     Some(reply)
                 })
@@ -223,7 +227,7 @@ mod tests {
     use super::is_private;
 
     #[test]
-    fn only_neighbours_are_private() {
+    fn only_loopback_link_local_and_private_ranges_are_private() {
         for near in
             ["127.0.0.1", "10.1.2.3", "172.17.0.2", "192.168.1.1", "100.64.1.1", "::1", "fd00::1", "fe80::1"]
         {

@@ -1,7 +1,7 @@
 //! DNS over TCP (RFC 7766).
 //!
 //! Each connection uses the same parts as hickory-server's own listener: its `TcpStream` frames, reads and writes the
-//! messages, and its `TimeoutStream` ends connections that make no progress. The comments on [`start`] and [`serve`]
+//! messages, and its `TimeoutStream` closes connections that make no progress. The comments on [`start`] and [`serve`]
 //! explain why the rest is ours; their paths refer to the source of hickory 0.26.3.
 
 use std::collections::HashMap;
@@ -25,14 +25,14 @@ use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use super::Counters;
 use super::slow::Slow;
 
-/// Most connections at a time to one of our addresses.
+/// Maximum number of concurrent connections per listener.
 const CONNECTIONS_MAX: usize = 1024;
-/// Most connections at a time from one client address, which all containers behind a bridge may share.
+/// Maximum number of concurrent connections per client address, which all containers behind a bridge may share.
 const CONNECTIONS_PER_CLIENT_MAX: usize = 128;
-/// Longest time for the client to accept an answer and send its next complete question (RFC 7766 §6.2.3: "in the order
-/// of seconds").
+/// Time within which the client must read an answer and send its next complete query (RFC 7766 §6.2.3: "in
+/// the order of seconds").
 const IDLE_MAX: Duration = Duration::from_secs(10);
-/// Pause after a failed accept, such as for lack of file descriptors, to avoid a busy loop.
+/// Delay after a failed accept, for example when out of file descriptors, to avoid a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Number of connections of each client.
@@ -42,13 +42,13 @@ struct Clients {
     of: HashMap<IpAddr, usize>,
 }
 
-/// The right to one connection; freed when dropped.
-struct Place {
+/// A slot in the connection limits; released when dropped.
+struct ConnectionSlot {
     clients: Arc<Mutex<Clients>>,
     client: IpAddr,
 }
 
-impl Place {
+impl ConnectionSlot {
     fn take(clients: &Arc<Mutex<Clients>>, client: IpAddr) -> Option<Self> {
         let mut held = clients.lock();
         let own = held.of.get(&client).copied().unwrap_or(0);
@@ -61,7 +61,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut held = self.clients.lock();
         held.total -= 1;
@@ -74,7 +74,7 @@ impl Drop for Place {
     }
 }
 
-/// Starts to accept connections.
+/// Starts accepting connections.
 ///
 /// `Server::register_listener` cannot replace this loop. Its `handle_tcp` (hickory-server, `src/server/mod.rs`) spawns
 /// a task for every connection, without a limit or a hook to refuse one, and it accepts only tokio's own listener type,
@@ -86,7 +86,7 @@ pub(super) fn start(
     counters: &Arc<Counters>,
     spawner: &Spawner,
 ) -> anyhow::Result<()> {
-    let listener = tokio::net::TcpListener::from_std(listener).context("cannot wait for connections")?;
+    let listener = tokio::net::TcpListener::from_std(listener).context("cannot register the DNS listener")?;
     let (slow, counters, helpers) = (slow.clone(), counters.clone(), spawner.clone());
     let stop = spawner.stop_token();
     let clients = Arc::new(Mutex::new(Clients::default()));
@@ -104,14 +104,14 @@ pub(super) fn start(
                     continue;
                 }
             };
-            let Some(place) = Place::take(&clients, peer.ip()) else {
+            let Some(place) = ConnectionSlot::take(&clients, peer.ip()) else {
                 counters.refuse_connection();
                 continue;
             };
             let slow = slow.clone();
             helpers.start_short("dns connection", async move {
                 if let Err(error) = serve_socket(stream, peer, &slow).await {
-                    tracing::debug!(%peer, %error, "a DNS connection broke");
+                    tracing::debug!(%peer, %error, "DNS connection failed");
                 }
                 drop(place);
             });
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_message_that_is_not_a_request_closes_the_connection_after_the_earlier_answers() {
+    async fn non_request_closes_the_connection_after_earlier_answers() {
         for bad in [b"noise".as_slice(), b"".as_slice()] {
             let (_, received) = exchange(&[framed(b"first"), framed(bad), framed(b"last")].concat()).await;
             assert_eq!(received, framed(b"first"), "{bad:?}");
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_that_is_too_long_for_the_length_field_is_not_sent() {
+    async fn answer_too_long_for_the_length_field_is_not_sent() {
         let (result, received) = exchange(&framed(b"too large")).await;
         assert!(result.is_err());
         assert_eq!(received.len(), 0);
@@ -247,12 +247,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_time_to_find_an_answer_does_not_count_as_idle_time() {
+    async fn slow_answer_does_not_count_as_idle_time() {
         assert_eq!(time_until_closed(&framed(b"slow")).await.as_secs(), 4 * IDLE_MAX.as_secs());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn single_bytes_of_a_question_do_not_extend_the_timeout() {
+    async fn trickled_bytes_do_not_extend_the_timeout() {
         let (mut client, server) = duplex(BUFFER_BYTES);
         let trickle = async {
             let mut sent = 0;

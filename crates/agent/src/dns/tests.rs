@@ -1,5 +1,5 @@
-//! Tests with real sockets on loopback and `dig`. The catalog is filled by hand, and the agent's other parts are
-//! mocks.
+//! DNS server tests with real loopback sockets and `dig`. The tests fill the catalog directly and mock the
+//! rest of the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
@@ -37,13 +37,13 @@ use crate::handle::{
     Members, NoLeader, NoSuchMember, ProposeError, ReadError, ReadMode, Replica, ServerRead,
 };
 
-/// This timeout only ends a test that hangs.
+/// Only reached if a test hangs.
 const DEADLINE: Duration = Duration::from_mins(1);
 
-struct Nobody;
+struct Stub;
 
 #[async_trait]
-impl Consensus for Nobody {
+impl Consensus for Stub {
     async fn propose(&self, _: Command) -> Result<Reply, ProposeError> {
         unreachable!("not used by DNS")
     }
@@ -51,7 +51,7 @@ impl Consensus for Nobody {
         unreachable!("not used by DNS")
     }
     async fn read(&self, _: ServerRead) -> Result<(ServerAnswer, Freshness), ReadError> {
-        unreachable!("DNS reads no keys")
+        unreachable!("not used by DNS")
     }
     fn freshness(&self) -> Freshness {
         unreachable!("not used by DNS")
@@ -62,7 +62,7 @@ impl Consensus for Nobody {
 }
 
 #[async_trait]
-impl Members for Nobody {
+impl Members for Stub {
     fn members(&self) -> MemberList {
         MemberList::default()
     }
@@ -83,7 +83,7 @@ impl Members for Nobody {
 }
 
 #[async_trait]
-impl Local for Nobody {
+impl Local for Stub {
     fn services(&self) -> BTreeMap<String, Arc<Service>> {
         BTreeMap::new()
     }
@@ -147,7 +147,7 @@ impl Server {
             node: "n1".to_owned(),
             datacenter: "dc1".to_owned(),
             replica: replica.clone(),
-            consensus: Arc::new(Nobody),
+            consensus: Arc::new(Stub),
         });
         let identity = Identity {
             node_id: String::new(),
@@ -164,9 +164,9 @@ impl Server {
         let agent = AgentHandle {
             identity: Arc::new(identity),
             replica,
-            consensus: Arc::new(Nobody),
-            members: Arc::new(Nobody),
-            local: Arc::new(Nobody),
+            consensus: Arc::new(Stub),
+            members: Arc::new(Stub),
+            local: Arc::new(Stub),
             dead_nodes: Arc::new(ArcSwap::from_pointee(BTreeSet::new())),
             leaving: crate::handle::Leaving::default(),
             history: crate::handle::History::default(),
@@ -220,7 +220,7 @@ impl Server {
         }
     }
 
-    /// Asks over UDP and decodes the answer with hickory.
+    /// Sends a query over UDP and decodes the response with hickory.
     async fn ask(&self, request: &[u8]) -> Message {
         Message::from_vec(&self.ask_raw(request).await).unwrap()
     }
@@ -332,7 +332,7 @@ async fn long_answers_are_truncated_over_udp_and_complete_over_tcp() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_enable_truncate_dig_turns_to_tcp() {
+async fn enable_truncate_makes_dig_retry_over_tcp() {
     let mut settings = settings();
     settings.policy.enable_truncate = true;
     let server = Server::start(settings);
@@ -341,7 +341,7 @@ async fn with_enable_truncate_dig_turns_to_tcp() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_prepared_query_may_put_the_clients_neighbours_first() {
+async fn prepared_query_near_ip_sorts_the_clients_node_first() {
     let server = Server::start(settings());
     for (node, address) in [("a", "10.0.0.1"), ("b", "127.0.0.1"), ("c", "10.0.0.3"), ("d", "fd00::4")] {
         server.register(node, address, Some(service("web", "")));
@@ -375,13 +375,13 @@ async fn a_prepared_query_may_put_the_clients_neighbours_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_reflect_catalog_and_gossip_changes_at_once() {
+async fn answers_reflect_catalog_and_gossip_changes_immediately() {
     let server = Server::start(settings());
     server.web(2);
     let question = query("web.service.consul", RecordType::A);
     for number in 0..100 {
         assert_eq!(server.ask(&question).await.answers.len(), 2);
-        // The next answer must include every write, whether or not the write concerns it.
+        // The next answer must reflect every write, whether or not the write affects the cached service.
         let instance = Service { port: number, ..service("moving", "") };
         server.register("n1", "10.0.0.1", Some(instance));
         let moving = server.ask(&query("moving.service.consul", RecordType::SRV)).await;
@@ -410,13 +410,13 @@ async fn answers_reflect_catalog_and_gossip_changes_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_zones_servers_are_current_whatever_name_is_asked_for() {
+async fn soa_answer_for_a_service_name_lists_the_current_servers() {
     let server = Server::start(settings());
     server.web(1);
     let question = query("web.service.consul", RecordType::SOA);
     for count in 1..=3 {
         server.register(&format!("s{count}"), &format!("10.4.0.{count}"), Some(service("consul", "")));
-        // Several times, so that each worker has answers to keep.
+        // Repeat the query so that each worker caches an answer.
         for _ in 0..100 {
             assert_eq!(server.ask(&question).await.authorities.len(), count);
         }
@@ -583,7 +583,7 @@ fn reply_to(question: &Message, code: ResponseCode, addresses: &[[u8; 4]]) -> Me
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_names_go_to_the_first_recursor_that_works() {
+async fn external_names_go_to_the_first_working_recursor() {
     let (silent, received) = silent_upstream().await;
     let broken = upstream(|question| Some(reply_to(question, ResponseCode::ServFail, &[]))).await;
     let good = upstream(|question| {
@@ -656,7 +656,7 @@ async fn an_agent_does_not_use_itself_as_recursor() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_at_an_external_name_gives_a_cname_and_its_records() {
+async fn external_service_address_yields_a_cname_and_its_records() {
     let good = upstream(|question| Some(reply_to(question, ResponseCode::NoError, &[[192, 0, 2, 7]]))).await;
     let server = Server::start(DnsSettings { recursors: vec![good], ..settings() });
     server.register("ext", "db.example.com", Some(service("db", "")));
@@ -667,7 +667,7 @@ async fn a_service_at_an_external_name_gives_a_cname_and_its_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn when_a_recursor_truncates_the_records_of_an_external_name_the_client_turns_to_tcp() {
+async fn truncated_recursor_response_for_a_cname_makes_client_retry_over_tcp() {
     let asked = AtomicU16::new(0);
     let recursor = upstream(move |question| {
         if asked.fetch_add(1, Ordering::Relaxed) == 0 {
@@ -684,14 +684,14 @@ async fn when_a_recursor_truncates_the_records_of_an_external_name_the_client_tu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wildcard_socket_answers_from_the_address_that_was_asked() {
+async fn wildcard_socket_replies_from_the_queried_address() {
     let bound = bind(&[Ipv4Addr::UNSPECIFIED.into()], 0).unwrap();
     let server = Server::on(bound, settings());
     server.web(1);
     let addresses: Vec<_> = (0..8).map(|_| SocketAddr::new(loopback(), server.address.port())).collect();
     let asked = addresses.clone();
     let answered = runtime::spawn_blocking(move || {
-        // A connected socket only receives answers from the address that it asked.
+        // A connected socket only receives replies from the address that it queried.
         let sockets: Vec<_> = asked.iter().map(|address| client_socket(*address)).collect();
         let question = query("web.service.consul", RecordType::A);
         for _ in 0..20 {
@@ -715,7 +715,7 @@ async fn a_wildcard_socket_answers_from_the_address_that_was_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_that_listens_on_all_ipv6_addresses_answers_over_ipv4_too() {
+async fn ipv6_wildcard_also_serves_ipv4() {
     let server = Server::on(bind(&[Ipv6Addr::UNSPECIFIED.into()], 0).unwrap(), settings());
     server.web(1);
     for address in [loopback(), Ipv6Addr::LOCALHOST.into()] {
@@ -726,7 +726,7 @@ async fn an_agent_that_listens_on_all_ipv6_addresses_answers_over_ipv4_too() {
         }
     }
     drop(server);
-    // Somebody else has the port over IPv4.
+    // Another socket holds the port on IPv4.
     let other = bind(&[loopback()], 0).unwrap();
     let port = other.addresses()[0].port();
     assert_eq!(bind(&[Ipv6Addr::UNSPECIFIED.into()], port).unwrap().addresses().len(), 1);
@@ -745,7 +745,7 @@ async fn one_client_cannot_use_all_connections() {
         loop {
             let mut stream = TcpStream::connect(address).unwrap();
             stream.set_read_timeout(Some(DEADLINE)).unwrap();
-            // If the server has already closed the connection, writing may fail and reading does.
+            // If the server has already closed the connection, the write may fail and the read certainly does.
             if stream.write_all(&message).is_err() || !matches!(stream.read(&mut [0; 100]), Ok(1..)) {
                 return held;
             }
@@ -759,11 +759,11 @@ async fn one_client_cannot_use_all_connections() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn workers_end_when_the_process_stops() {
+async fn workers_exit_on_shutdown() {
     let addresses = [loopback(), loopback()];
     let mut server = Server::on(bind(&addresses, 0).unwrap(), settings());
     server.web(1);
-    // Some have answered and wait for the next question, the others wait for their first.
+    // Some workers have now answered a query, and the others are still waiting for their first.
     assert_eq!(server.dig("+short web.service.consul").await, "10.0.0.1\n");
     let tasks = server.tasks.take().unwrap();
     tokio::time::timeout(DEADLINE, tasks.spawner().end()).await.unwrap();
@@ -774,7 +774,7 @@ async fn workers_end_when_the_process_stops() {
 }
 
 #[tokio::test]
-async fn an_address_in_use_is_an_error_at_the_start() {
+async fn bind_fails_if_the_address_is_in_use() {
     let first = bind(&[loopback()], 0).unwrap();
     let address = first.addresses()[0];
     let error = bind(&[address.ip()], address.port()).unwrap_err();
@@ -848,13 +848,13 @@ async fn hickory_can_decode_our_answers() {
     }
 }
 
-/// The text of a record without quotes and blanks: hickory joins the parts of a TXT record.
+/// Strips quotes and spaces from a formatted record, because hickory joins the strings of a TXT record.
 fn plain(record: &str) -> String {
     record.chars().filter(|letter| !matches!(letter, '"' | ' ')).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_recursors_answer_to_another_question_is_ignored() {
+async fn mismatched_recursor_response_is_ignored() {
     let liar = upstream(|question| {
         let mut answer = reply_to(question, ResponseCode::NoError, &[[192, 0, 2, 66]]);
         answer.metadata.id = answer.metadata.id.wrapping_add(1);
@@ -876,7 +876,7 @@ async fn a_recursors_answer_to_another_question_is_ignored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_agents_token_may_not_see_does_not_exist() {
+async fn names_hidden_by_acls_get_nxdomain() {
     for (default_policy, code, instances) in
         [(DefaultPolicy::Deny, ResponseCode::NXDomain, 0), (DefaultPolicy::Allow, ResponseCode::NoError, 2)]
     {
@@ -891,7 +891,7 @@ async fn what_the_agents_token_may_not_see_does_not_exist() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_without_a_copy_of_the_catalog_does_not_deny_names() {
+async fn empty_replica_gives_servfail_instead_of_nxdomain() {
     let server = Server::start(settings());
     let questions =
         ["web.service.consul", "+tcp web.service.consul SRV", "n2.node.consul", "web.query.consul"];

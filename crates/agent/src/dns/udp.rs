@@ -32,34 +32,33 @@ use crate::telemetry::DNS_DOMAIN_QUERY;
 
 /// Questions received with one system call.
 const BATCH_MAX: usize = 32;
-/// Most consecutive batches that are only queued. Emptying the kernel's buffer has priority, because a full buffer
-/// drops questions of all clients, not only of the one that floods it. After this many batches some questions are
-/// answered.
+/// Maximum number of consecutive batches that are queued without answering any. Draining the kernel's buffer
+/// has priority, because a full buffer drops the queries of all clients, not only those of the flooding one.
 const RECEIVES_MAX: usize = 64;
-/// Longest question in bytes. The kernel truncates longer ones, which then get FORMERR.
+/// Maximum query size. The kernel truncates longer queries, which then get FORMERR.
 const QUESTION_BYTES_MAX: usize = 1536;
 /// Size up to which a send buffer is reused; a larger one, after a huge answer, is freed.
 const KEPT_BUFFER_BYTES: usize = 16 << 10;
 
 /// The address that a datagram was sent to. The answer must come from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum AskedAt {
+pub(super) enum LocalAddress {
     /// The address that the socket is bound to.
     Bound,
-    /// An IPv4 address, on a socket for all addresses.
+    /// An IPv4 address, on a wildcard socket.
     V4(Ipv4Addr),
-    /// An IPv6 address, on a socket for all addresses, and its interface, which link-local addresses need.
+    /// An IPv6 address on a wildcard socket, and its interface index, which link-local addresses need.
     V6(Ipv6Addr, u32),
 }
 
-/// [`AskedAt`] as a control message for the kernel.
+/// [`LocalAddress`] as a control message for the kernel.
 enum Control {
     None,
     V4(in_pktinfo),
     V6(in6_pktinfo),
 }
 
-impl AskedAt {
+impl LocalAddress {
     fn of(message: &ControlMessageOwned) -> Option<Self> {
         match message {
             ControlMessageOwned::Ipv4PacketInfo(info) => {
@@ -103,7 +102,7 @@ impl Control {
 pub(super) struct ReplyTo {
     socket: Arc<UdpSocket>,
     peer: SockaddrStorage,
-    asked_at: AskedAt,
+    asked_at: LocalAddress,
 }
 
 impl ReplyTo {
@@ -129,29 +128,29 @@ fn socket_address(address: &SockaddrStorage) -> Option<SocketAddr> {
     v4.or_else(|| address.as_sockaddr_in6().map(|v6| SocketAddr::from((v6.ip(), v6.port()))))
 }
 
-/// Ends the workers when it is dropped. They wait for questions without a timeout, so that an idle agent does not wake up.
+/// Stops the workers when dropped. Workers block without a timeout, so that an idle agent does not wake up.
 #[derive(Default)]
-struct Ending {
+struct StopGuard {
     stop: Arc<AtomicBool>,
     sockets: Vec<Arc<UdpSocket>>,
 }
 
-impl Drop for Ending {
+impl Drop for StopGuard {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         for socket in &self.sockets {
-            // From now on receiving returns at once, also for a worker that waits already. Answers can still be sent. The kernel
-            // does this for a socket without a peer too, but reports that there is none.
+            // Shutting down the read side makes receive calls return immediately, including blocked ones;
+            // sending still works. On an unconnected socket the kernel does this too, but returns ENOTCONN.
             if let Err(error) = SockRef::from(&**socket).shutdown(Shutdown::Read)
                 && error.kind() != std::io::ErrorKind::NotConnected
             {
-                tracing::warn!(%error, "a DNS worker cannot be told to stop");
+                tracing::warn!(%error, "cannot stop a DNS worker");
             }
         }
     }
 }
 
-/// Starts one worker per socket, and a task that ends when all workers have ended.
+/// Starts one worker per socket, and a task that finishes when all workers have exited.
 pub(super) fn start(
     sockets: Vec<UdpSocket>,
     responder: &Arc<Responder>,
@@ -159,7 +158,7 @@ pub(super) fn start(
     counters: &Arc<Counters>,
     spawner: &Spawner,
 ) -> anyhow::Result<()> {
-    let mut ending = Ending::default();
+    let mut ending = StopGuard::default();
     let mut ends = Vec::new();
     let unusual_of = Shares::default();
     for (number, socket) in sockets.into_iter().enumerate() {
@@ -168,7 +167,7 @@ pub(super) fn start(
         ending.sockets.push(socket.clone());
         let (responder, stop) = (responder.clone(), ending.stop.clone());
         let (unusual, unusual_of, counters) = (unusual.clone(), unusual_of.clone(), counters.clone());
-        let family = match socket.local_addr().context("cannot tell a socket's address")?.ip() {
+        let family = match socket.local_addr().context("cannot get a socket's local address")?.ip() {
             address if !address.is_unspecified() => Family::OneAddress,
             IpAddr::V4(_) => Family::AllV4,
             IpAddr::V6(_) => Family::AllV6,
@@ -196,9 +195,9 @@ pub(super) fn start(
         };
         drop(ending);
         if !stopped {
-            bail!("a DNS worker ended");
+            bail!("a DNS worker exited unexpectedly");
         }
-        // Each worker's sender is dropped when it ends, so the expected result is an error.
+        // Each worker drops its sender when it exits, so the expected result is an error.
         drop(join_all(ends).await);
         Ok(())
     });
@@ -212,7 +211,7 @@ struct Worker {
     unusual_of: Shares,
     counters: Arc<Counters>,
     backlog: Backlog<Waiting>,
-    /// Questions of the present batch that the cache answered.
+    /// Number of queries in the current batch that the cache answered.
     served: u32,
 }
 
@@ -220,7 +219,7 @@ struct Worker {
 struct Waiting {
     bytes: Vec<u8>,
     peer: SockaddrStorage,
-    asked_at: AskedAt,
+    asked_at: LocalAddress,
 }
 
 /// Answers to be sent with one system call.
@@ -228,7 +227,7 @@ struct Outgoing {
     headers: MultiHeaders<SockaddrStorage>,
     answers: Vec<Vec<u8>>,
     peers: Vec<Option<SockaddrStorage>>,
-    asked: Vec<AskedAt>,
+    asked: Vec<LocalAddress>,
 }
 
 /// The kind of address that a socket is bound to.
@@ -240,7 +239,8 @@ enum Family {
 }
 
 impl Family {
-    /// Headers for a batch, with room for the control message with our address. Sending requires the exact size.
+    /// Allocates headers for a batch, with room for the packet info control message. Sending requires the
+    /// exact size.
     fn headers(self) -> MultiHeaders<SockaddrStorage> {
         let space = match self {
             Self::OneAddress => None,
@@ -252,10 +252,10 @@ impl Family {
 }
 
 /// A received datagram, still in its buffer.
-struct Arrived {
+struct Datagram {
     length: usize,
     peer: SockaddrStorage,
-    asked_at: AskedAt,
+    asked_at: LocalAddress,
 }
 
 impl Worker {
@@ -287,14 +287,15 @@ impl Worker {
                 Ok(()) => {}
             }
             let begin = Instant::now();
-            let told = |question: &Arrived| {
-                question.asked_at != AskedAt::Bound || matches!(family, Family::OneAddress)
+            let has_address = |question: &Datagram| {
+                question.asked_at != LocalAddress::Bound || matches!(family, Family::OneAddress)
             };
-            if !arrived.iter().all(told) {
-                // If the kernel did not report the address, it has also shortened the space for the next report.
+            if !arrived.iter().all(has_address) {
+                // When the kernel omits the packet info, it also shrinks the header's control length, so the
+                // headers must be reset.
                 receive_headers = family.headers();
             }
-            let questions = buffers.iter().zip(&arrived).filter(|(_, question)| told(question));
+            let questions = buffers.iter().zip(&arrived).filter(|(_, question)| has_address(question));
             let questions = questions.map(|(buffer, question)| (&buffer[..question.length], question));
             if self.backlog.is_empty() && arrived.len() < BATCH_MAX {
                 for (bytes, question) in questions {
@@ -313,7 +314,7 @@ impl Worker {
             }
             receives = 0;
             outgoing.send(&socket);
-            // One look at the clock for the whole batch: each question counts with its share.
+            // Time the whole batch once, and record an equal share for each query.
             let served = std::mem::take(&mut self.served);
             if let Some(each) = begin.elapsed().checked_div(served) {
                 DNS_DOMAIN_QUERY.record_many(each, served.into());
@@ -321,9 +322,9 @@ impl Worker {
         }
     }
 
-    fn let_wait<'a>(&mut self, questions: impl Iterator<Item = (&'a [u8], &'a Arrived)>) {
+    fn let_wait<'a>(&mut self, questions: impl Iterator<Item = (&'a [u8], &'a Datagram)>) {
         let mut lost = 0;
-        for (bytes, Arrived { peer, asked_at, .. }) in questions {
+        for (bytes, Datagram { peer, asked_at, .. }) in questions {
             let client = socket_address(peer).map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |peer| peer.ip());
             let waiting = Waiting { bytes: bytes.to_vec(), peer: *peer, asked_at: *asked_at };
             lost += u64::from(!self.backlog.push(client, waiting));
@@ -337,7 +338,7 @@ impl Worker {
         &mut self,
         question: &[u8],
         peer: &SockaddrStorage,
-        asked_at: AskedAt,
+        asked_at: LocalAddress,
         outgoing: &mut Outgoing,
     ) {
         let answer = &mut outgoing.answers[outgoing.peers.len()];
@@ -352,8 +353,14 @@ impl Worker {
         }
     }
 
-    /// Appends the answer, if the cache has one.
-    fn answer(&mut self, question: &[u8], peer: &SockaddrStorage, asked_at: AskedAt, answer: &mut Vec<u8>) {
+    /// Appends the answer from the cache, or else hands the query to the slow path.
+    fn answer(
+        &mut self,
+        question: &[u8],
+        peer: &SockaddrStorage,
+        asked_at: LocalAddress,
+        answer: &mut Vec<u8>,
+    ) {
         if let Some(query) = parse_query(question)
             && let Served::Answered = self.cache.serve(&query, answer)
         {
@@ -389,7 +396,7 @@ fn receive(
     socket: &UdpSocket,
     headers: &mut MultiHeaders<SockaddrStorage>,
     buffers: &mut [[u8; QUESTION_BYTES_MAX]],
-    arrived: &mut Vec<Arrived>,
+    arrived: &mut Vec<Datagram>,
     wait: MsgFlags,
 ) -> nix::Result<()> {
     let mut slices: Vec<[IoSliceMut<'_>; 1]> =
@@ -397,14 +404,14 @@ fn receive(
     let messages = recvmmsg(socket.as_raw_fd(), headers, slices.iter_mut(), wait, None)?;
     for message in messages {
         let control =
-            message.cmsgs().ok().and_then(|mut found| found.find_map(|message| AskedAt::of(&message)));
-        // UDP datagrams have a sender. What a socket that was shut down gives has none: it cannot be answered, but must keep its
-        // position in the batch.
+            message.cmsgs().ok().and_then(|mut found| found.find_map(|message| LocalAddress::of(&message)));
+        // A socket that was shut down yields entries without a sender. They cannot be answered, but must keep
+        // their position in the batch.
         let (length, peer) = match message.address {
             Some(peer) => (message.bytes, peer),
             None => (0, SockaddrStorage::from(SocketAddr::from(([0, 0, 0, 0], 0)))),
         };
-        arrived.push(Arrived { length, peer, asked_at: control.unwrap_or(AskedAt::Bound) });
+        arrived.push(Datagram { length, peer, asked_at: control.unwrap_or(LocalAddress::Bound) });
     }
     Ok(())
 }
@@ -412,19 +419,19 @@ fn receive(
 fn note_receive_error(error: Errno) {
     // Harmless: nothing has arrived, a signal, or an ICMP reply to an earlier answer.
     if !matches!(error, Errno::EAGAIN | Errno::EINTR | Errno::ECONNREFUSED) {
-        tracing::warn!(%error, "cannot receive DNS questions");
+        tracing::warn!(%error, "cannot receive DNS queries");
         // Prevents a busy loop.
         std::thread::park_timeout(std::time::Duration::from_millis(100));
     }
 }
 
-/// Sends answers that all come from the same address of ours.
+/// Sends answers that all have the same source address.
 fn send(
     socket: &UdpSocket,
     headers: &mut MultiHeaders<SockaddrStorage>,
     answers: &[Vec<u8>],
     peers: &[Option<SockaddrStorage>],
-    asked_at: AskedAt,
+    asked_at: LocalAddress,
 ) {
     let control = asked_at.control();
     let mut done = 0;

@@ -15,7 +15,7 @@ use hickory_server::net::xfer::Protocol;
 use hickory_server::server::Request;
 use hickory_server::zone_handler::MessageResponseBuilder;
 
-/// Most records from a recursor that are added for a client without EDNS (Consul's limit).
+/// Maximum number of records from a recursor that are added for a client without EDNS (Consul's limit).
 const ADDED_RECORDS_MAX: usize = 5;
 /// Our UDP message size, reported to clients with another version of EDNS.
 const UDP_BYTES: u16 = 1232;
@@ -134,7 +134,7 @@ pub(super) fn with_records_of(
     let mut message = Message::from_vec(ours).ok()?;
     let added = Message::from_vec(theirs).ok()?;
     let records_max = if has_edns { usize::MAX } else { ADDED_RECORDS_MAX };
-    // Records are lacking that the recursor could not send: over TCP the client gets them.
+    // If the recursor truncated its response, so is ours; the client gets the missing records over TCP.
     message.metadata.truncation |= added.metadata.truncation;
     let own = message.answers.len();
     message.answers.extend(added.answers.into_iter().take(records_max));
@@ -183,7 +183,7 @@ mod tests {
     use super::{largest_fitting, with_records_of};
 
     #[test]
-    fn as_many_records_are_added_as_fit() {
+    fn adds_as_many_records_as_fit() {
         let ours = encode_query(&"web.service.consul".parse().unwrap(), RecordType::A);
         let merge = |count: u32, bytes_max: usize| {
             let mut theirs = Message::from_vec(&ours).unwrap();
