@@ -17,14 +17,13 @@ pub enum Verdict {
     Refused(Objection),
 }
 
-/// One candidate.
+/// A candidate address and its outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Considered {
     /// The address, or the invalid text where one was expected.
     pub address: String,
     /// The interface, or the variable and its file.
     pub origin: String,
-    /// The outcome.
     pub verdict: Verdict,
 }
 
@@ -34,7 +33,7 @@ impl fmt::Display for Considered {
         write!(f, "{address} ({}): ", self.origin)?;
         match &self.verdict {
             Verdict::Chosen => f.write_str("chosen"),
-            Verdict::PassedOver => f.write_str("usable, not wanted"),
+            Verdict::PassedOver => f.write_str("usable, not chosen"),
             Verdict::Refused(objection) => objection.fmt(f),
         }
     }
@@ -43,9 +42,8 @@ impl fmt::Display for Considered {
 /// The chosen address, and the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Choice {
-    /// The address.
     pub address: IpAddr,
-    /// Where it was found, in words: `COREOS_PRIVATE_IPV4 in /etc/environment`.
+    /// A description of where it was found: `COREOS_PRIVATE_IPV4 in /etc/environment`.
     pub reason: String,
     /// Something that the operator should check although an address was found.
     pub warning: Option<String>,
@@ -53,12 +51,12 @@ pub struct Choice {
     pub considered: Vec<Considered>,
 }
 
-/// There is no address to advertise.
+/// The error returned when there is no address to advertise.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// What was looked for and not found.
+    /// The error message.
     pub reason: String,
-    /// What to do.
+    /// A hint on how to fix it.
     pub advice: String,
     /// All candidates.
     pub considered: Vec<Considered>,
@@ -80,7 +78,7 @@ impl fmt::Display for Refusal {
 /// Chooses the address that a machine with these facts advertises.
 ///
 /// # Errors
-/// When no address is usable, or several are and nothing decides between them.
+/// Fails if no address is usable, or if the choice between several is ambiguous.
 pub fn choose(source: &AddressSource, facts: &Facts) -> Result<Choice, Refusal> {
     let mut search = Search { facts, considered: Vec::new() };
     let found = match source {
@@ -99,8 +97,9 @@ pub fn choose(source: &AddressSource, facts: &Facts) -> Result<Choice, Refusal> 
     }
 }
 
-/// The only private IPv4 address of this machine: Consul's default. If there are several, Consul gives up; we take the
-/// one of the default route, because machines in other networks can only reach that one.
+/// Chooses the machine's only private IPv4 address, which is Consul's default. If there are several, Consul
+/// fails; this function picks that of the default route, because it is the only one that machines in other
+/// networks can reach.
 fn choose_private(facts: &Facts) -> Result<Choice, Refusal> {
     let wanted = |address: &IpAddr| matches!(address, IpAddr::V4(v4) if v4.is_private());
     only(
@@ -113,11 +112,11 @@ fn choose_private(facts: &Facts) -> Result<Choice, Refusal> {
     )
 }
 
-/// What an agent advertises that was told nothing: its private IPv4 address, or what `auto` finds on a machine that others
-/// can only reach by IPv6.
+/// Chooses the default advertise address: the private IPv4 address or, on an IPv6-only machine, the result of
+/// `auto`.
 ///
 /// # Errors
-/// With Consul's texts.
+/// Fails with Consul's messages if there is no suitable address or the choice is ambiguous.
 pub fn choose_default(facts: &Facts) -> Result<Choice, Refusal> {
     choose_private(facts).or_else(|refusal| {
         let is_usable = |entry: &InterfaceAddress| objection(entry.address, facts).is_none();
@@ -128,10 +127,10 @@ pub fn choose_default(facts: &Facts) -> Result<Choice, Refusal> {
     })
 }
 
-/// The only public IPv6 address of this machine: what Consul advertises when it listens on `::`.
+/// Chooses the machine's only public IPv6 address, as Consul does when it binds to `::`.
 ///
 /// # Errors
-/// With Consul's texts.
+/// Fails with Consul's messages if there is no suitable address or the choice is ambiguous.
 pub fn choose_public_v6(facts: &Facts) -> Result<Choice, Refusal> {
     let wanted = |address: &IpAddr| matches!(address, IpAddr::V6(v6) if !v6.is_unique_local());
     only(
@@ -157,16 +156,17 @@ fn only(
     usable.sort_unstable();
     usable.dedup();
     let mut search = Search { facts, considered: Vec::new() };
-    let advice = "give the address at which the other machines reach this one with -advertise".to_owned();
+    let advice = "set -advertise to the address at which the other machines can reach this one".to_owned();
     let found = match (usable.as_slice(), default.filter(|address| usable.contains(address))) {
         ([address], _) => Ok((*address, reason.to_owned(), None)),
         ([], _) => Err(none),
         (_, Some(address)) => {
             let list = usable.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             let warning = format!(
-                "of the addresses {list}, the agent advertises {address}, the one of the default route; -advertise sets another"
+                "found several addresses ({list}); advertising {address}, which has the default route; \
+                 use -advertise to choose another"
             );
-            Ok((address, "the address of the default route, out of several".to_owned(), Some(warning)))
+            Ok((address, "the default route's address, chosen from several".to_owned(), Some(warning)))
         }
         _ => Err(several),
     };
@@ -219,7 +219,7 @@ impl Search<'_> {
         self.note(address, self.origin_of(address), Verdict::Chosen);
     }
 
-    /// The address of an interface, unless there is an objection to it.
+    /// Chooses `address` unless there is an objection to it, and records the verdict.
     fn usable(&mut self, address: IpAddr, reason: String) -> Option<Found> {
         if let Some(objection) = objection(address, self.facts) {
             self.note(address, self.origin_of(address), Verdict::Refused(objection));
@@ -229,7 +229,8 @@ impl Search<'_> {
         Some(Found { address, reason, warning: None })
     }
 
-    /// The address written in a file. With `here`, an interface must have it.
+    /// Chooses an address from the environment files. If `here` is set, it must be assigned to a local
+    /// interface.
     fn written(&mut self, kind: Kind, here: bool) -> Result<Found, Missing> {
         let mut written: Vec<(usize, usize, String, &str)> = Vec::new();
         for (position, (path, variables)) in self.facts.files.iter().enumerate() {
@@ -254,7 +255,7 @@ impl Search<'_> {
                 (None, Some(address)) if found.is_none() => {
                     // A public address may belong to the router (NAT); a private one must be on an interface.
                     let warning = (kind == Kind::Private && !is_here).then(|| {
-                        format!("{origin} says {address}, but no interface of this machine has that address")
+                        format!("{origin} is {address}, but no interface of this machine has that address")
                     });
                     found = Some(Found { address, reason: origin.clone(), warning });
                     Verdict::Chosen
@@ -275,9 +276,9 @@ impl Search<'_> {
             });
             let files = files.collect::<Vec<_>>().join(", ");
             Missing::new(
-                format!("no usable {word} address is written in {files}"),
+                format!("no usable {word} address is set in {files}"),
                 format!(
-                    "write {name}=ADDRESS into /etc/environment, start coreos-metadata.service or afterburn.service on \
+                    "add {name}=ADDRESS to /etc/environment, start coreos-metadata.service or afterburn.service on \
                     cloud machines, or use {other}"
                 ),
             )
@@ -291,7 +292,7 @@ impl Search<'_> {
         let routes = [("IPv4", self.facts.default_v4), ("IPv6", self.facts.default_v6)];
         for (family, address) in routes {
             let Some(address) = address else { continue };
-            let reason = format!("the address towards the default route of {family}");
+            let reason = format!("the source address of the {family} default route");
             if let Some(found) = self.usable(address, reason) {
                 return Ok(found);
             }
@@ -309,7 +310,7 @@ impl Search<'_> {
             if !usable.is_empty() {
                 return Err(Missing::new(
                     "there is no default route, and several addresses are usable",
-                    "name the interface (`interface:NAME`) or give the address itself",
+                    "specify an interface (`interface:NAME`) or an IP address",
                 ));
             }
         }
@@ -319,7 +320,7 @@ impl Search<'_> {
     fn no_default_route() -> Missing {
         Missing::new(
             "this machine has no address that other machines can use",
-            "wait for the network (network-online.target), or give the address itself",
+            "wait for the network (network-online.target), or specify an IP address",
         )
     }
 
@@ -344,29 +345,33 @@ impl Search<'_> {
         }
         Err(Missing::new(
             format!("no address of {name} can be used by other machines"),
-            "name another interface, or give the address itself: it is used without these checks",
+            "specify another interface, or an IP address to skip these checks",
         ))
     }
 
     fn template(&mut self, text: &str) -> Result<Found, Missing> {
-        let advice = "`corediscover address '{{ … }}'` shows what a template gives";
+        let advice = "`corediscover address '{{ … }}'` shows the output of a template";
         let result = template::expand(text, self.facts)
-            .map_err(|error| Missing::new(format!("the template {text} cannot be used: {error}"), advice))?;
+            .map_err(|error| Missing::new(format!("cannot evaluate the template {text}: {error}"), advice))?;
         let words: Vec<&str> = result.split_whitespace().collect();
         let [word] = words[..] else {
-            let what = if words.is_empty() { "no address".to_owned() } else { format!("several: {result}") };
+            let what = if words.is_empty() {
+                "no address".to_owned()
+            } else {
+                format!("several addresses: {result}")
+            };
             return Err(Missing::new(
-                format!("the template {text} gives {what}"),
-                "`| limit 1` or `| attr \"address\"` takes the first of several",
+                format!("the template {text} yields {what}"),
+                "append `| limit 1` or `| attr \"address\"` to use only the first address",
             ));
         };
         let address = word.parse::<IpAddr>().map_err(|_| {
-            Missing::new(format!("the template {text} gives `{word}`, which is not an address"), advice)
+            Missing::new(format!("the template {text} yields `{word}`, which is not an address"), advice)
         })?;
         self.usable(address, format!("the template {text}")).ok_or_else(|| {
             Missing::new(
-                format!("the template {text} gives an address that other machines cannot use"),
-                "give the address itself: it is used without these checks",
+                format!("the template {text} yields an address that other machines cannot use"),
+                "specify an IP address to skip these checks",
             )
         })
     }

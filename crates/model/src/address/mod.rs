@@ -1,7 +1,7 @@
-//! The advertised address: which of its addresses a machine announces to the cluster, and why.
+//! Selects the address that a machine advertises to the cluster, and explains the choice.
 //!
-//! Pure: `host::address` reads files and the kernel's tables into [`Facts`]; everything is decided here. A choice
-//! has a reason; a refusal lists every candidate with the objection to it.
+//! This module does no I/O: `host::address` reads files and the kernel's tables into [`Facts`]. A successful
+//! choice includes its reason; a failure lists every candidate and why it was rejected.
 
 mod choose;
 pub mod networks;
@@ -24,7 +24,7 @@ use self::variables::Variable;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "they are the kernel's flags")]
 pub struct Flags {
-    /// Up.
+    /// The interface is up.
     pub up: bool,
     /// Supports broadcast.
     pub broadcast: bool,
@@ -41,7 +41,6 @@ pub struct Flags {
 pub struct InterfaceAddress {
     /// The interface's name.
     pub interface: String,
-    /// The address.
     pub address: IpAddr,
     /// Length of the network prefix in bits.
     pub prefix: u8,
@@ -54,11 +53,11 @@ pub struct InterfaceAddress {
 pub struct Facts {
     /// Addresses of all interfaces, in the kernel's order.
     pub addresses: Vec<InterfaceAddress>,
-    /// The interface of the default route: of IPv4, else of IPv6.
+    /// The interface of the IPv4 default route, or else of the IPv6 default route.
     pub default_interface: Option<String>,
     /// The source address that the kernel uses for the IPv4 default route.
     pub default_v4: Option<IpAddr>,
-    /// The same for IPv6.
+    /// The source address that the kernel uses for the IPv6 default route.
     pub default_v6: Option<IpAddr>,
     /// Bridges without a port that leads outside the machine, such as container networks.
     pub inner_bridges: BTreeSet<String>,

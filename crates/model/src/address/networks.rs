@@ -29,7 +29,7 @@ impl Network {
         Self { base, prefix }
     }
 
-    /// Its first address.
+    /// Returns the network's first address.
     pub fn base(&self) -> IpAddr {
         self.base
     }
@@ -40,9 +40,9 @@ impl Network {
     }
 }
 
-/// Not an address block.
+/// The error for a string that is not a CIDR network.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not a network: write it like 10.0.0.0/8")]
+#[error("`{0}` is not a network: use CIDR notation such as 10.0.0.0/8")]
 pub struct NetworkError(String);
 
 impl FromStr for Network {
@@ -59,7 +59,7 @@ impl FromStr for Network {
     }
 }
 
-/// Address blocks by the RFC that reserves them: the RFCs that the `rfc` filter knows.
+/// Address blocks by the RFC that reserves them, for the `rfc` filter.
 const RFCS: [(u32, &[&str]); 12] = [
     (1112, &["224.0.0.0/4"]),
     (1122, &["0.0.0.0/8", "127.0.0.0/8"]),
@@ -74,7 +74,7 @@ const RFCS: [(u32, &[&str]); 12] = [
     (6666, &["100::/64"]),
     (6890, SPECIAL),
 ];
-/// RFC 6890, with `2001::/16` as wide as go-sockaddr has it.
+/// The blocks of RFC 6890. `2001::/16` is as wide as in go-sockaddr.
 const SPECIAL: &[&str] = &[
     "0.0.0.0/8",
     "10.0.0.0/8",
@@ -128,7 +128,7 @@ pub fn is_of_rfc(number: u32, address: IpAddr) -> Option<bool> {
     Some(is_in(address, blocks))
 }
 
-/// The RFCs that [`is_of_rfc`] knows.
+/// Returns the RFCs that [`is_of_rfc`] supports.
 pub fn known_rfcs() -> impl Iterator<Item = u32> {
     RFCS.iter().map(|(number, _)| *number)
 }
@@ -153,7 +153,7 @@ mod tests {
     use super::{NOT_FORWARDED, Network, RFCS, is_forwarded, is_of_rfc, is_private};
 
     #[test]
-    fn every_block_of_the_tables_is_a_network() {
+    fn all_table_entries_are_valid_networks() {
         let blocks = RFCS.iter().flat_map(|(_, blocks)| *blocks).chain(NOT_FORWARDED);
         for block in blocks {
             let network: Network = block.parse().unwrap();

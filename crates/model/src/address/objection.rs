@@ -17,7 +17,7 @@ pub enum Objection {
     Loopback,
     /// Valid on one link only.
     LinkLocal,
-    /// The address of a group, not of one machine.
+    /// A multicast address.
     Multicast,
     /// Reserved blocks: `0.0.0.0/8` and `240.0.0.0/4`.
     Reserved,
@@ -25,7 +25,7 @@ pub enum Objection {
     Containers(String),
     /// On an interface that is down.
     Down(String),
-    /// On no interface of this machine: written for another machine, or outdated.
+    /// Not assigned to any local interface: the value is outdated or meant for another machine.
     Elsewhere,
 }
 
@@ -42,12 +42,12 @@ impl fmt::Display for Objection {
                 write!(f, "{interface} is a container network inside this machine")
             }
             Self::Down(interface) => write!(f, "{interface} is down"),
-            Self::Elsewhere => f.write_str("no interface of this machine has it"),
+            Self::Elsewhere => f.write_str("not assigned to any interface of this machine"),
         }
     }
 }
 
-/// The first objection to an address: by its kind, or by the interface that has it.
+/// Returns the first reason not to advertise `address`, based on its type or its interface.
 pub fn objection(address: IpAddr, facts: &Facts) -> Option<Objection> {
     let reserved = match address {
         IpAddr::V4(v4) => v4.octets()[0] == 0 || v4.octets()[0] >= 240,
@@ -75,9 +75,9 @@ pub fn objection(address: IpAddr, facts: &Facts) -> Option<Objection> {
     (!entry.flags.up).then(|| Objection::Down(entry.interface.clone()))
 }
 
-/// Whether an interface belongs to containers of this machine: by the names that Docker, Podman, CNI, LXC and libvirt
-/// give, or because the bridge has no port to the outside. The interface of the default route never counts as one,
-/// whatever its name: inside a container, a tunnel may be called `docker0`.
+/// Whether an interface belongs to a local container network: it has a name that Docker, Podman, CNI, LXC or
+/// libvirt uses, or it is a bridge without an external port. The interface of the default route never counts,
+/// whatever its name, because inside a container a tunnel may be called `docker0`.
 pub fn is_container_interface(name: &str, facts: &Facts) -> bool {
     if facts.default_interface.as_deref() == Some(name) {
         return false;
@@ -85,7 +85,7 @@ pub fn is_container_interface(name: &str, facts: &Facts) -> bool {
     let numbered = |prefix: &str| {
         name.strip_prefix(prefix).is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_digit()))
     };
-    // Docker names its networks `br-` and 12 hex digits. `br-ex` is the outside bridge of an OpenStack host.
+    // Docker names its bridges `br-` plus 12 hex digits. `br-ex` is the external bridge of an OpenStack host.
     let of_docker = name
         .strip_prefix("br-")
         .is_some_and(|id| id.len() == 12 && id.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')));
@@ -104,7 +104,7 @@ mod tests {
     use crate::address::tests::{entry, facts};
 
     #[test]
-    fn addresses_that_other_machines_cannot_use_are_refused() {
+    fn rejects_addresses_that_other_machines_cannot_use() {
         let facts = facts(&["eth0 10.0.0.1/24", "docker0 172.17.0.1/16", "br-0123456789ab 172.18.0.1/16"]);
         for (address, expected) in [
             ("0.0.0.0", Objection::Wildcard),
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_of_an_interface_that_is_down_is_refused() {
+    fn rejects_address_of_a_down_interface() {
         let mut facts = facts(&["eth1 10.1.0.1/24"]);
         facts.addresses[0] = entry("eth1 10.1.0.1/24 down");
         let found = objection("10.1.0.1".parse().unwrap(), &facts);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bridge_to_the_outside_is_not_a_container_network() {
+    fn external_bridge_is_not_a_container_network() {
         let mut facts = facts(&[]);
         facts.inner_bridges = BTreeSet::from(["apps".to_owned()]);
         for name in ["docker0", "docker_gwbridge", "veth12ab", "cni0", "virbr0", "apps", "br-0123456789ab"] {

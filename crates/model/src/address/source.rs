@@ -5,12 +5,12 @@ use std::str::FromStr;
 
 use super::template;
 
-/// Longest name of an interface in bytes (`IFNAMSIZ` of Linux, less its final zero).
+/// Maximum length of an interface name (Linux's `IFNAMSIZ` minus the trailing NUL).
 const INTERFACE_BYTES_MAX: usize = 15;
 /// Prefix of the form `interface:NAME`.
 const INTERFACE_PREFIX: &str = "interface:";
 
-/// Why a text is not an address source.
+/// An error from parsing an [`AddressSource`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressSourceError {
     /// None of the known forms.
@@ -24,11 +24,11 @@ pub enum AddressSourceError {
         "`{0}` is not a valid interface name: use 1 to {INTERFACE_BYTES_MAX} letters, digits and `.-_:@`"
     )]
     Interface(String),
-    /// A line break or the like.
-    #[error("the template has a line break or another control character: write it in one line")]
+    /// The template contains a line break or another control character.
+    #[error("the template contains a line break or another control character: write it on one line")]
     ControlCharacter,
-    /// Not a template.
-    #[error("the template cannot be used: {0}")]
+    /// The template is invalid.
+    #[error("invalid template: {0}")]
     Template(#[from] template::TemplateError),
 }
 
@@ -44,7 +44,7 @@ pub enum AddressSource {
     Auto,
     /// The first usable address of this interface.
     Interface(String),
-    /// The result of a go-sockaddr template, as Consul has them.
+    /// The result of a go-sockaddr template, as in Consul.
     Template(String),
 }
 
@@ -57,7 +57,7 @@ impl AddressSource {
         }
     }
 
-    /// The placeholder that coreos-cloudinit replaces by the address. It has only these two.
+    /// The placeholder that coreos-cloudinit replaces with the address. It supports only these two.
     pub fn substitution(&self) -> &'static str {
         match self {
             Self::Public => "$public_ipv4",
@@ -66,7 +66,7 @@ impl AddressSource {
     }
 }
 
-/// As a user writes it.
+/// Formats the source in the syntax that users write.
 impl fmt::Display for AddressSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -105,7 +105,7 @@ impl FromStr for AddressSource {
 /// Validates an interface name. Its characters need no quoting in systemd units and shells.
 ///
 /// # Errors
-/// If the name is invalid.
+/// Fails if the name is invalid.
 pub fn interface_name(text: &str) -> Result<String, AddressSourceError> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:@".contains(&byte);
     let fits = (1..=INTERFACE_BYTES_MAX).contains(&text.len()) && text.bytes().all(plain);
@@ -117,14 +117,14 @@ mod tests {
     use super::AddressSource;
 
     #[test]
-    fn a_source_prints_as_it_was_written() {
+    fn source_round_trips_through_display() {
         for text in ["private", "public", "auto", "interface:eth0", r#"{{ GetInterfaceIP "eth0" }}"#] {
             assert_eq!(text.parse::<AddressSource>().unwrap().to_string(), text);
         }
     }
 
     #[test]
-    fn an_invalid_source_is_refused_with_the_valid_forms() {
+    fn error_for_invalid_source_names_the_valid_forms() {
         for (text, part) in [
             ("", "interface:NAME"),
             ("eth0", "interface:NAME"),

@@ -74,7 +74,7 @@ fn refused(source: &str, facts: &Facts, parts: &[&str]) -> Refusal {
 
 #[test]
 fn auto_prefers_the_address_in_a_file_to_the_default_route() {
-    chosen("auto", &machine(), "10.0.2.15", "default route of IPv4");
+    chosen("auto", &machine(), "10.0.2.15", "IPv4 default route");
     let written = [("/etc/environment", "COREOS_PRIVATE_IPV4=172.28.128.3\n")];
     chosen(
         "auto",
@@ -100,16 +100,16 @@ fn auto_prefers_the_address_in_a_file_to_the_default_route() {
 }
 
 #[test]
-fn auto_ignores_a_written_address_that_no_interface_has() {
+fn auto_ignores_a_file_address_that_no_interface_has() {
     let stale = [("/etc/environment", "COREOS_PRIVATE_IPV4=10.0.2.99\n")];
     let choice = chosen("auto", &with_files(machine(), &stale), "10.0.2.15", "default route");
-    assert!(choice.considered[0].to_string().ends_with("no interface of this machine has it"));
+    assert!(choice.considered[0].to_string().ends_with("not assigned to any interface of this machine"));
     let choice = chosen("private", &with_files(machine(), &stale), "10.0.2.99", "/etc/environment");
     assert!(choice.warning.is_some_and(|text| text.contains("no interface")));
 }
 
 #[test]
-fn private_and_public_come_from_files_or_are_refused() {
+fn private_and_public_require_an_address_in_a_file() {
     let both = [
         ("/etc/environment", "COREOS_PUBLIC_IPV4=54.1.2.3\n"),
         ("/run/metadata/coreos", "COREOS_EC2_IPV4_PUBLIC=54.9.9.9\nCOREOS_EC2_IPV4_LOCAL=10.0.2.15\n"),
@@ -137,7 +137,7 @@ fn private_and_public_come_from_files_or_are_refused() {
 }
 
 #[test]
-fn without_a_default_route_one_usable_address_is_chosen_and_several_are_refused() {
+fn without_default_route_auto_needs_exactly_one_usable_address() {
     let mut one = machine();
     one.addresses.retain(|entry| entry.interface != "eth0");
     (one.default_interface, one.default_v4) = (None, None);
@@ -166,10 +166,10 @@ fn a_default_route_into_a_container_network_is_not_used() {
 }
 
 #[test]
-fn ipv6_alone_is_enough() {
+fn ipv6_only_machine_gets_an_address() {
     let mut facts = facts(&["lo ::1/128 loopback", "eth0 fe80::1/64", "eth0 2a00::1/64"]);
     facts.default_v6 = Some("2a00::1".parse().unwrap());
-    chosen("auto", &facts, "2a00::1", "default route of IPv6");
+    chosen("auto", &facts, "2a00::1", "IPv6 default route");
     assert_eq!(choose_public_v6(&facts).unwrap().address, "2a00::1".parse::<IpAddr>().unwrap());
     facts.addresses.push(entry("eth1 2a00::2/64"));
     facts.default_v6 = None;
@@ -178,7 +178,7 @@ fn ipv6_alone_is_enough() {
 }
 
 #[test]
-fn an_interface_gives_its_first_usable_address() {
+fn interface_source_picks_the_first_usable_address() {
     chosen("interface:eth1", &machine(), "172.28.128.3", "of eth1");
     refused("interface:eth7", &machine(), &["no interface eth7", "lo, eth0, eth1, docker0"]);
     refused("interface:docker0", &machine(), &["no address of docker0", "172.17.0.1 (docker0)"]);
@@ -186,14 +186,14 @@ fn an_interface_gives_its_first_usable_address() {
 }
 
 #[test]
-fn a_template_gives_one_usable_address_or_is_refused() {
+fn template_must_yield_exactly_one_usable_address() {
     chosen(r#"{{ GetInterfaceIP "eth1" }}"#, &machine(), "172.28.128.3", "GetInterfaceIP");
-    refused(r#"{{ GetInterfaceIP "eth7" }}"#, &machine(), &["gives no address"]);
-    refused(r#"{{ GetAllInterfaces | join "address" " " }}"#, &machine(), &["gives several", "limit 1"]);
+    refused(r#"{{ GetInterfaceIP "eth7" }}"#, &machine(), &["yields no address"]);
+    refused(r#"{{ GetAllInterfaces | join "address" " " }}"#, &machine(), &["yields several", "limit 1"]);
     refused(
         r#"{{ GetDefaultInterfaces | attr "name" }}"#,
         &machine(),
-        &["gives `eth0`, which is not an address"],
+        &["yields `eth0`, which is not an address"],
     );
     refused(
         r#"{{ GetInterfaceIP "docker0" }}"#,
@@ -203,7 +203,7 @@ fn a_template_gives_one_usable_address_or_is_refused() {
 }
 
 #[test]
-fn without_a_setting_consuls_rule_holds_and_the_default_route_decides() {
+fn default_is_a_private_ipv4_with_default_route_as_tiebreaker() {
     let choice = choose_default(&machine()).unwrap();
     assert_eq!(choice.address, "10.0.2.15".parse::<IpAddr>().unwrap());
     assert!(choice.warning.is_some_and(|text| text.contains("10.0.2.15, 172.28.128.3")));
@@ -215,7 +215,7 @@ fn without_a_setting_consuls_rule_holds_and_the_default_route_decides() {
 }
 
 #[test]
-fn a_machine_that_has_only_ipv6_for_others_advertises_that() {
+fn default_falls_back_to_ipv6_only_without_usable_ipv4() {
     for network in ["eth0 fd00::5/64", "eth0 2a00::5/64"] {
         let alone = facts(&["lo 127.0.0.1/8 loopback", "lo ::1/128 loopback", network, "eth0 fe80::5/64"]);
         assert!(choose_default(&alone).unwrap().address.is_ipv6(), "{network}");

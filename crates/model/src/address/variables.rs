@@ -2,15 +2,14 @@
 //!
 //! Each cloud has its own variable names (Afterburn, `docs/usage/attributes.md` and `legacy-attributes.md`).
 
-/// Size limit for these files in bytes; usual ones have a dozen short lines.
+/// Size limit for these files. Typical ones have a dozen short lines.
 pub const FILE_BYTES_MAX: usize = 64 << 10;
 
 /// One assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Variable {
-    /// Its name.
     pub name: String,
-    /// Its value, without quotes.
+    /// The value, without quotes.
     pub value: String,
 }
 
@@ -30,7 +29,8 @@ const CLOUDINIT: [(&str, Kind); 4] = [
     ("COREOS_PRIVATE_IPV6", Kind::Private),
     ("COREOS_PUBLIC_IPV6", Kind::Public),
 ];
-/// Prefixes: `COREOS_` of coreos-metadata and of Afterburn on Flatcar, `AFTERBURN_` of Afterburn elsewhere.
+/// Variable name prefixes: `COREOS_` for coreos-metadata and for Afterburn on Flatcar, `AFTERBURN_` for
+/// Afterburn elsewhere.
 const PREFIXES: [&str; 2] = ["COREOS_", "AFTERBURN_"];
 /// The names after the prefix, by rank: IPv4 before IPv6, which is Consul's preference.
 const CLOUDS: [(&str, Kind); 36] = [
@@ -73,7 +73,8 @@ const CLOUDS: [(&str, Kind); 36] = [
     ("DIGITALOCEAN_IPV6_PUBLIC_0", Kind::Public),
 ];
 
-/// Which address a variable of this name holds, and its rank among the names of that kind; `None` for all other names.
+/// Returns the kind of address that the variable `name` holds and its rank within that kind, or `None` if it
+/// is not an address variable.
 pub fn meaning(name: &str) -> Option<(Kind, usize)> {
     let of = |table: &[(&str, Kind)], name: &str| {
         table.iter().position(|(known, _)| *known == name).map(|rank| (table[rank].1, rank))
@@ -109,7 +110,7 @@ mod tests {
     use super::{CLOUDS, Kind, Variable, meaning, parse};
 
     #[test]
-    fn address_variables_of_all_clouds_are_known_and_similar_names_are_not() {
+    fn recognises_cloud_address_variables_but_not_similar_names() {
         for name in ["COREOS_PRIVATE_IPV4", "COREOS_EC2_IPV4_LOCAL", "AFTERBURN_AWS_IPV4_LOCAL"] {
             assert_eq!(meaning(name).map(|(kind, _)| kind), Some(Kind::Private), "{name}");
         }
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_as_systemd_reads_it() {
+    fn parses_files_like_systemd() {
         let text = "# made by hand\nA=1\n  B = \"two\" \nexport C='3'\nA=4\nnonsense\n;D=5\nE=\n";
         let expected = [("B", "two"), ("C", "3"), ("A", "4"), ("E", "")];
         let expected: Vec<Variable> = expected

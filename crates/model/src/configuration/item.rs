@@ -1,5 +1,5 @@
-//! Values of configuration files with their lines. Types are converted as Consul does: `"8500"` is a number, a text is a
-//! list of one, and a list of one object is that object.
+//! Configuration values with line numbers. Types are coerced as in Consul: `"8500"` is a number, a string is
+//! a one-element list, and a list of one object is that object.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,22 +12,21 @@ use crate::lines::Lines;
 /// A value, and the lines on which it and its parts begin.
 #[derive(Debug, Clone, Copy)]
 pub struct Item<'a> {
-    /// The value.
     pub value: &'a Value,
-    /// Its lines.
+    /// The line numbers of the value and its children.
     pub lines: &'a Lines,
 }
 
-/// Why a value has the wrong type, such as "a whole number is expected, not \"x\"".
+/// The result of a type conversion. The error is a message such as "a whole number is expected, not \"x\"".
 pub type Converted<T> = Result<T, String>;
 
 impl<'a> Item<'a> {
-    /// The line on which it begins.
+    /// Returns the line on which the value starts.
     pub fn line(self) -> usize {
         self.lines.line()
     }
 
-    /// The value, or the only one in a list of one.
+    /// Unwraps a one-element list; returns any other value unchanged.
     #[must_use]
     pub fn single(self) -> Self {
         match self.value {
@@ -36,7 +35,7 @@ impl<'a> Item<'a> {
         }
     }
 
-    /// The values of a list; the value itself if it is none.
+    /// Returns the elements of a list, or the value itself if it is not a list.
     pub fn elements(self) -> Vec<Self> {
         match self.value {
             Value::Array(list) => {
@@ -55,10 +54,10 @@ impl<'a> Item<'a> {
         Ok(given.map(|(key, value)| (key.as_str(), Self { value, lines: lines.of(key) })).collect())
     }
 
-    /// A text; numbers and booleans become one.
+    /// Converts to a string. Numbers and booleans are formatted.
     ///
     /// # Errors
-    /// For this and all other conversions: what is expected, and what there is.
+    /// As with all conversions, the error names the expected type and the value found.
     pub fn text(self) -> Converted<String> {
         match self.single().value {
             Value::String(text) => Ok(text.clone()),
@@ -68,22 +67,23 @@ impl<'a> Item<'a> {
         }
     }
 
-    /// A text without blanks around it; `None` if nothing is left, because tools write `""` for what was not given to them.
+    /// Converts to a trimmed string, or `None` if it is empty: configuration management tools write `""` for
+    /// unset values.
     pub fn given_text(self) -> Converted<Option<String>> {
         Ok(Some(self.text()?.trim().to_owned()).filter(|text| !text.is_empty()))
     }
 
-    /// A list of texts.
+    /// Converts to a list of strings.
     pub fn texts(self) -> Converted<Vec<String>> {
         self.elements().into_iter().map(Self::text).collect()
     }
 
-    /// An object of texts.
+    /// Converts to a map of strings.
     pub fn text_map(self) -> Converted<BTreeMap<String, String>> {
         self.members()?.into_iter().map(|(key, item)| Ok((key.to_owned(), item.text()?))).collect()
     }
 
-    /// `true` or `false`, also as a text.
+    /// Converts to a boolean. Strings such as `"true"` are accepted.
     pub fn boolean(self) -> Converted<bool> {
         let text = self.text().unwrap_or_default().trim().to_ascii_lowercase();
         match text.as_str() {
@@ -93,7 +93,7 @@ impl<'a> Item<'a> {
         }
     }
 
-    /// A whole number, also as a text.
+    /// Converts to an integer. Numeric strings are accepted.
     pub fn number(self) -> Converted<i64> {
         let number = match self.single().value {
             Value::Number(number) => number.as_i64(),
@@ -103,7 +103,7 @@ impl<'a> Item<'a> {
         number.ok_or_else(|| self.expected("a whole number"))
     }
 
-    /// A duration as Go writes it.
+    /// Converts to a duration, in Go's syntax.
     pub fn duration(self) -> Converted<Duration> {
         let text = self.text().unwrap_or_default();
         let text = text.trim();
@@ -114,7 +114,8 @@ impl<'a> Item<'a> {
         }
     }
 
-    /// Whether the value asks for anything. Tools write every key that they know, with `false`, `""`, `[]`, 0 or -1.
+    /// Whether the value enables anything. Configuration management tools write every key, with `false`,
+    /// `""`, `[]`, 0 or -1 for unused ones.
     pub fn asks_for_something(self) -> bool {
         asks_for_something(self.value)
     }

@@ -1,6 +1,8 @@
-//! Reads JSON with the lines of its values. `serde_json` alone keeps the last of two equal keys without a word.
+//! A JSON parser that tracks line numbers and detects duplicate keys, of which `serde_json` silently keeps
+//! the last.
 //!
-//! Comments, which JSON does not have, are skipped: people write them, and no file gets another meaning by that.
+//! Comments are skipped although JSON has none: users write them, and skipping them changes the meaning of no
+//! valid file.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -14,67 +16,65 @@ use crate::hcl;
 use crate::lines::Lines;
 use crate::text::is_wrong_quote;
 
-/// Deepest nesting. Configurations have five levels, and each level uses stack.
+/// Maximum nesting depth, which bounds stack use. Real configurations have five levels.
 const DEPTH_MAX: usize = 64;
 
-/// What two equal keys in an object mean.
+/// How duplicate keys in an object are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Repeated {
-    /// A mistake.
+    /// They are an error.
     Refused,
-    /// In a file named `.hcl`: as in HCL.
+    /// They are merged as in HCL. Used for JSON in a file named `.hcl`.
     Merged,
 }
 
-/// Why a text is not accepted; names the line.
+/// A JSON parse error, with its line number.
 #[derive(Debug, thiserror::Error)]
 pub enum JsonError {
     /// Not JSON.
     #[error(transparent)]
     Syntax(#[from] serde_json::Error),
     /// Typographic or single quotes.
-    #[error("line {line}: a string has plain double quotes, `\"`, not `{quote}`")]
+    #[error("line {line}: strings need plain double quotes, `\"`, not `{quote}`")]
     Quote {
-        /// The line.
         line: usize,
-        /// The quote.
+        /// The quote character that was found.
         quote: char,
     },
-    /// Too many levels.
-    #[error("line {0}: more than {DEPTH_MAX} values are nested")]
+    /// Nested too deeply.
+    #[error("line {0}: values are nested more than {DEPTH_MAX} levels deep")]
     Deep(usize),
-    /// An error in a value that is parsed again by itself, so that its own position would be wrong.
+    /// An error from re-parsing a nested value on its own, for which `serde_json` would report the wrong
+    /// position.
     #[error("line {line}: {message}")]
     Part {
         /// The line on which the value begins.
         line: usize,
-        /// The problem.
         message: String,
     },
-    /// Two equal keys in one object.
+    /// A duplicate key in an object.
     #[error(
-        "line {line}: {key:?} is there a second time, after line {first}; several values are a list, as in \
+        "line {line}: duplicate key {key:?} (first set on line {first}); use a list for several values, as in \
          \"checks\": [{{…}}, {{…}}]"
     )]
     Repeated {
-        /// The line of the second one.
+        /// The line of the second occurrence.
         line: usize,
-        /// The key.
         key: String,
-        /// The line of the first one.
+        /// The line of the first occurrence.
         first: usize,
     },
 }
 
-/// Parses a text into a value and the lines of what is in it.
+/// Parses `text` into a value and the line numbers of its parts.
 ///
 /// # Errors
-/// With the first mistake.
+/// Returns the first error in the input.
 pub fn parse(text: &str, repeated: Repeated) -> Result<(Value, Lines), JsonError> {
     let text = without_comments(text)?;
     let whole: &RawValue = match serde_json::from_str(&text) {
         Ok(whole) => whole,
-        // A whole value has the better messages, such as that about a trailing comma.
+        // Parsing into a `Value` gives better messages, for example for a trailing comma.
         Err(error) => return Err(serde_json::from_str::<Value>(&text).err().unwrap_or(error).into()),
     };
     let ends = text.match_indices('\n').map(|(end, _)| end).collect();
@@ -91,13 +91,13 @@ fn part<'a, T: Deserialize<'a>>(text: &'a str, line: usize) -> Result<T, JsonErr
 
 struct Reader<'a> {
     text: &'a str,
-    /// Where the lines end.
+    /// The byte offsets of the line ends.
     ends: Vec<usize>,
     repeated: Repeated,
 }
 
 impl<'a> Reader<'a> {
-    /// The line of a part of the text.
+    /// Returns the line number of `part`, which must be a slice of the input.
     fn line(&self, part: &str) -> usize {
         let begin = part.as_ptr().addr() - self.text.as_ptr().addr();
         1 + self.ends.partition_point(|end| *end < begin)
@@ -140,7 +140,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The members of an object in their order, with equal keys.
+/// The members of an object in order, including duplicate keys.
 struct Members<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de> Deserialize<'de> for Members<'de> {
@@ -165,8 +165,8 @@ impl<'de> Deserialize<'de> for Members<'de> {
     }
 }
 
-/// The text with spaces in the place of comments and of blanks that JSON does not know, such as the no-break spaces of
-/// web pages. All else keeps its position.
+/// Replaces comments, and whitespace that JSON does not allow (such as no-break spaces copied from web
+/// pages), with spaces. All other bytes keep their position.
 fn without_comments(text: &str) -> Result<Cow<'_, str>, JsonError> {
     let mut out = String::new();
     let mut rest = text;
@@ -230,7 +230,7 @@ mod tests {
     use super::{Repeated, parse};
 
     #[test]
-    fn comments_and_blanks_of_web_pages_change_nothing_and_lines_stay() {
+    fn ignores_comments_bom_and_nbsp_and_keeps_line_numbers() {
         let text = "\u{feff}{ # one\r\n  /* two\n  \"x\": 1 */\n\u{a0}\u{a0}\"a\": \"b // # /* “\\\" c\", // three\n  \"d\": [1,\n  {\"e\": null}]\n}\n";
         let (value, lines) = parse(text, Repeated::Refused).unwrap();
         assert_eq!(value, json!({"a": "b // # /* “\" c", "d": [1, {"e": null}]}));
@@ -238,28 +238,28 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named_with_their_lines() {
-        for (text, told) in [
+    fn errors_have_line_numbers() {
+        for (text, expected) in [
             (
                 "{\n\"check\": {},\n\"a\": 1,\n\"check\": {}}",
-                "line 4: \"check\" is there a second time, after line 2",
+                "line 4: duplicate key \"check\" (first set on line 2)",
             ),
-            ("{\"a\": {\n\"b\": 1, \"b\": 2}}", "line 2: \"b\" is there a second time"),
-            ("{\n“a”: 1}", "line 2: a string has plain double quotes, `\"`, not `“`"),
+            ("{\"a\": {\n\"b\": 1, \"b\": 2}}", "line 2: duplicate key \"b\""),
+            ("{\n“a”: 1}", "line 2: strings need plain double quotes, `\"`, not `“`"),
             ("{\n'a': 1}", "not `'`"),
             ("{\n\"a\": 1,\n}", "trailing comma at line 3 column 1"),
             ("{} {}", "trailing characters"),
             ("{\"a\": \"x", "EOF while parsing a string"),
         ] {
             let error = parse(text, Repeated::Refused).unwrap_err().to_string();
-            assert!(error.contains(told), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
         let deep = "[".repeat(100_000) + &"]".repeat(100_000);
         assert!(parse(&deep, Repeated::Refused).unwrap_err().to_string().contains("nested"));
     }
 
     #[test]
-    fn in_a_file_of_hcl_equal_keys_are_a_list() {
+    fn merged_duplicate_keys_become_a_list() {
         let (value, _) =
             parse(r#"{"service": {"name": "a"}, "service": {"name": "b"}}"#, Repeated::Merged).unwrap();
         assert_eq!(value, json!({"service": [{"name": "a"}, {"name": "b"}]}));

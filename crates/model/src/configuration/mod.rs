@@ -1,5 +1,5 @@
-//! Configuration files in HCL and JSON, as Consul and consul-template read them: values with their lines, converted as
-//! those programs do.
+//! Shared support for HCL and JSON configuration files: values with line numbers, and the type coercions of
+//! Consul and consul-template.
 
 pub mod item;
 pub mod json;

@@ -1,34 +1,34 @@
-//! A table of all keys of a configuration, which says what becomes of each.
+//! Tables that list every key of a configuration format and its level of support.
 
-/// What becomes of a key that asks for something. A value that asks for nothing is always accepted.
+/// How a key is handled when its value enables something. Values that enable nothing are always accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Support {
-    /// It is carried out.
+    /// The key is implemented.
     Works,
-    /// It is accepted with a warning: the program does its work without it.
+    /// The key is ignored with a warning, because the program works without it.
     NoEffect,
-    /// The program does not start, for this reason.
+    /// The key is rejected at startup, with this reason.
     NotSupported(&'static str),
-    /// It protects the agent, and that is not carried out. Release 0.1 accepted it, so an agent with a data directory of that
-    /// release still starts; others do not, for this reason.
+    /// An unsupported security setting, rejected with this reason. Release 0.1 accepted it, so an agent whose
+    /// data directory is from that release still starts.
     Protects(&'static str),
 }
 
-/// Keys and what becomes of them. Dots stand between the names of groups and keys.
+/// Keys and their level of support. Nested keys are written as dotted paths.
 pub type Keys = &'static [(&'static str, Support)];
 
-/// A key's row in the table.
+/// The result of looking up a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Row {
-    /// It has this name in the table.
+    /// A key, with its canonical name.
     Key(&'static str, Support),
-    /// It has keys of its own.
+    /// A group that contains other keys.
     Group,
     /// There is no such key.
     Unknown,
 }
 
-/// Finds a key, whose name may be written in capitals.
+/// Looks up a key, ignoring case.
 pub fn find(keys: Keys, key: &str) -> Row {
     if let Some((name, support)) = keys.iter().find(|(name, _)| name.eq_ignore_ascii_case(key)) {
         return Row::Key(name, *support);

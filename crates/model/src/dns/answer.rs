@@ -16,10 +16,10 @@ use crate::catalog::{CONSUL_SERVICE, Catalog, Instance, Status, key_of};
 use crate::names::is_dns_label;
 use crate::shuffle::shuffle;
 
-/// Most name servers in one answer, as in Consul.
+/// Maximum number of name servers in one answer, as in Consul.
 const NAME_SERVERS_MAX: usize = 3;
 
-/// The data for answering, besides the question.
+/// The state from which a question is answered.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
     /// Nodes, services and checks.
@@ -28,7 +28,7 @@ pub struct View<'a> {
     pub zones: &'a Zones,
     /// The DNS settings.
     pub policy: &'a Policy,
-    /// Catalog keys of nodes that gossip sees dead, although their checks are not critical yet.
+    /// Catalog keys of nodes that gossip considers dead, although their checks are not critical yet.
     pub hidden: &'a BTreeSet<Arc<str>>,
     /// The node of this agent.
     pub agent: &'a str,
@@ -38,16 +38,17 @@ pub struct View<'a> {
     pub seed: u64,
     /// Unix time in seconds, for the zone's serial number.
     pub time: u32,
-    /// For prepared queries where there are ACLs. `catalog` has only what may be read then.
+    /// Prepared query data if ACLs are enabled, in which case `catalog` contains only the readable part.
     pub queries: Option<Queries<'a>>,
 }
 
-/// Prepared queries need no permission, but find only what their token may read.
+/// Prepared queries under ACLs. Executing one needs no permission, but it finds only what its own token may
+/// read.
 #[derive(Debug, Clone, Copy)]
 pub struct Queries<'a> {
-    /// All of them.
+    /// All prepared queries.
     pub all: &'a PreparedQueries,
-    /// What the tokens in them may read.
+    /// For each token used by a query, the part of the catalog that it may read.
     pub by_token: &'a BTreeMap<String, Arc<Catalog>>,
 }
 
@@ -77,7 +78,7 @@ pub enum Rcode {
     NxDomain = 3,
     /// This kind of request is not supported.
     NotImp = 4,
-    /// The zone is not ours, or the client may not ask.
+    /// The name is outside our zones, or the client is not allowed to query it.
     Refused = 5,
 }
 
@@ -94,25 +95,25 @@ impl fmt::Display for Rcode {
     }
 }
 
-/// What a recursor has to add to the answer.
+/// The part of an answer that a recursor has to provide.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outside {
     /// Nothing: the answer is complete.
     Nothing,
-    /// The answer to the whole question. Without a recursor, this answer is sent.
+    /// The whole answer. If there is no recursor, the local answer is sent instead.
     Question,
     /// The records of this name, which a CNAME in the answer points to.
     Name(Name),
 }
 
-/// An answer, before it gets its id and is cut to size.
+/// An answer, before it gets its message ID and is truncated to size.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
     /// The response code.
     pub rcode: Rcode,
     /// Whether we are authoritative for the name.
     pub authoritative: bool,
-    /// Whether records were left out, and the settings tell to report that.
+    /// The TC flag: records were omitted, and the client should retry over TCP.
     pub truncated: bool,
     /// The answer section.
     pub answers: Vec<Record>,
@@ -120,7 +121,7 @@ pub struct Answer {
     pub authority: Vec<Record>,
     /// The additional section, such as the addresses of names in the answer.
     pub additional: Vec<Record>,
-    /// What a recursor has to add.
+    /// The part that a recursor has to provide.
     pub outside: Outside,
 }
 
@@ -161,7 +162,7 @@ pub(super) fn answer_at_depth(view: &View<'_>, question: &Question, depth: usize
         (Target::Apex | Target::Between, _) | (_, RecordType::NS) => nothing(view, question, true),
         (Target::Nothing, _) => nothing(view, question, false),
         (Target::Address(address), kind) => literal(view, question, *address, kind),
-        // The agent has no copy of the catalog yet. NXDOMAIN would keep resolvers from asking another agent.
+        // The replica is still empty. NXDOMAIN would keep resolvers from trying another agent.
         (Target::Node(_) | Target::Query(_) | Target::Service { .. }, _) if view.catalog.index() == 0 => {
             Answer::empty(Rcode::ServFail)
         }
@@ -175,8 +176,8 @@ fn not_ours() -> Answer {
     Answer { authoritative: false, outside: Outside::Question, ..Answer::empty(Rcode::Refused) }
 }
 
-/// The answer for a name without records of the wanted type. If neither the name nor one below it `exists`, resolvers may
-/// take all names below it for absent too (RFC 8020).
+/// Builds a negative answer: NODATA if the name or one below it `exists`, otherwise NXDOMAIN. Resolvers may
+/// take NXDOMAIN to cover all names below it too (RFC 8020).
 pub(super) fn nothing(view: &View<'_>, question: &Question, exists: bool) -> Answer {
     let rcode = if exists { Rcode::NoError } else { Rcode::NxDomain };
     with_soa(view, question, Answer::empty(rcode))
@@ -203,8 +204,8 @@ fn soa(view: &View<'_>, question: &Question) -> Record {
     Record { name: zone.clone(), ttl: seconds(policy.min_ttl), data: RecordData::Soa(Box::new(data)) }
 }
 
-/// Up to three healthy servers in random order, with their addresses. Other name servers refuse what is no host name, such
-/// as `core_1`; then the address gives the name.
+/// Returns NS and glue records for up to three healthy servers, in random order. Other name servers reject
+/// invalid host names such as `core_1`, so such nodes get an `addr` name instead.
 fn name_servers(view: &View<'_>, question: &Question) -> (Vec<Record>, Vec<Record>) {
     let ttl = seconds(view.policy.node_ttl);
     let zone = &question.zone;
@@ -240,7 +241,7 @@ fn reverse(view: &View<'_>, question: &Question, network: Option<Network>) -> An
             Answer { answers: vec![record], ..Answer::empty(Rcode::NoError) }
         }
         None if !is_pointer => not_ours(),
-        // A recursor may know more about addresses that are not only ours.
+        // Reverse zones are not exclusively ours, so a recursor may have the answer.
         _ => Answer { outside: Outside::Question, ..nothing(view, question, found.is_some()) },
     }
 }
@@ -279,7 +280,7 @@ fn node(view: &View<'_>, question: &Question, name: &str, kind: RecordType, dept
     if answer.answers.is_empty() { with_soa(view, question, answer) } else { answer }
 }
 
-/// Whether clients get the instance: its checks and its machine allow it.
+/// Whether an instance appears in answers: its checks allow it, and its node is not considered dead.
 pub fn is_healthy(view: &View<'_>, instance: &Instance<'_>) -> bool {
     let worst = if view.policy.only_passing { Status::Passing } else { Status::Warning };
     instance.status() <= worst
@@ -325,7 +326,8 @@ pub(super) fn of_instances(
     if answer.answers.is_empty() { with_soa(view, question, answer) } else { answer }
 }
 
-/// Whether a longer name finds a service: `_web._tcp` is below `_tcp`, and the tag `v1.2` is below `2`.
+/// Whether a name below this one resolves to a service: `_web._tcp` is below `_tcp`, and the tag `v1.2` is
+/// below `2`.
 fn has_names_below(view: &View<'_>, name: &str, tag: Option<&str>) -> bool {
     let Some(tag) = tag else { return name.starts_with('_') };
     let is_below = |own: &String| {
@@ -356,7 +358,7 @@ fn service_addresses(
         }
     }
     if question.kind == RecordType::CNAME && !seen.is_empty() {
-        // A name with addresses is no alias.
+        // A name that has addresses cannot also have a CNAME.
         host = None;
     }
     match host {

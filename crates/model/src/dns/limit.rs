@@ -1,4 +1,4 @@
-//! Cuts an answer to the size that its client accepts, as Consul does.
+//! Truncates an answer to the size that the client accepts, as Consul does.
 
 use std::collections::HashSet;
 
@@ -9,15 +9,15 @@ use super::wire::{Head, encode};
 
 /// Size of a UDP answer for a client without EDNS (RFC 1035 §2.3.4).
 const UDP_BYTES: usize = 512;
-/// Largest UDP answer of Consul, even if the client accepts more.
+/// Consul's maximum UDP answer size, which applies even if the client accepts more.
 const UDP_BYTES_MAX: usize = 65_467;
 /// Consul includes the UDP header in the size of an answer.
 const UDP_HEADER_BYTES: usize = 8;
 /// Largest TCP answer: the limit of its 16-bit length, less a margin that Consul leaves.
 const TCP_BYTES_MAX: usize = 65_523;
-/// A TCP answer cannot hold more address records.
+/// Maximum number of address records that fit in a TCP answer.
 const TCP_ANSWERS_MAX: usize = 4096;
-/// A TCP answer cannot hold more SRV records.
+/// Maximum number of SRV records that fit in a TCP answer.
 const TCP_SRV_ANSWERS_MAX: usize = 1024;
 
 /// The client's transport. Its announced UDP size is in the [`Head`].
@@ -37,7 +37,7 @@ pub fn bytes_max(transport: Transport, edns: Option<u16>) -> usize {
     }
 }
 
-/// Cuts an answer to the limits of the settings, the client and the transport, and encodes it.
+/// Truncates an answer to the limits of the settings, the client and the transport, and encodes it.
 pub fn fit(answer: &mut Answer, head: &Head, transport: Transport, policy: &Policy) -> Vec<u8> {
     limit_addresses(answer, policy.a_record_limit);
     let before = answer.answers.len();
@@ -51,8 +51,9 @@ pub fn fit(answer: &mut Answer, head: &Head, transport: Transport, policy: &Poli
         Transport::Tcp if head.kind == RecordType::SRV => (TCP_SRV_ANSWERS_MAX, TCP_BYTES_MAX),
         Transport::Tcp => (TCP_ANSWERS_MAX, TCP_BYTES_MAX),
     };
-    // Without EDNS, there may be old software in between that does not compress names. So the full size counts, but only where
-    // answers are left out anyway: a client that sees all instances of a service would otherwise lose one.
+    // Without EDNS, an old forwarder may pass the answer on without name compression, so the uncompressed
+    // size applies. It applies only if records are dropped anyway; otherwise a client could lose an instance
+    // of a small service.
     let is_full_size = is_small && before > count_max;
     let measure_compressed = !is_full_size && !policy.disable_compression;
     let measure = |answer: &Answer| encode(answer, head, measure_compressed).len();
@@ -83,7 +84,7 @@ pub fn fit(answer: &mut Answer, head: &Head, transport: Transport, policy: &Poli
     message_of(answer, head, before, policy, message)
 }
 
-/// Sets the TC flag if answers were left out and the settings tell to report that.
+/// Sets the TC flag if records were dropped and `enable_truncate` is on.
 fn message_of(answer: &mut Answer, head: &Head, before: usize, policy: &Policy, message: Vec<u8>) -> Vec<u8> {
     if policy.enable_truncate && answer.answers.len() < before {
         answer.truncated = true;

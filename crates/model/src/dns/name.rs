@@ -1,4 +1,4 @@
-//! Domain names in wire format, uncompressed, with the client's upper and lower case.
+//! Domain names in uncompressed wire format, preserving the client's letter case.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use crate::names::DNS_LABEL_BYTES_MAX;
 /// Longest name in wire format, in bytes (RFC 1035 §2.3.4).
 pub(super) const NAME_BYTES_MAX: usize = 255;
 
-/// Why a text is not a domain name.
+/// The error for a string that is not a valid domain name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a domain name: labels have 1 to 63 bytes, a name at most 255")]
 pub struct NameError(pub String);
@@ -23,7 +23,7 @@ impl Name {
         Self(Arc::from([0]))
     }
 
-    /// Makes a name of these labels; `None` if a label is empty, or if a label or the name is too long.
+    /// Builds a name from labels. Returns `None` if a label is empty, or if a label or the name is too long.
     pub fn from_labels<'a>(labels: impl IntoIterator<Item = &'a [u8]>) -> Option<Self> {
         let mut wire = Vec::with_capacity(64);
         for label in labels {
@@ -38,7 +38,7 @@ impl Name {
         (wire.len() <= NAME_BYTES_MAX).then(|| Self(wire.into()))
     }
 
-    /// Makes a name of bytes that [`super::wire::parse_query`] has checked.
+    /// Wraps bytes that [`super::wire::parse_query`] has validated.
     pub(super) fn from_checked_wire(wire: &[u8]) -> Self {
         Self(Arc::from(wire))
     }
@@ -67,7 +67,7 @@ impl Name {
         self.labels().count()
     }
 
-    /// Whether both names are equal in DNS, where upper and lower case do not matter (RFC 4343).
+    /// Compares two names case-insensitively, as DNS does (RFC 4343).
     pub fn is_same(&self, other: &Self) -> bool {
         self.0.eq_ignore_ascii_case(&other.0)
     }
@@ -83,7 +83,7 @@ impl Name {
                 .all(|(mine, theirs)| mine.eq_ignore_ascii_case(theirs))
     }
 
-    /// Puts `prefix` in front of this name. Its dots separate labels.
+    /// Prepends `prefix`, whose labels are separated by dots, to this name.
     pub fn under(&self, prefix: &str) -> Option<Self> {
         Self::from_labels(prefix.split('.').map(str::as_bytes).chain(self.labels()))
     }

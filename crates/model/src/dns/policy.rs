@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Most answers to a UDP question without EDNS, whatever the settings say; as in Consul.
+/// Hard limit on the records in a UDP answer without EDNS, regardless of the settings (as in Consul).
 pub(super) const UDP_ANSWERS_MAX: usize = 8;
 
-/// Times of the zone's SOA record (`dns_config.soa`).
+/// Timers of the zone's SOA record (`dns_config.soa`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SoaPolicy {
     /// Interval at which secondary servers check for changes.
@@ -32,7 +32,7 @@ impl Default for SoaPolicy {
 
 /// The DNS settings. The defaults are Consul's.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::struct_excessive_bools, reason = "these are the switches of `dns_config`, each on its own")]
+#[allow(clippy::struct_excessive_bools, reason = "these are independent `dns_config` options")]
 pub struct Policy {
     /// TTL of node records.
     pub node_ttl: Duration,
@@ -44,9 +44,9 @@ pub struct Policy {
     pub only_passing: bool,
     /// Set the TC flag if answers were left out.
     pub enable_truncate: bool,
-    /// Most answers over UDP to a client without EDNS.
+    /// Maximum number of answers over UDP to a client without EDNS.
     pub udp_answer_limit: usize,
-    /// Most A, AAAA and CNAME answers over any transport; 0 for no limit.
+    /// Maximum number of A, AAAA and CNAME answers over any transport; 0 means no limit.
     pub a_record_limit: usize,
     /// Add node metadata as additional TXT records.
     pub node_meta_txt: bool,

@@ -1,4 +1,4 @@
-//! `NAME.query.consul`: the instances that a prepared query finds, the nearest first.
+//! Answers `NAME.query.consul` with the instances that a prepared query finds, nearest first.
 
 use super::answer::{Answer, Rcode, View, nothing, of_instances};
 use super::policy::seconds;
@@ -7,7 +7,7 @@ use crate::catalog::tables::prepared_queries::{NEAR_CLIENT, PreparedQueries, Pre
 use crate::catalog::{Catalog, key_of};
 use crate::duration;
 
-/// Whether each client may get another answer, because the instances near to it come first.
+/// Whether the answer varies by client, because the query sorts instances by proximity to the client.
 pub fn depends_on_client(catalog: &Catalog, question: &Question) -> bool {
     let Target::Query(name) = &question.target else { return false };
     let found = catalog.table::<PreparedQueries>().resolve(name);
@@ -34,7 +34,7 @@ pub(super) fn prepared_query(view: &View<'_>, question: &Question, name: &str, d
     of_instances(view, question, &instances, ttl(view, &query), depth)
 }
 
-/// The time to live in seconds: that of the query, or else that of the service.
+/// Returns the query's TTL in seconds, falling back to that of the service.
 fn ttl(view: &View<'_>, query: &PreparedQuery) -> u32 {
     match duration::parse_positive(&query.dns.ttl) {
         Ok(ttl) => seconds(ttl),

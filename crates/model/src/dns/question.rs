@@ -31,9 +31,9 @@ pub enum Target {
     Apex,
     /// The instances of a service, or those with a tag.
     Service {
-        /// Lower case.
+        /// The service name, in lower case.
         name: String,
-        /// Lower case.
+        /// The tag, in lower case.
         tag: Option<String>,
     },
     /// A node, by its name in lower case.
@@ -44,8 +44,8 @@ pub enum Target {
     Address(IpAddr),
     /// A name in `in-addr.arpa` or `ip6.arpa`; `None` if it stands for no address.
     Reverse(Option<Network>),
-    /// A name without records, but with names below it, such as `service.consul`. Resolvers that reveal one label after
-    /// the other (RFC 9156) ask for these names too, and stop at one that does not exist.
+    /// An empty non-terminal: a name without records but with names below it, such as `service.consul`.
+    /// Resolvers that use QNAME minimisation (RFC 9156) query these names too, and stop at NXDOMAIN.
     Between,
     /// A name in our zone that cannot exist here, such as one of another datacenter.
     Nothing,
@@ -53,22 +53,22 @@ pub enum Target {
     Outside,
 }
 
-/// The addresses below a name of a reverse lookup: one, or all that begin with the same bits.
+/// The addresses that a reverse lookup name covers: a single address or a prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Network {
-    /// The first of them.
+    /// The first address.
     pub first: IpAddr,
-    /// Number of bits that they have in common.
+    /// The prefix length.
     pub bits: u32,
 }
 
 impl Network {
-    /// Whether this is a whole address.
+    /// Whether this is a single address.
     pub fn is_address(&self) -> bool {
         self.bits == if self.first.is_ipv4() { u32::BITS } else { u128::BITS }
     }
 
-    /// Whether `address` is one of them.
+    /// Whether `address` is in this network.
     pub fn contains(&self, address: IpAddr) -> bool {
         match (self.first, address) {
             (IpAddr::V4(first), IpAddr::V4(address)) => {
@@ -89,9 +89,9 @@ pub struct Question {
     pub name: Name,
     /// The requested type.
     pub kind: RecordType,
-    /// The object that it stands for.
+    /// The object that the name refers to.
     pub target: Target,
-    /// The zone of the name. For names in no zone of ours, the main zone.
+    /// The zone of the name, or the main zone if the name is outside our zones.
     pub zone: Name,
 }
 
@@ -124,7 +124,7 @@ fn in_zone(name: &Name, kind: RecordType, zone: &Name, datacenter: &str) -> Targ
     }
 }
 
-/// Whether there are names below one that [`meaning`] does not know.
+/// Whether a name that [`meaning`] does not recognise has valid names below it.
 fn has_names_below(labels: &[String], datacenter: &str) -> bool {
     let is_ours = |label: &String| label.eq_ignore_ascii_case(datacenter);
     let (rest, has_datacenter) = match labels {
@@ -143,7 +143,8 @@ fn has_names_below(labels: &[String], datacenter: &str) -> bool {
     }
 }
 
-/// Looks for the keyword from the right, so that a service can have a name such as `node`.
+/// Interprets the labels in front of the zone. The keyword is searched from the right, so that a service can
+/// be named `node`.
 fn meaning(labels: &[String], kind: RecordType, datacenter: &str) -> Option<Target> {
     let (at, word) = labels.iter().enumerate().rev().find_map(|(at, label)| match label.as_str() {
         "service" | "connect" | "virtual" | "ingress" | "node" | "query" | "addr" => {
@@ -239,7 +240,7 @@ fn reverse_v6(labels: &[&[u8]]) -> Option<Network> {
         let [digit] = label else { return None };
         address = address << 4 | u128::from(char::from(*digit).to_digit(16)?);
     }
-    // No label at all leaves no bits to shift into place.
+    // With no labels the shift is 128 bits, which overflows.
     let first = address.checked_shl(u128::BITS.checked_sub(bits)?).unwrap_or(0);
     Some(Network { first: IpAddr::V6(Ipv6Addr::from_bits(first)), bits })
 }

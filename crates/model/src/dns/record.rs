@@ -150,11 +150,10 @@ impl RecordData {
 /// A record of class IN.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Record {
-    /// The name that it belongs to.
+    /// The owner name.
     pub name: Name,
     /// How long it may be cached, in seconds.
     pub ttl: u32,
-    /// Its data.
     pub data: RecordData,
 }
 

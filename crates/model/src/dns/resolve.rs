@@ -1,4 +1,4 @@
-//! Makes records of addresses, host names and node metadata.
+//! Builds records from addresses, host names and node metadata.
 
 use std::net::IpAddr;
 
@@ -8,7 +8,7 @@ use super::question::Question;
 use super::record::{Record, RecordData, RecordType};
 use crate::catalog::Node;
 
-/// Most aliases to follow within our zone, as in Consul.
+/// Maximum number of CNAMEs to follow within our zone, as in Consul.
 const NAMES_FOLLOWED_MAX: usize = 3;
 
 /// The records of a host, and what a recursor has to add.
@@ -31,8 +31,9 @@ pub(super) fn address_name(view: &View<'_>, zone: &Name, address: IpAddr) -> Opt
     zone.under(&format!("{digits}.addr.{}", view.zones.datacenter))
 }
 
-/// The name of a host for an SRV or NS record, and the addresses of that name. It is no alias, because neither record
-/// may point to one (RFC 2782, RFC 2181 §10.3). A host with an IP address is called `name`, if that is given.
+/// Returns the target name for an SRV or NS record, and its address records. CNAMEs are resolved, because
+/// neither record type may point to one (RFC 2782, RFC 2181 §10.3). If `address` is an IP address, `name` is
+/// used when given.
 pub(super) fn host_of(
     view: &View<'_>,
     zone: &Name,
@@ -47,7 +48,7 @@ pub(super) fn host_of(
     }
     let mut name: Name = address.parse().ok()?;
     let mut records = follow(view, &name, RecordType::ANY, 0).records;
-    // Each round removes a record, so names that point to each other come to an end.
+    // Each iteration removes a record, so CNAME loops terminate.
     while let Some(at) = records.iter().position(|record| record.name.is_same(&name)) {
         let RecordData::Cname(next) = &records[at].data else { break };
         name = next.clone();
@@ -56,8 +57,8 @@ pub(super) fn host_of(
     Some((name, records))
 }
 
-/// Whether a record of type `found` answers a question for `asked`. A service or node is asked for text too, and gets its
-/// addresses, as in Consul.
+/// Whether a record of type `found` answers a question of type `asked`. As in Consul, other question types
+/// such as TXT also match address records.
 pub(super) fn answers(asked: RecordType, found: RecordType) -> bool {
     !matches!(asked, RecordType::A | RecordType::AAAA | RecordType::CNAME) || asked == found
 }
@@ -127,7 +128,7 @@ pub(super) fn node_text(owner: &Name, ttl: u32, node: &Node) -> Vec<Record> {
     texts.map(|text| Record { name: owner.clone(), ttl, data: RecordData::Txt(text) }).collect()
 }
 
-/// As in RFC 1464, puts a backquote before a backquote, an `=`, and blanks at the start or end.
+/// As in RFC 1464, escapes backquotes, `=`, and leading or trailing whitespace with a backquote.
 fn escape_key(key: &str) -> String {
     let start = key.len() - key.trim_start_matches([' ', '\t']).len();
     let end = key.trim_end_matches([' ', '\t']).len();

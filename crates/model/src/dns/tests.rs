@@ -1,4 +1,4 @@
-//! Scenarios in `tests/scenarios/dns`, and tests with random input.
+//! Runs the scenarios in `tests/scenarios/dns`, and property tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -342,7 +342,7 @@ fn names_are_parsed_as_in_consul() {
 }
 
 #[test]
-fn names_keep_their_case_and_invalid_names_are_refused() {
+fn names_keep_their_case_and_invalid_names_are_rejected() {
     for text in ["Web.Service.CONSUL.", ".", "a\\.b.c.", "\\000\\255."] {
         assert_eq!(text.parse::<Name>().unwrap().to_string(), text);
     }
@@ -366,7 +366,7 @@ fn an_encoded_question_can_be_parsed() {
 }
 
 #[test]
-fn without_edns_three_instances_fit_with_the_metadata_of_their_machines() {
+fn three_srv_records_fit_without_edns_despite_node_metadata() {
     let mut world = World::new();
     for number in 1..=3 {
         world.set_up(&format!("node core-0{number} 10.0.0.{number} consul-network-segment="));
@@ -446,7 +446,7 @@ proptest! {
 }
 
 #[test]
-fn a_question_with_a_name_that_is_too_long_is_refused() {
+fn rejects_question_with_overlong_name() {
     let question = |last: u8| {
         let mut message = vec![0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
         for length in [63, 63, 63, last] {

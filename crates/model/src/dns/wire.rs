@@ -1,6 +1,6 @@
 //! Parses common DNS questions and encodes answers. This code runs for every query, so it has to be fast.
 //!
-//! Unusual questions are not handled here, but by a full parser.
+//! Unusual questions are left to a full parser.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -9,11 +9,11 @@ use super::answer::Answer;
 use super::name::{NAME_BYTES_MAX, Name};
 use super::record::{Record, RecordData, RecordType};
 
-/// Bytes of a message's header (RFC 1035 §4.1.1).
+/// Size of the message header (RFC 1035 §4.1.1).
 pub const HEADER_BYTES: usize = 12;
 /// Largest message over TCP. The length has 16 bits.
 pub const MESSAGE_BYTES_MAX: usize = 65_535;
-/// Largest piece of a TXT record (RFC 1035 §3.3).
+/// Maximum length of one string in a TXT record (RFC 1035 §3.3).
 const TEXT_BYTES_MAX: usize = 255;
 /// Largest offset that a compression pointer can hold: 14 bits.
 const POINTER_MAX: usize = 0x3fff;
@@ -24,14 +24,14 @@ const CLASS_IN: u16 = 1;
 /// Option code of "EDNS client subnet" (RFC 7871).
 const OPTION_CLIENT_SUBNET: u16 = 8;
 
-/// A common question: one name, class IN, and EDNS at most with options that can be ignored.
+/// A query of the common kind: one question, class IN, and no EDNS options that affect the answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Query<'a> {
     /// The client's id for the question.
     pub id: u16,
     /// The RD flag.
     pub recursion_desired: bool,
-    /// The name in wire format, uncompressed, with the client's upper and lower case.
+    /// The name in uncompressed wire format, in the client's letter case.
     pub name: &'a [u8],
     /// The requested type.
     pub kind: RecordType,
@@ -61,21 +61,21 @@ impl Query<'_> {
 /// EDNS data of an answer (RFC 6891).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Edns {
-    /// The client's UDP size, which is repeated.
+    /// The client's UDP size, which is echoed back.
     pub size: u16,
     /// Options in wire format.
     pub options: Vec<u8>,
 }
 
 impl Edns {
-    /// The address in the "client subnet" option, which tells resolvers to keep the answer for clients with that address
-    /// only, as its scope is now that of the question (RFC 7871 §7.2.1).
+    /// Returns the address in the client subnet option. Also sets the option's scope to its source prefix
+    /// length, so that resolvers cache the answer only for that subnet (RFC 7871 §7.2.1).
     pub fn answer_for_subnet(&mut self) -> Option<IpAddr> {
         let [0, 8, _, _, 0, family, source, scope, octets @ ..] = self.options.as_mut_slice() else {
             return None;
         };
         *scope = *source;
-        // Octets that hold only zeros beyond the prefix may be left out.
+        // The option omits the octets beyond the prefix.
         let mut address = [0; 16];
         address.get_mut(..octets.len())?.copy_from_slice(octets);
         let [first, second, third, fourth, ..] = address;
@@ -96,7 +96,7 @@ pub struct Head {
     pub recursion_desired: bool,
     /// The RA flag: whether we have recursors.
     pub recursion_available: bool,
-    /// The name, with the client's upper and lower case.
+    /// The name, in the client's letter case.
     pub name: Name,
     /// The question's type.
     pub kind: RecordType,
@@ -143,8 +143,8 @@ pub fn parse_query(bytes: &[u8]) -> Option<Query<'_>> {
     Some(Query { id: u16_at(bytes, 0)?, recursion_desired: flags & 1 == 1, name, kind, edns })
 }
 
-/// Parses an OPT record at the end of the message. Returns the client's UDP size; `None` for other versions than 0 and for a
-/// client subnet.
+/// Parses an OPT record at the end of the message and returns the client's UDP size. Returns `None` if the
+/// EDNS version is not 0 or there is a client subnet option.
 fn parse_opt(bytes: &[u8]) -> Option<u16> {
     let [0, 0, 41, high, low, _, 0, _, _, length_high, length_low, options @ ..] = bytes else { return None };
     if options.len() != usize::from(u16::from_be_bytes([*length_high, *length_low])) {
@@ -223,7 +223,8 @@ pub fn encode(answer: &Answer, head: &Head, compress: bool) -> Vec<u8> {
 
 struct Writer<'a> {
     bytes: Vec<u8>,
-    /// Offsets of the names written so far, and of their endings. The case must match, so that compression does not change it.
+    /// Offsets of the names written so far and of their suffixes. Lookups are case-sensitive, so that
+    /// compression preserves case.
     names: HashMap<&'a [u8], u16>,
     compress: bool,
 }

@@ -1,10 +1,10 @@
-//! The chain of one instance, as far as an agent knows it.
+//! Builds the chain of one instance or node from the agent's data.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::instances::{Found, container_of};
+use super::instances::{FoundInstance, container_of};
 use super::report::{Chain, Link, State, Step};
 use super::{Facts, check};
 use crate::catalog::{CONSUL_SERVICE, Instance, NodeRow, Service};
@@ -14,23 +14,23 @@ use crate::names::is_dns_label;
 use crate::registration::address::is_loopback;
 use crate::url::escape;
 
-/// What DNS is asked for, where that decides which instances are in the answer.
-pub(super) enum Asked<'a> {
-    /// A service, or those of its instances that have a tag.
+/// The kind of DNS lookup, which determines the instances in the answer.
+pub(super) enum LookupKind<'a> {
+    /// A service lookup, optionally filtered by a tag.
     Service(Option<&'a str>),
     /// A prepared query.
     Query {
-        /// Its name.
+        /// The query's name.
         name: &'a str,
-        /// Whether it finds what its own token may read, whatever DNS may.
+        /// Whether the query has its own ACL token, which is then used instead of the DNS token.
         has_token: bool,
-        /// The machine and the service id of each instance that it finds.
+        /// The node name and service ID of each instance that the query returns.
         found: BTreeSet<(&'a str, &'a str)>,
     },
 }
 
-/// The chain of an instance.
-pub(super) fn of_instance(facts: &Facts<'_>, found: &Found<'_>, asked: &Asked<'_>) -> Chain {
+/// Builds the chain of an instance.
+pub(super) fn of_instance(facts: &Facts<'_>, found: &FoundInstance<'_>, asked: &LookupKind<'_>) -> Chain {
     let service = found.service;
     let container = container_of(service);
     let address: &str = match &found.listed {
@@ -43,11 +43,13 @@ pub(super) fn of_instance(facts: &Facts<'_>, found: &Found<'_>, asked: &Asked<'_
     links.push(registration(facts, found));
     let mut checks = check::of_instance(facts, found);
     let is_found = match asked {
-        Asked::Service(_) => found.listed.is_some_and(|instance| dns::is_healthy(&facts.view, &instance)),
-        Asked::Query { found: all, .. } => all.contains(&(found.node, service.id.as_str())),
+        LookupKind::Service(_) => {
+            found.listed.is_some_and(|instance| dns::is_healthy(&facts.view, &instance))
+        }
+        LookupKind::Query { found: all, .. } => all.contains(&(found.node, service.id.as_str())),
     };
     if is_found && checks.state == State::Missing {
-        // A query may ignore checks.
+        // The instance is returned despite a failing check, because a prepared query can ignore checks.
         checks.state = State::Doubtful;
     }
     links.push(checks);
@@ -56,21 +58,23 @@ pub(super) fn of_instance(facts: &Facts<'_>, found: &Found<'_>, asked: &Asked<'_
         links.push(replica(facts));
     }
     links.push(match asked {
-        Asked::Service(_) if found.listed.is_some() && !dns_reads(facts, found.node, Some(&service.id)) => {
+        LookupKind::Service(_)
+            if found.listed.is_some() && !dns_reads(facts, found.node, Some(&service.id)) =>
+        {
             forbidden()
         }
-        Asked::Service(tag) => in_service(service, *tag, is_found)
+        LookupKind::Service(tag) => in_service(service, *tag, is_found)
             .unwrap_or_else(|| reachable(address, found.listed.map(|instance| instance.row))),
-        Asked::Query { has_token: false, .. }
+        LookupKind::Query { has_token: false, .. }
             if is_found && !dns_reads(facts, found.node, Some(&service.id)) =>
         {
             forbidden()
         }
-        Asked::Query { .. } if is_found => reachable(address, found.listed.map(|instance| instance.row)),
-        Asked::Query { name, .. } => Link::missing(
+        LookupKind::Query { .. } if is_found => reachable(address, found.listed.map(|instance| instance.row)),
+        LookupKind::Query { name, .. } => Link::missing(
             Step::Dns,
-            format!("the query `{name}` leaves it out, by its tags, metadata or checks"),
-            format!("`curl {}/v1/query/{}/explain` shows what it wants", facts.api, escape(name)),
+            format!("the query `{name}` excludes the instance because of its tags, metadata or checks"),
+            format!("see the query's filters with `curl {}/v1/query/{}/explain`", facts.api, escape(name)),
         ),
     });
     Chain {
@@ -85,7 +89,7 @@ pub(super) fn of_instance(facts: &Facts<'_>, found: &Found<'_>, asked: &Asked<'_
     }
 }
 
-/// The chain of a machine. DNS gives its address whatever its checks say.
+/// Builds the chain of a node. DNS returns a node's address regardless of its checks.
 pub(super) fn of_node(facts: &Facts<'_>, row: &NodeRow) -> Chain {
     let node = &row.node.node;
     let of_machine: Vec<_> = row.checks.of_service("").collect();
@@ -109,14 +113,14 @@ pub(super) fn of_node(facts: &Facts<'_>, row: &NodeRow) -> Chain {
     }
 }
 
-/// Whether clients find the instance under its service's name.
+/// Whether a DNS lookup of the service returns this instance.
 pub(super) fn is_in_dns(facts: &Facts<'_>, instance: &Instance<'_>) -> bool {
     dns::is_healthy(&facts.view, instance)
         && can_be_asked_for(&instance.service.name)
         && dns_reads(facts, &instance.node().node, Some(&instance.service.id))
 }
 
-/// Whether ACLs let DNS read a machine, or a service on it.
+/// Whether ACLs allow DNS to read a node, or a service on it.
 fn dns_reads(facts: &Facts<'_>, node: &str, service_id: Option<&str>) -> bool {
     let Some(catalog) = facts.dns else { return true };
     catalog.node(node).is_some_and(|row| service_id.is_none_or(|id| row.services.contains_key(id)))
@@ -125,26 +129,27 @@ fn dns_reads(facts: &Facts<'_>, node: &str, service_id: Option<&str>) -> bool {
 fn forbidden() -> Link {
     Link::missing(
         Step::Dns,
-        "ACLs hide it from questions over DNS",
-        "give this agent a token that may read the service and its machine: `PUT /v1/agent/token/dns`, or `acl.tokens.dns` in \
-         its configuration",
+        "hidden by ACLs: the token used for DNS lacks read permission",
+        "give this agent a DNS token that can read the service and its node: use `PUT /v1/agent/token/dns`, or set \
+        `acl.tokens.dns` in its configuration",
     )
 }
 
-/// As in [`crate::names::hidden_from_dns`], underscores are found.
+/// Whether the service name is usable in a DNS query. As in [`crate::names::hidden_from_dns`], underscores
+/// are allowed.
 fn can_be_asked_for(service: &str) -> bool {
     is_dns_label(&service.replace('_', "-"))
 }
 
-fn registration(facts: &Facts<'_>, found: &Found<'_>) -> Link {
+fn registration(facts: &Facts<'_>, found: &FoundInstance<'_>) -> Link {
     if found.service.name == CONSUL_SERVICE {
-        return Link::fine(Step::Registration, "by the leader, for each server");
+        return Link::fine(Step::Registration, "registered by the leader for each server");
     }
     if found.node.eq_ignore_ascii_case(facts.view.agent) && !facts.services.contains_key(&found.service.id) {
         return Link::doubtful(
             Step::Registration,
-            format!("the agent of {} does not have it, and will remove it from the catalog", found.node),
-            "register it at the agent: `PUT /v1/agent/service/register`",
+            format!("not registered with the agent on {}, which will remove it from the catalog", found.node),
+            "register the service with the agent: `PUT /v1/agent/service/register`",
         );
     }
     member(facts, found.node)
@@ -153,24 +158,28 @@ fn registration(facts: &Facts<'_>, found: &Found<'_>) -> Link {
 fn member(facts: &Facts<'_>, node: &str) -> Link {
     let has_agent = node.eq_ignore_ascii_case(facts.view.agent) || facts.members.get(node).is_some();
     let text = if has_agent {
-        format!("at the agent of {node}")
+        format!("registered with the agent on {node}")
     } else {
-        format!("in the catalog itself: {node} has no agent")
+        format!("registered directly in the catalog; {node} has no agent")
     };
     Link::fine(Step::Registration, text)
 }
 
 fn catalog(facts: &Facts<'_>, is_listed: bool) -> Link {
     if is_listed {
-        return Link::fine(Step::Catalog, "it is there");
+        return Link::fine(Step::Catalog, "present in the catalog");
     }
     let (text, remedy) = if facts.is_current {
         (
-            "it is not there yet: the agent syncs it within seconds, unless ACLs refuse its token",
-            "try again; with ACLs, register it with a token that has `service` write. `journalctl -u corediscover-agent` has the reason",
+            "not in the catalog yet: the agent syncs it within seconds, unless ACLs reject its token",
+            "try again; with ACLs, register the service with a token that has `service:write`. \
+            `journalctl -u corediscover-agent` shows sync errors",
         )
     } else {
-        ("there is no leader, so nothing new is taken in", "`corediscover doctor` says what to start")
+        (
+            "there is no leader, so the catalog cannot accept changes",
+            "run `corediscover doctor` to see what needs to be started",
+        )
     };
     Link::missing(Step::Catalog, text, remedy)
 }
@@ -180,52 +189,55 @@ fn replica(facts: &Facts<'_>) -> Link {
         return Link::fine(Step::Replica, "this agent is up to date");
     }
     let age = if facts.last_contact == Duration::MAX {
-        "this agent answers from its disk".to_owned()
+        "this agent serves the catalog that it loaded from disk".to_owned()
     } else {
-        format!("this agent last heard from a leader {} ago", roughly(facts.last_contact))
+        format!("this agent last had contact with a leader {} ago", roughly(facts.last_contact))
     };
-    let text = format!("there is no leader: {age}, and changes since then are lacking");
-    Link::doubtful(Step::Replica, text, "`corediscover doctor` says what to start")
+    let text = format!("there is no leader: {age}, so later changes are missing");
+    Link::doubtful(Step::Replica, text, "run `corediscover doctor` to see what needs to be started")
 }
 
-/// Why an instance is not in the answer for its service; `None` if it is.
+/// Returns the reason why DNS omits an instance from its service's answer, or `None` if it is included.
 fn in_service(service: &Service, tag: Option<&str>, is_found: bool) -> Option<Link> {
     let name = &service.name;
     if !can_be_asked_for(name) {
         return Some(Link::missing(
             Step::Dns,
-            format!("no question can name `{name}`: a name has up to 63 letters, digits and hyphens"),
-            "register it under another name, a container by `SERVICE_NAME`",
+            format!(
+                "`{name}` is not a valid DNS label: only up to 63 letters, digits and hyphens are allowed"
+            ),
+            "register the service under another name (for a container, set `SERVICE_NAME`)",
         ));
     }
     if let Some(tag) = tag.filter(|tag| !service.tags.iter().any(|own| own.eq_ignore_ascii_case(tag))) {
-        let text = format!("it does not have the tag `{tag}`");
-        return Some(Link::missing(Step::Dns, text, "ask without the tag, or register it with the tag"));
+        let text = format!("the instance does not have the tag `{tag}`");
+        return Some(Link::missing(Step::Dns, text, "query without the tag, or add the tag to the service"));
     }
-    (!is_found).then(|| Link::missing(Step::Dns, "it is left out as long as that lasts", ""))
+    (!is_found)
+        .then(|| Link::missing(Step::Dns, "omitted from DNS answers until the problem above is fixed", ""))
 }
 
-/// How clients get an address. `row` is the machine of the instance.
+/// Builds the DNS link for an address that clients receive. `row` is the instance's node.
 fn reachable(address: &str, row: Option<&NodeRow>) -> Link {
     if address.parse::<IpAddr>().is_ok() {
         let machine = row.map_or("", |row| &row.node.address);
         if is_loopback(address) && !machine.is_empty() && !is_loopback(machine) {
-            let text = format!("clients get {address}, which other machines do not reach");
+            let text = format!("clients get {address}, which other machines cannot reach");
             return Link::doubtful(
                 Step::Dns,
                 text,
-                "register it without an address: then it has its machine's",
+                "register the service without an address, so that it uses the node's address",
             );
         }
         return Link::fine(Step::Dns, format!("clients get {address}"));
     }
     if address.parse::<Name>().is_err() {
-        let text = format!("`{address}` is neither an address nor a host name");
+        let text = format!("`{address}` is neither an IP address nor a host name");
         return Link::missing(Step::Dns, text, "register it with an IP address");
     }
     Link::doubtful(
         Step::Dns,
         format!("clients get the host name `{address}`, but only if no other instance has an IP address"),
-        "register it with an IP address, or ask for SRV records",
+        "register it with an IP address, or query SRV records",
     )
 }

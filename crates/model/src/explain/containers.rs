@@ -1,4 +1,5 @@
-//! The containers of one machine that a name concerns. An agent only knows those that are registered.
+//! Adds the relevant Docker containers of one machine to an explanation. The agent only has data on
+//! registered ones.
 
 use super::instances::is_id;
 use super::report::{Chain, Explanation, Kind, Link, Step};
@@ -10,16 +11,16 @@ use crate::shell::quote;
 /// A machine with Docker.
 #[derive(Debug, Clone, Copy)]
 pub struct Machine<'a> {
-    /// Its name in the catalog.
+    /// The node name.
     pub node: &'a str,
-    /// Its containers and services.
+    /// The machine's containers and registered services.
     pub survey: &'a Survey,
-    /// Whether a registrator runs for its agent.
+    /// Whether a registrator is running for the machine's agent.
     pub has_registrator: bool,
 }
 
-/// Adds what Docker knows: the state of the containers behind the chains, and a chain for each container or port that is not
-/// registered.
+/// Adds data from Docker: the container state in existing chains, and a new chain for each container or port
+/// that is not registered.
 pub fn add(explanation: &mut Explanation, machine: &Machine<'_>) {
     if explanation.kind == Kind::Everything {
         return;
@@ -33,7 +34,7 @@ pub fn add(explanation: &mut Explanation, machine: &Machine<'_>) {
         missing.extend(unregistered(explanation, machine, facts));
     }
     if running.is_empty() && explanation.chains.is_empty() {
-        // Of the containers that have run under this name, the last one.
+        // Show only the most recently started of the stopped containers.
         let last = stopped.into_iter().max_by(|one, other| one.started_at.cmp(&other.started_at));
         missing.extend(last.map(|facts| chain(machine, facts, vec![state(machine, facts)])));
     }
@@ -42,19 +43,22 @@ pub fn add(explanation: &mut Explanation, machine: &Machine<'_>) {
     }
     if explanation.kind == Kind::Nothing {
         explanation.kind = Kind::Container;
-        explanation.summary =
-            format!("`{}` is not registered, but {} has a container for it", explanation.name, machine.node);
+        explanation.summary = format!(
+            "`{}` is not registered, but {} has a matching container",
+            explanation.name, machine.node
+        );
         explanation.suggestions.clear();
     }
     explanation.chains.splice(0..0, missing);
 }
 
-/// Whether the container itself was asked for, by its name or id.
+/// Whether the requested name is this container's name or ID.
 fn is_named(explanation: &Explanation, facts: &Facts) -> bool {
     facts.name == explanation.name || is_id(&facts.id, &explanation.name)
 }
 
-/// Whether the container, or a service that it has or should have, was asked for.
+/// Whether the requested name refers to this container, or to a service that it provides or is meant to
+/// provide.
 fn is_meant(explanation: &Explanation, facts: &Facts) -> bool {
     let subject = &explanation.subject;
     let is_subject = |name: &str| !subject.is_empty() && name.eq_ignore_ascii_case(subject);
@@ -65,7 +69,8 @@ fn is_meant(explanation: &Explanation, facts: &Facts) -> bool {
     is_named(explanation, facts) || matches!(explanation.kind, Kind::Service | Kind::Nothing) && has_subject()
 }
 
-/// The chains of what a running container does not have registered. Those of its services get its state.
+/// Returns chains for the unregistered ports of a running container, and adds its state to the chains of its
+/// registered services.
 fn unregistered(explanation: &mut Explanation, machine: &Machine<'_>, facts: &Facts) -> Vec<Chain> {
     let survey = machine.survey;
     let runs = state(machine, facts);
@@ -85,14 +90,14 @@ fn unregistered(explanation: &mut Explanation, machine: &Machine<'_>, facts: &Fa
         let link = if machine.has_registrator {
             Link::missing(
                 Step::Registration,
-                "the registrator has not registered it at the agent",
-                "`journalctl -u corediscover-registrator` says why",
+                "the registrator has not registered it with the agent",
+                "see the reason with `journalctl -u corediscover-registrator`",
             )
         } else {
             Link::missing(
                 Step::Registration,
-                format!("no registrator runs on {}", machine.node),
-                "`systemctl start corediscover-registrator`",
+                format!("no registrator is running on {}", machine.node),
+                "run `systemctl start corediscover-registrator`",
             )
         };
         missing.push(Chain {
@@ -111,82 +116,85 @@ fn unregistered(explanation: &mut Explanation, machine: &Machine<'_>, facts: &Fa
     let is_asked_for = |value: &str| value.eq_ignore_ascii_case(&explanation.subject);
     let unread = misspelt(facts).find(|(_, value)| is_named(explanation, facts) || is_asked_for(value));
     missing.extend(unread.map(|(key, value)| {
-        let text = format!("`{key}` is not read: it has to be in capitals");
-        let remedy = format!("start it with `{}={value}`", key.to_ascii_uppercase());
+        let text = format!("`{key}` is ignored: the name must be in upper case");
+        let remedy = format!("start the container with `{}={value}`", key.to_ascii_uppercase());
         chain(machine, facts, vec![runs.clone(), Link::missing(Step::Registration, text, remedy)])
     }));
     missing
 }
 
-/// A chain that ends at the container.
+/// Builds a chain for a container that has no registered service.
 fn chain(machine: &Machine<'_>, facts: &Facts, links: Vec<Link>) -> Chain {
     Chain { node: machine.node.to_owned(), container: facts.short_id().to_owned(), links, ..Chain::default() }
 }
 
 fn state(machine: &Machine<'_>, facts: &Facts) -> Link {
     let (name, node) = (&facts.name, machine.node);
-    let start = format!("`docker start {}` on {node}", quote(name));
+    let start = format!("run `docker start {}` on {node}", quote(name));
     match facts.state {
-        State::Running => Link::fine(Step::Container, format!("{name} runs on {node}")),
+        State::Running => Link::fine(Step::Container, format!("{name} is running on {node}")),
         State::Paused => {
-            let remedy = format!("`docker unpause {}` on {node}", quote(name));
+            let remedy = format!("run `docker unpause {}` on {node}", quote(name));
             Link::doubtful(Step::Container, format!("{name} is paused"), remedy)
         }
         State::Stopping => Link::doubtful(Step::Container, format!("{name} is being stopped"), start),
         State::Exited(code) => {
-            let remedy = format!("{start}; `docker logs {}` may say why it ended", quote(name));
-            Link::missing(Step::Container, format!("{name} has ended with code {code}"), remedy)
+            let remedy = format!("{start}; `docker logs {}` may show why it exited", quote(name));
+            Link::missing(Step::Container, format!("{name} exited with code {code}"), remedy)
         }
-        State::Away => Link::missing(Step::Container, format!("{name} does not run"), start),
+        State::Away => Link::missing(Step::Container, format!("{name} is not running"), start),
     }
 }
 
-/// Why a container or port is not registered, and what to do about it.
+/// Returns the reason why a container or port is not registered, and a hint on how to fix it.
 fn reason(remark: &Remark) -> (String, String) {
-    let name_it = || "start it with the variable or label `SERVICE_NAME`".to_owned();
+    let name_it = || "start the container with the variable or label `SERVICE_NAME`".to_owned();
     match remark {
         Remark::NoPorts => (
-            "it publishes no port, and `EXPOSE` alone is not enough".to_owned(),
-            "start it with `-P`, or with `-p 80` for port 80".to_owned(),
+            "the container publishes no ports, and `EXPOSE` alone is not enough".to_owned(),
+            "start the container with `-P`, or with `-p 80` for port 80".to_owned(),
         ),
         Remark::NotPublished(port) => {
-            (format!("its port {port} is not published"), format!("start it with `-P` or `-p {port}`"))
+            (format!("port {port} is not published"), format!("start the container with `-P` or `-p {port}`"))
         }
         Remark::Asked(port) => (
-            format!("`SERVICE_IGNORE` is set for its port {port}"),
-            "start it without that variable or label".to_owned(),
+            format!("`SERVICE_IGNORE` is set for port {port}"),
+            "start the container without that variable or label".to_owned(),
         ),
-        Remark::NotNamed => {
-            ("the registrator runs with `-explicit`, and no name is set".to_owned(), name_it())
-        }
-        Remark::NoName(port) => {
-            (format!("its port {port} has no name: the image was given by its id and has no tag"), name_it())
-        }
+        Remark::NotNamed => (
+            "the registrator runs with `-explicit`, and the container sets no service name".to_owned(),
+            name_it(),
+        ),
+        Remark::NoName(port) => (
+            format!("port {port} has no service name: the image was specified by ID and has no tag"),
+            name_it(),
+        ),
         Remark::Unreachable { port, address } if address.is_empty() => (
-            format!("the machine's address for its port {port} is not known"),
+            format!("cannot determine the machine's address for port {port}"),
             "start the registrator with `-ip ADDRESS`".to_owned(),
         ),
         Remark::Unreachable { port, address } => (
-            format!("its port {port} is published at {address}, which no other machine reaches"),
-            format!("publish it on all addresses: `-p {port}`"),
+            format!("port {port} is published on {address}, which other machines cannot reach"),
+            format!("publish it on all addresses with `-p {port}`"),
         ),
         Remark::NoOwnAddress(port) => (
             format!(
-                "the registrator runs with `-internal`, and the container has no address for its port {port}"
+                "the registrator runs with `-internal`, and the container has no address for port {port}"
             ),
-            "give it a network, or start the registrator without `-internal`".to_owned(),
+            "attach the container to a network, or start the registrator without `-internal`".to_owned(),
         ),
         Remark::SameId { port, id } => (
-            format!("another container has registered the id `{id}` of its port {port}"),
-            "give each its own `SERVICE_ID`, or none".to_owned(),
+            format!("the service ID `{id}` for port {port} is already used by another container"),
+            "give each container a unique `SERVICE_ID`, or remove the setting".to_owned(),
         ),
         Remark::Ttl { port, value } => (
-            format!("`SERVICE_CHECK_TTL` of its port {port} is `{value}`, which is no duration"),
-            "write for example `SERVICE_CHECK_TTL=30s`".to_owned(),
+            format!("`SERVICE_CHECK_TTL` for port {port} is `{value}`, which is not a duration"),
+            "use a value such as `SERVICE_CHECK_TTL=30s`".to_owned(),
         ),
         Remark::Stopping(port) => (
-            format!("the container is being stopped, so its port {port} is deregistered already"),
-            "start it again; with `SERVICE_DRAIN=false` a port stays registered until the end".to_owned(),
+            format!("the container is being stopped, so port {port} has already been deregistered"),
+            "start the container again; `SERVICE_DRAIN=false` keeps ports registered until it exits"
+                .to_owned(),
         ),
         // These do not keep a port from being registered.
         Remark::Setting { .. } | Remark::Meta { .. } | Remark::NotIgnored(_) => {

@@ -1,7 +1,7 @@
-//! Why a name resolves or does not: the chain container → registration → check → catalog → replica → DNS of every instance, and
-//! the remedy for the link that is missing.
+//! Explains why a name does or does not resolve. Each instance gets a *chain* of steps (container →
+//! registration → check → catalog → replica → DNS), with a hint for the *link* that fails.
 //!
-//! An agent explains what it knows ([`explain`]). Containers that are not registered are known to Docker alone:
+//! [`explain`] uses the agent's own data. Unregistered containers are visible only to Docker;
 //! [`containers::add`] adds those of one machine.
 
 mod chain;
@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::chain::Asked;
-use self::instances::Found;
+use self::chain::LookupKind;
+use self::instances::FoundInstance;
 pub use self::report::{Chain, Explanation, Kind, Link, Lookup, State, Step, Suggestion};
 use self::subject::{Meaning, Subject};
 use crate::catalog::{Catalog, Check, Service};
@@ -27,40 +27,42 @@ use crate::count::counted;
 use crate::dns::{Name, Question, RecordType, Target, View, answer};
 use crate::membership::MemberList;
 
-/// Most chains in one answer.
+/// Maximum number of chains in one response.
 const CHAINS_MAX: usize = 100;
-/// Most records of the answer of DNS that are shown.
+/// Maximum number of DNS records shown.
 const RECORDS_MAX: usize = 100;
 
-/// What the agent that is asked knows.
+/// The state of the agent that handles the request.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
-    /// All that DNS answers from, as far as whoever asks may read it.
+    /// The DNS view, restricted to what the caller's token may read.
     pub view: View<'a>,
-    /// What DNS may read, if that is less.
+    /// The part of the catalog that DNS may read, if ACLs restrict it.
     pub dns: Option<&'a Catalog>,
     /// The services that are registered at this agent, by id.
     pub services: &'a BTreeMap<String, Arc<Service>>,
-    /// Its checks, by id.
+    /// The checks that are registered at this agent, by ID.
     pub checks: &'a BTreeMap<String, Arc<Check>>,
     /// The members of the cluster.
     pub members: &'a MemberList,
-    /// Whether its copy of the catalog follows a leader.
+    /// Whether the replica is currently following a leader.
     pub is_current: bool,
-    /// Time since the last contact with a leader; [`Duration::MAX`] if there was none since its start.
+    /// Time since the last contact with a leader; [`Duration::MAX`] if there has been none since the agent
+    /// started.
     pub last_contact: Duration,
-    /// Its HTTP API, as it is reached on its machine: `http://127.0.0.1:8500`.
+    /// The URL of the agent's HTTP API on its own machine, such as `http://127.0.0.1:8500`.
     pub api: &'a str,
 }
 
-/// Explains the name of a service, machine, query or container, the id of a service, or a whole name as DNS is asked for it;
-/// without a name, all instances that are not in DNS. `kind` is the type of the question, by default that for all records.
+/// Explains `asked`: a service, node, query or container name, a service ID, or a full DNS name. If it is
+/// empty, explains all instances that are not in DNS. `kind` is the DNS record type to look up, by default
+/// `ANY`.
 pub fn explain(facts: &Facts<'_>, asked: &str, kind: Option<RecordType>) -> Explanation {
     let asked = asked.trim();
     if asked.is_empty() {
         return everything(facts);
     }
-    // Some names of RFC 2782 only have records of this type.
+    // Some RFC 2782 names have only SRV records.
     let usual = if asked.starts_with('_') { RecordType::SRV } else { RecordType::ANY };
     let record = kind.unwrap_or(usual);
     let (subject, name) = Subject::find(facts, asked, record);
@@ -87,7 +89,7 @@ pub fn explain(facts: &Facts<'_>, asked: &str, kind: Option<RecordType>) -> Expl
     }
 }
 
-/// What DNS answers.
+/// Performs the DNS lookup.
 fn look_up(facts: &Facts<'_>, name: &Name, record: RecordType) -> Lookup {
     let view = View { catalog: facts.dns.unwrap_or(facts.view.catalog), ..facts.view };
     let found = answer(&view, &Question::parse(name, record, view.zones));
@@ -97,14 +99,14 @@ fn look_up(facts: &Facts<'_>, name: &Name, record: RecordType) -> Lookup {
     Lookup { name: name.to_string(), kind: record.to_string(), code: found.rcode.to_string(), records }
 }
 
-/// The instances that are not in DNS.
+/// Explains all instances that are not in DNS.
 fn everything(facts: &Facts<'_>) -> Explanation {
     let all = instances::listed(facts.view.catalog);
     let (mut total, mut hidden) = (0, Vec::new());
     for instance in all {
         total += 1;
         if !chain::is_in_dns(facts, &instance) {
-            hidden.push(Found::from(instance));
+            hidden.push(FoundInstance::from(instance));
         }
     }
     let unlisted = instances::unlisted(facts, |_| true);
@@ -118,7 +120,7 @@ fn everything(facts: &Facts<'_>) -> Explanation {
         subject: String::new(),
         summary,
         dns: None,
-        chains: shown.map(|found| chain::of_instance(facts, found, &Asked::Service(None))).collect(),
+        chains: shown.map(|found| chain::of_instance(facts, found, &LookupKind::Service(None))).collect(),
         omitted: hidden.len().saturating_sub(CHAINS_MAX),
         suggestions: Vec::new(),
     }

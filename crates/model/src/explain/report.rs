@@ -1,4 +1,4 @@
-//! The answer to `GET /v1/agent/explain/NAME`, which the web interface and `corediscover explain` show:
+//! The response to `GET /v1/agent/explain/NAME`, which the web UI and `corediscover explain` display:
 //!
 //! ```json
 //! {
@@ -9,44 +9,46 @@
 //!   "Chains": [
 //!     {"Service": "web", "ID": "web-2", "Node": "m2", "Address": "10.0.0.2", "Port": 80, "Container": "", "InDNS": false,
 //!      "Links": [
-//!        {"Step": "registration", "State": "fine", "Text": "at the agent of m2", "Output": "", "Remedy": ""},
+//!        {"Step": "registration", "State": "fine", "Text": "registered with the agent on m2",
+//!         "Output": "", "Remedy": ""},
 //!        {"Step": "check", "State": "missing", "Text": "`alive` is critical", "Output": "connection refused",
-//!         "Remedy": "make the service answer at the address in the output"}]}],
+//!         "Remedy": "the agent on m2 runs this check; fix the service or the check's target"}]}],
 //!   "Omitted": 0,
-//!   "Suggestions": [{"Name": "web.service.consul", "Why": "the domain is typed twice"}]
+//!   "Suggestions": [{"Name": "web.service.consul", "Why": "the domain appears twice"}]
 //! }
 //! ```
 //!
-//! Without a name, the answer has the chains of all instances that are not in DNS. With `?type=SRV` the question has that type.
+//! Without a name, the response has the chains of all instances that are not in DNS. `?type=SRV` sets the
+//! record type.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Why a name resolves, or does not.
+/// An explanation of why a name does or does not resolve.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Explanation {
-    /// What was asked for; empty for everything that is not in DNS.
+    /// The requested name; empty to list all instances that are not in DNS.
     pub name: String,
-    /// What the name stands for.
+    /// The kind of object that the name refers to.
     pub kind: Kind,
-    /// The service, machine or query that it names. A service is also named if it does not exist.
+    /// The name of the service, node or query. It is set even if the service does not exist.
     pub subject: String,
     /// The result in one sentence.
     pub summary: String,
-    /// What DNS answers; `null` if there is no such question.
+    /// The result of the DNS lookup; `null` if there is no DNS name to look up.
     #[serde(rename = "DNS")]
     pub dns: Option<Lookup>,
-    /// One chain for each instance, those with a missing link first.
+    /// One chain per instance. Instances that are not in DNS come first.
     pub chains: Vec<Chain>,
-    /// How many more chains there are.
+    /// The number of further chains that were omitted.
     pub omitted: usize,
     /// Names that may have been meant.
     pub suggestions: Vec<Suggestion>,
 }
 
-/// What a name stands for.
+/// The kind of object that a name refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
@@ -60,11 +62,11 @@ pub enum Kind {
     Query,
     /// The services of a container.
     Container,
-    /// An address in the name, or a reverse lookup.
+    /// An address encoded in the name, or a reverse lookup.
     Address,
-    /// The domain itself, or a name that only has others below it.
+    /// The domain itself, or an intermediate name such as `service.consul`.
     Zone,
-    /// Nothing that exists.
+    /// The name matches nothing.
     Nothing,
 }
 
@@ -72,9 +74,9 @@ pub enum Kind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Lookup {
-    /// The whole name, with its final dot.
+    /// The fully qualified name, with its final dot.
     pub name: String,
-    /// `A`, `SRV`, …; `ANY` asks for all.
+    /// The record type: `A`, `SRV`, `ANY`, ….
     #[serde(rename = "Type")]
     pub kind: String,
     /// `NOERROR`, `NXDOMAIN`, …
@@ -83,7 +85,7 @@ pub struct Lookup {
     pub records: Vec<String>,
 }
 
-/// The way of one instance from its container to the answers of DNS.
+/// The steps that lead from an instance's container to its appearance in DNS answers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Chain {
@@ -100,74 +102,72 @@ pub struct Chain {
     pub port: u16,
     /// The short id of its container; empty without one.
     pub container: String,
-    /// Whether DNS gives it to clients.
+    /// Whether DNS returns the instance.
     #[serde(rename = "InDNS")]
     pub in_dns: bool,
-    /// The links that apply to it, in the order of [`Step`].
+    /// The steps that apply to this instance, in the order of [`Step`].
     pub links: Vec<Link>,
 }
 
 impl Chain {
-    /// The first link that is missing: the one to repair.
+    /// Returns the first failed link, which is the one to fix.
     pub fn missing(&self) -> Option<&Link> {
         self.links.iter().find(|link| link.state == State::Missing)
     }
 }
 
-/// One link of a chain.
+/// The outcome of one step of a chain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Link {
-    /// Its place in the chain.
     pub step: Step,
-    /// Whether it holds.
     pub state: State,
-    /// What was found.
+    /// A description of the finding.
     pub text: String,
-    /// What the failing check has reported; empty for other links.
+    /// The output of the failing check; empty for other links.
     pub output: String,
-    /// What to do about it; empty if there is nothing to do. Commands are in backquotes.
+    /// A hint on how to fix the problem, or empty. Commands are in backticks.
     pub remedy: String,
 }
 
 impl Link {
-    /// A link that holds.
+    /// Creates a link for a step that succeeded.
     pub fn fine(step: Step, text: impl Into<String>) -> Self {
         Self { step, state: State::Fine, text: text.into(), output: String::new(), remedy: String::new() }
     }
 
-    /// A link that holds, but not as it should.
+    /// Creates a link for a step that succeeded with a warning.
     pub fn doubtful(step: Step, text: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { state: State::Doubtful, remedy: remedy.into(), ..Self::fine(step, text) }
     }
 
-    /// A link that keeps the instance out of DNS.
+    /// Creates a link for a step that keeps the instance out of DNS.
     pub fn missing(step: Step, text: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { state: State::Missing, remedy: remedy.into(), ..Self::fine(step, text) }
     }
 
-    /// Adds what a check has reported.
+    /// Attaches a check's output.
     #[must_use]
     pub fn with_output(self, output: &str) -> Self {
         Self { output: output.trim().to_owned(), ..self }
     }
 }
 
-/// The places in a chain.
+/// The steps of a chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Step {
-    /// Docker runs the container.
+    /// The container is running.
     Container,
-    /// An agent has the service.
+    /// The service is registered with an agent.
     Registration,
     /// The checks of the service and of its machine pass.
     Check,
-    /// The servers have it.
+    /// The service has been synced to the catalog.
     Catalog,
-    /// The agent that was asked has a current copy of the catalog.
+    /// The queried agent's replica of the catalog is up to date.
     Replica,
-    /// DNS gives it to clients.
+    /// DNS returns the instance.
     Dns,
 }
 
@@ -184,15 +184,15 @@ impl fmt::Display for Step {
     }
 }
 
-/// Whether a link holds.
+/// The outcome of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// It holds.
+    /// The step succeeded.
     Fine,
-    /// It holds at present, or for some clients.
+    /// The step succeeded, but only for now or only for some clients.
     Doubtful,
-    /// It does not, so the instance is not in DNS.
+    /// The step failed, so the instance is not in DNS.
     Missing,
 }
 
@@ -200,8 +200,8 @@ pub enum State {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Suggestion {
-    /// The name to ask for.
+    /// The suggested name.
     pub name: String,
-    /// What is wrong with the other one.
+    /// The reason for the suggestion.
     pub why: String,
 }

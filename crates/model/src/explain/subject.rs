@@ -1,7 +1,7 @@
-//! What somebody means by a name.
+//! Determines which service, node, query or container a user means by a name.
 
-use super::chain::{self, Asked};
-use super::instances::{self, Found, container_of};
+use super::chain::{self, LookupKind};
+use super::instances::{self, FoundInstance, container_of};
 use super::report::{Chain, Kind};
 use super::{Facts, wrong_name};
 use crate::catalog::key_of;
@@ -9,15 +9,15 @@ use crate::catalog::tables::prepared_queries::{PreparedQueries, Source};
 use crate::count::counted;
 use crate::dns::{Name, Question, RecordType, Target};
 
-/// What a name stands for.
+/// The object that a name refers to.
 pub(super) enum Subject<'a> {
-    /// What DNS finds under it.
+    /// The target of a DNS name.
     Target(Target),
-    /// One instance by its id, or all of a container.
-    Instances(Kind, Vec<Found<'a>>),
+    /// The instances with one service ID, or all instances of a container.
+    Instances(Kind, Vec<FoundInstance<'a>>),
 }
 
-/// A subject in words, and the chains of its instances.
+/// The summary of a subject, and the chains of its instances.
 pub(super) struct Meaning {
     pub(super) kind: Kind,
     pub(super) subject: String,
@@ -26,7 +26,7 @@ pub(super) struct Meaning {
 }
 
 impl<'a> Subject<'a> {
-    /// Finds the subject, and the name by which DNS is asked for it.
+    /// Finds the subject of `asked`, and the DNS name to look it up with.
     pub(super) fn find(facts: &Facts<'a>, asked: &str, record: RecordType) -> (Self, Option<Name>) {
         let (catalog, zones) = (facts.view.catalog, facts.view.zones);
         let under = |word: &str| zones.primary.under(&format!("{asked}.{word}"));
@@ -50,7 +50,8 @@ impl<'a> Subject<'a> {
         match asked.parse::<Name>() {
             Ok(name) if asked.contains('.') => {
                 let target = match Question::parse(&name, record, zones).target {
-                    // `web.service.consul.service.consul` would be a tag of the service `consul`.
+                    // Otherwise `web.service.consul.service.consul` would parse as a tag of the service
+                    // `consul`.
                     Target::Service { tag: Some(_), .. } if wrong_name::has_domain_inside(facts, asked) => {
                         Target::Nothing
                     }
@@ -62,7 +63,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// The subject in words, with its chains.
+    /// Builds the subject's summary and chains.
     pub(super) fn meaning(&self, facts: &Facts<'a>) -> Meaning {
         let target = match self {
             Self::Instances(kind, found) => return of_instances(facts, *kind, found),
@@ -91,42 +92,48 @@ impl<'a> Subject<'a> {
             Target::Query(name) => {
                 of_query(facts, name).unwrap_or_else(|why| without_chains(Kind::Nothing, name, why))
             }
-            Target::Address(address) => {
-                without_chains(Kind::Address, &address.to_string(), format!("the name spells {address}"))
-            }
+            Target::Address(address) => without_chains(
+                Kind::Address,
+                &address.to_string(),
+                format!("the name encodes the address {address}"),
+            ),
             Target::Reverse(_) => {
-                let summary = "a reverse lookup finds the machine with this address, else the service";
+                let summary = "a reverse lookup returns the machine with this address or, if there is none, the service";
                 without_chains(Kind::Address, "", summary.to_owned())
             }
             Target::Apex | Target::Between => {
                 let summary = "the name has no addresses, only other names below it";
                 without_chains(Kind::Zone, "", summary.to_owned())
             }
-            Target::Nothing => {
-                without_chains(Kind::Nothing, "", format!("no name of `{domain}` has this form"))
-            }
+            Target::Nothing => without_chains(
+                Kind::Nothing,
+                "",
+                format!("this is not a valid form of name in the domain `{domain}`"),
+            ),
             Target::Outside => {
-                let summary = format!("it is not in `{domain}`: only the agent's recursors may know it");
+                let summary = format!(
+                    "the name is outside the domain `{domain}`, so only the agent's recursors can resolve it"
+                );
                 without_chains(Kind::Nothing, "", summary)
             }
         }
     }
 }
 
-/// `NAME.service.consul`. A dot in the name of a service is no border between labels.
+/// Builds `NAME.service.consul`. `name` becomes a single label even if it contains dots.
 fn service_name(facts: &Facts<'_>, name: &str) -> Option<Name> {
     let labels = [name.as_bytes(), b"service".as_slice()].into_iter();
     Name::from_labels(labels.chain(facts.view.zones.primary.labels()))
 }
 
-/// `web: 1 of 2 instances in DNS`.
+/// Formats a summary such as `web: 1 of 2 instances in DNS`.
 fn count(what: &str, chains: &[Chain]) -> String {
     let found = chains.iter().filter(|chain| chain.in_dns).count();
     format!("{what}: {found} of {} in DNS", counted(chains.len(), "instance"))
 }
 
-fn of_instances(facts: &Facts<'_>, kind: Kind, found: &[Found<'_>]) -> Meaning {
-    let asked = Asked::Service(None);
+fn of_instances(facts: &Facts<'_>, kind: Kind, found: &[FoundInstance<'_>]) -> Meaning {
+    let asked = LookupKind::Service(None);
     let chains: Vec<Chain> = found.iter().map(|found| chain::of_instance(facts, found, &asked)).collect();
     let subject = found.first().map(|found| match kind {
         Kind::Container => container_of(found.service).unwrap_or_default(),
@@ -137,37 +144,37 @@ fn of_instances(facts: &Facts<'_>, kind: Kind, found: &[Found<'_>]) -> Meaning {
     Meaning { kind, summary: count(&what, &chains), subject, chains }
 }
 
-/// `None` if no agent has the service.
+/// Explains a service; returns `None` if it has no instances.
 fn of_service(facts: &Facts<'_>, name: &str, tag: Option<&str>) -> Option<Meaning> {
     let mut found = instances::of_service(facts, name);
     let subject = found.first()?.service.name.clone();
-    let fits = |found: &Found<'_>| {
+    let fits = |found: &FoundInstance<'_>| {
         tag.is_none_or(|tag| found.service.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)))
     };
-    // If none has the tag, the chains of all say so.
+    // If no instance has the tag, keep them all, so that each chain reports the missing tag.
     if found.iter().any(fits) {
         found.retain(fits);
     }
-    let asked = Asked::Service(tag);
+    let asked = LookupKind::Service(tag);
     let chains: Vec<Chain> = found.iter().map(|found| chain::of_instance(facts, found, &asked)).collect();
     let what = tag.map_or_else(|| format!("`{subject}`"), |tag| format!("`{subject}` with the tag `{tag}`"));
     Some(Meaning { kind: Kind::Service, summary: count(&what, &chains), subject, chains })
 }
 
-/// The error says why there is nothing to show.
+/// Explains a prepared query. The error is the summary for a query that does not exist or cannot run.
 fn of_query(facts: &Facts<'_>, name: &str) -> Result<Meaning, String> {
     let view = &facts.view;
     let query = view.catalog.table::<PreparedQueries>().resolve(name);
-    let query = query.map_err(|error| format!("the query `{name}` cannot be run: {error}"))?;
+    let query = query.map_err(|error| format!("cannot execute the query `{name}`: {error}"))?;
     let query = query.ok_or_else(|| format!("there is no prepared query `{name}`"))?;
     let source = Source { agent: view.agent, client: view.client, near: "", seed: view.seed };
     let mut run = query.run(view.catalog, &source);
     run.retain(|instance| !view.hidden.contains(&key_of(&instance.node().node)));
     let found = run.iter().map(|instance| (instance.node().node.as_str(), instance.service.id.as_str()));
-    let asked = Asked::Query { name, has_token: !query.token.is_empty(), found: found.collect() };
+    let asked = LookupKind::Query { name, has_token: !query.token.is_empty(), found: found.collect() };
     let service = &query.service.service;
     let all = instances::of_service(facts, service);
     let chains: Vec<Chain> = all.iter().map(|found| chain::of_instance(facts, found, &asked)).collect();
-    let what = format!("the query `{name}` looks for `{service}`");
+    let what = format!("the query `{name}` for the service `{service}`");
     Ok(Meaning { kind: Kind::Query, subject: name.to_owned(), summary: count(&what, &chains), chains })
 }

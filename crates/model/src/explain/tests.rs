@@ -1,4 +1,4 @@
-//! A small cluster with one fault of each kind.
+//! Tests of `explain` on a small cluster with one fault of each kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ struct World {
 }
 
 impl World {
-    /// The agent of m1 is asked. m3 is dead, and the printer has no agent.
+    /// Requests go to the agent on m1. m3 is dead, and the printer has no agent.
     fn new() -> Self {
         let zones =
             Zones { primary: "consul".parse().unwrap(), alternative: None, datacenter: "dc1".to_owned() };
@@ -134,7 +134,7 @@ impl World {
         explain(&facts, asked, None)
     }
 
-    /// The link of an instance that is missing.
+    /// Returns the first failed link of an instance.
     #[track_caller]
     fn missing(&self, asked: &str, id: &str) -> Link {
         let found = self.explain(asked);
@@ -156,7 +156,7 @@ fn service(name: &str, id: &str) -> Service {
 }
 
 #[test]
-fn a_healthy_instance_has_every_link_and_is_in_the_answer() {
+fn healthy_instance_passes_every_step_and_is_in_dns() {
     let found = World::new().explain("WEB");
     assert_eq!((found.kind, found.subject.as_str()), (Kind::Service, "web"));
     assert_eq!(found.summary, "`web`: 1 of 2 instances in DNS");
@@ -164,7 +164,7 @@ fn a_healthy_instance_has_every_link_and_is_in_the_answer() {
     assert_eq!((dns.code.as_str(), dns.records.len()), ("NOERROR", 1));
     assert!(dns.records[0].ends_with(" IN A 10.0.0.1"), "{dns:?}");
     let [broken, whole] = &found.chains[..] else { panic!("{:#?}", found.chains) };
-    assert_eq!((broken.id.as_str(), broken.in_dns), ("web-2", false), "what is broken comes first");
+    assert_eq!((broken.id.as_str(), broken.in_dns), ("web-2", false), "broken instances come first");
     let steps: Vec<(Step, State)> = whole.links.iter().map(|link| (link.step, link.state)).collect();
     let fine = [Step::Registration, Step::Check, Step::Catalog, Step::Replica, Step::Dns];
     assert_eq!(steps, fine.map(|step| (step, State::Fine)));
@@ -172,19 +172,19 @@ fn a_healthy_instance_has_every_link_and_is_in_the_answer() {
 }
 
 #[test]
-fn each_missing_link_is_named_with_its_remedy() {
+fn each_failed_step_has_a_description_and_a_hint() {
     let world = World::new();
     for (asked, id, step, text, remedy) in [
-        ("web", "web-2", Step::Check, "`alive` is critical", "make the service answer m2"),
-        ("web-2", "web-2", Step::Check, "`alive` is critical", "make the service answer m2"),
-        ("db", "db-1", Step::Check, "m3 does not answer", "`corediscover force-leave m3`"),
+        ("web", "web-2", Step::Check, "`alive` is critical", "the agent on m2 runs this check"),
+        ("web-2", "web-2", Step::Check, "`alive` is critical", "the agent on m2 runs this check"),
+        ("db", "db-1", Step::Check, "m3 is unreachable", "`corediscover force-leave m3`"),
         ("mail", "mail-1", Step::Check, "the service is in maintenance", "mail-1?enable=false'`"),
         ("redis-6379", PAUSED, Step::Check, "the container is paused", "`docker unpause 0123456789ab` on m1"),
         ("0123456789abcdef", PAUSED, Step::Check, "the container is paused", "docker unpause"),
         ("cache-box", PAUSED, Step::Check, "the container is paused", "docker unpause"),
-        ("new", "new-1", Step::Catalog, "not there yet", "try again"),
-        ("web.v9", "dots", Step::Dns, "no question can name `web.v9`", "another name"),
-        ("v7.web.service.consul", "web-1", Step::Dns, "the tag `v7`", "ask without the tag"),
+        ("new", "new-1", Step::Catalog, "not in the catalog yet", "try again"),
+        ("web.v9", "dots", Step::Dns, "`web.v9` is not a valid DNS label", "another name"),
+        ("v7.web.service.consul", "web-1", Step::Dns, "the tag `v7`", "query without the tag"),
     ] {
         let link = world.missing(asked, id);
         assert_eq!(link.step, step, "{asked}: {link:?}");
@@ -196,24 +196,24 @@ fn each_missing_link_is_named_with_its_remedy() {
 }
 
 #[test]
-fn a_link_that_holds_for_some_clients_only_is_doubtful() {
+fn loopback_address_and_stale_replica_are_doubtful() {
     let mut world = World::new();
     let doubts = |found: &Explanation| {
         let links = found.chains[0].links.iter().filter(|link| link.state == State::Doubtful);
         links.map(|link| link.text.clone()).collect::<Vec<_>>()
     };
     let local = world.explain("local");
-    assert_eq!(doubts(&local), ["clients get 127.0.0.1, which other machines do not reach"]);
+    assert_eq!(doubts(&local), ["clients get 127.0.0.1, which other machines cannot reach"]);
     assert!(local.chains[0].in_dns);
     assert!(doubts(&world.explain("print")).is_empty());
     world.is_current = false;
     let old = doubts(&world.explain("print"));
-    assert!(old[0].contains("last heard from a leader 3 minutes ago"), "{old:?}");
+    assert!(old[0].contains("last had contact with a leader 3 minutes ago"), "{old:?}");
     assert!(world.missing("new", "new-1").text.contains("there is no leader"));
 }
 
 #[test]
-fn without_a_name_all_that_is_hidden_is_listed() {
+fn empty_name_lists_all_instances_that_are_not_in_dns() {
     let found = World::new().explain(" ");
     assert_eq!((found.kind, found.dns), (Kind::Everything, None));
     assert_eq!(found.summary, "not in DNS: 6 of 10 instances");
@@ -222,15 +222,15 @@ fn without_a_name_all_that_is_hidden_is_listed() {
 }
 
 #[test]
-fn machines_and_prepared_queries_are_explained_too() {
+fn explains_nodes_prepared_queries_and_other_names() {
     let world = World::new();
     let node = world.explain("m3");
     assert_eq!((node.kind, node.summary.as_str()), (Kind::Node, "`m3` is a machine at 10.0.0.3"));
-    assert!(node.chains[0].in_dns, "DNS also gives the address of a dead machine");
+    assert!(node.chains[0].in_dns, "DNS also returns the address of a dead machine");
     assert_eq!(node.dns.unwrap().name, "m3.node.consul.");
     let query = world.explain("shop");
     assert_eq!(query.kind, Kind::Query);
-    assert_eq!(query.summary, "the query `shop` looks for `web`: 1 of 2 instances in DNS");
+    assert_eq!(query.summary, "the query `shop` for the service `web`: 1 of 2 instances in DNS");
     assert_eq!(query.dns.unwrap().records.len(), 1);
     assert_eq!(world.explain("0a000001.addr.consul").kind, Kind::Address);
     assert_eq!(world.explain("service.consul").kind, Kind::Zone);
@@ -238,16 +238,19 @@ fn machines_and_prepared_queries_are_explained_too() {
 }
 
 #[test]
-fn what_acls_hide_from_dns_is_missing_for_a_prepared_query_too() {
+fn acl_restrictions_are_reported_for_services_and_prepared_queries() {
     let world = World { dns: Some(Catalog::default()), ..World::new() };
     for asked in ["web", "shop"] {
         let link = world.missing(asked, "web-1");
-        assert_eq!((link.step, link.text.as_str()), (Step::Dns, "ACLs hide it from questions over DNS"));
+        assert_eq!(
+            (link.step, link.text.as_str()),
+            (Step::Dns, "hidden by ACLs: the token used for DNS lacks read permission")
+        );
     }
 }
 
 #[test]
-fn a_wrong_name_leads_to_the_right_one() {
+fn suggests_the_correct_name_for_common_mistakes() {
     let world = World::new();
     for (asked, name, why) in [
         ("web.service.consul.consul", "web.service.consul", "twice"),
@@ -257,8 +260,8 @@ fn a_wrong_name_leads_to_the_right_one() {
         ("web.consul", "web.service.consul", "`service` is missing"),
         ("m1.consul", "m1.node.consul", "`node` is missing"),
         ("service.web.consul", "web.service.consul", "after the name"),
-        ("web.service.dc2.consul", "web.service.consul", "one datacenter, `dc1`, and no `dc2`"),
-        ("web.v1.service.consul", "v1.web.service.consul", "a tag stands before"),
+        ("web.service.dc2.consul", "web.service.consul", "no datacenter `dc2`; the only one is `dc1`"),
+        ("web.v1.service.consul", "v1.web.service.consul", "the tag must come before"),
         ("v2.web.service.consul", "web.service.consul", "no instance has the tag `v2`"),
         ("my-app.service.consul", "my_app.service.consul", "hyphens and underscores"),
         ("redis", "redis-6379.service.consul", "several ports"),
@@ -289,7 +292,7 @@ fn nginx() -> docker::Facts {
     }
 }
 
-/// What is said about `asked` on m1, where Docker has this container.
+/// Explains `asked` on m1, where Docker has this container.
 fn with_container(
     asked: &str,
     facts: docker::Facts,
@@ -307,12 +310,12 @@ fn with_container(
 }
 
 #[test]
-fn a_container_that_is_not_registered_says_why() {
+fn explains_why_a_container_is_not_registered() {
     let port = || "80/tcp".parse().unwrap();
     let loopback = vec![Binding { address: "127.0.0.1".to_owned(), port: 80 }];
     let set = |variable: &str| docker::Facts { environment: vec![variable.to_owned()], ..nginx() };
     for (facts, text, remedy) in [
-        (docker::Facts { published: [].into(), ..nginx() }, "it publishes no port", "`-P`"),
+        (docker::Facts { published: [].into(), ..nginx() }, "publishes no ports", "`-P`"),
         (
             docker::Facts { published: [].into(), exposed: [port()].into(), ..nginx() },
             "port 80/tcp is not published",
@@ -320,14 +323,14 @@ fn a_container_that_is_not_registered_says_why() {
         ),
         (
             docker::Facts { published: [(port(), loopback)].into(), ..nginx() },
-            "at 127.0.0.1, which no other machine reaches",
+            "on 127.0.0.1, which other machines cannot reach",
             "on all addresses",
         ),
         (set("SERVICE_IGNORE=yes"), "`SERVICE_IGNORE` is set", "without that variable"),
         (nginx(), "has not registered it", "journalctl"),
         (
             docker::Facts { state: docker::State::Exited(3), ..nginx() },
-            "ended with code 3",
+            "exited with code 3",
             "`docker start box`",
         ),
     ] {
@@ -339,14 +342,14 @@ fn a_container_that_is_not_registered_says_why() {
         }
     }
     let idle = with_container("nginx", nginx(), &[], false);
-    assert_eq!(idle.chains[0].missing().unwrap().text, "no registrator runs on m1");
+    assert_eq!(idle.chains[0].missing().unwrap().text, "no registrator is running on m1");
     let small = with_container("site", set("service_name=site"), &["vm:box:80"], true);
     let link = small.chains[0].missing().unwrap();
-    assert_eq!(link.remedy, "start it with `SERVICE_NAME=site`");
+    assert_eq!(link.remedy, "start the container with `SERVICE_NAME=site`");
 }
 
 #[test]
-fn the_state_of_a_registered_container_is_shown_in_its_chain() {
+fn chain_shows_the_state_of_a_registered_container() {
     let binding = Binding { address: String::new(), port: 6379 };
     let cache = docker::Facts {
         id: "0123456789abcdef".to_owned(),

@@ -1,16 +1,16 @@
-//! What may have been meant by a name that finds nothing.
+//! Suggests corrections for a name that does not resolve.
 
 use super::Facts;
 use super::report::Suggestion;
 use crate::catalog::tables::prepared_queries::PreparedQueries;
 use crate::dns::{Name, Question, RecordType, Target};
 
-/// Most suggestions for one name.
+/// Maximum number of suggestions for one name.
 const SUGGESTIONS_MAX: usize = 3;
-/// The words of the domain that a name of two parts needs between them.
+/// The keywords that go between a name and the domain.
 const WORDS: [&str; 3] = ["service", "node", "query"];
 
-/// Suggests names for `asked`, which stands for `target`.
+/// Suggests names for `asked`, which parses to `target`.
 pub(super) fn suggest(facts: &Facts<'_>, asked: &str, target: &Target) -> Vec<Suggestion> {
     let labels = labels_of(asked);
     if let Some(found) = misplaced_domain(facts, &labels) {
@@ -25,7 +25,7 @@ pub(super) fn suggest(facts: &Facts<'_>, asked: &str, target: &Target) -> Vec<Su
     found
 }
 
-/// Whether the domain stands in a name before its end.
+/// Whether the domain appears in the middle of the name.
 pub(super) fn has_domain_inside(facts: &Facts<'_>, asked: &str) -> bool {
     misplaced_domain(facts, &labels_of(asked)).is_some()
 }
@@ -34,7 +34,7 @@ fn suggestion(name: String, why: impl Into<String>) -> Suggestion {
     Suggestion { name, why: why.into() }
 }
 
-/// The domain as text, without its final dot.
+/// Returns the domain as a string, without its final dot.
 pub(super) fn domain(facts: &Facts<'_>) -> String {
     facts.view.zones.primary.to_string().trim_end_matches('.').to_lowercase()
 }
@@ -57,7 +57,7 @@ fn has_query(facts: &Facts<'_>, name: &str) -> bool {
     !name.is_empty() && queries.any(|query| query.name.eq_ignore_ascii_case(name))
 }
 
-/// Whether a name of the domain stands for something that exists, healthy or not.
+/// Whether a full DNS name refers to an existing service, node or query, healthy or not.
 fn exists(facts: &Facts<'_>, name: &str) -> bool {
     match target_of(facts, name) {
         Some(Target::Service { name, .. }) => has_service(facts, &name),
@@ -67,7 +67,8 @@ fn exists(facts: &Facts<'_>, name: &str) -> bool {
     }
 }
 
-/// `web.service.consul.consul`, or with the search domain that a resolver has added.
+/// Detects labels after the domain: `web.service.consul.consul`, or a search domain that a resolver has
+/// appended.
 fn misplaced_domain(facts: &Facts<'_>, labels: &[String]) -> Option<Suggestion> {
     let parts = labels_of(&domain(facts));
     let ends = (parts.len() + 1..labels.len()).find(|end| labels[..*end].ends_with(&parts))?;
@@ -77,17 +78,17 @@ fn misplaced_domain(facts: &Facts<'_>, labels: &[String]) -> Option<Suggestion> 
         Some(Target::Service { .. } | Target::Node(_) | Target::Query(_) | Target::Address(_))
     );
     let why = if labels.ends_with(&parts) {
-        "the domain is there twice".to_owned()
+        "the domain appears twice".to_owned()
     } else {
         format!(
-            "`{}` follows the domain: a search domain, unless the name ends with a dot",
+            "`{}` follows the domain; resolvers append a search domain unless the name ends with a dot",
             labels[ends..].join(".")
         )
     };
     is_whole.then(|| suggestion(name, why))
 }
 
-/// For a service that does not exist, or that has no instance with this tag.
+/// Suggests names for a service that does not exist, or that has no instance with this tag.
 fn of_service(facts: &Facts<'_>, name: &str, tag: Option<&str>) -> Vec<Suggestion> {
     let domain = domain(facts);
     let whole = |first: &str| format!("{first}.service.{domain}");
@@ -111,12 +112,12 @@ fn of_service(facts: &Facts<'_>, name: &str, tag: Option<&str>) -> Vec<Suggestio
     if let Some(service) = tag.filter(|tag| has_service(facts, tag)) {
         let has_tag = facts.view.catalog.instances(service).any(|instance| instance.has_tag(name));
         let meant = if has_tag { whole(&format!("{name}.{service}")) } else { whole(service) };
-        return vec![suggestion(meant, "a tag stands before the name of its service")];
+        return vec![suggestion(meant, "the tag must come before the service name")];
     }
     of_other_kind(facts, name)
 }
 
-/// Things of another kind with this name, and services and machines with a similar one.
+/// Suggests objects of another kind with this name, or else services and nodes with a similar name.
 fn of_other_kind(facts: &Facts<'_>, name: &str) -> Vec<Suggestion> {
     let (catalog, domain) = (facts.view.catalog, domain(facts));
     let mut found = Vec::new();
@@ -140,7 +141,7 @@ fn of_other_kind(facts: &Facts<'_>, name: &str) -> Vec<Suggestion> {
     found
 }
 
-/// For a name that cannot exist: the forms that people confuse with the right one, if they find something.
+/// Suggests corrections for a malformed name by undoing common mistakes. Only names that exist are suggested.
 fn wrong_form(facts: &Facts<'_>, labels: &[String]) -> Vec<Suggestion> {
     let domain = domain(facts);
     let parts = labels_of(&domain);
@@ -155,10 +156,10 @@ fn wrong_form(facts: &Facts<'_>, labels: &[String]) -> Vec<Suggestion> {
         let (word, after) = (&rest[at], &rest[at + 1..]);
         let own = &facts.view.zones.datacenter;
         if at > 0 && !after.is_empty() {
-            let why = format!("there is one datacenter, `{own}`, and no `{}`", after.join("."));
+            let why = format!("there is no datacenter `{}`; the only one is `{own}`", after.join("."));
             forms.push((format!("{}.{domain}", rest[..=at].join(".")), why));
         } else {
-            let why = format!("`{word}` stands after the name");
+            let why = format!("`{word}` must come after the name");
             forms.push((format!("{}.{word}.{domain}", after.join(".")), why));
         }
     } else {
@@ -174,12 +175,12 @@ fn wrong_form(facts: &Facts<'_>, labels: &[String]) -> Vec<Suggestion> {
         .collect()
 }
 
-/// The names that are most similar to `asked`, the nearest first, with what tells them apart.
+/// Returns the names that are similar to `asked`, closest first, each with a description of the difference.
 fn similar<'a>(asked: &str, names: impl Iterator<Item = &'a str>) -> Vec<(&'a str, &'static str)> {
     let plain = |name: &str| name.to_lowercase().replace('_', "-");
     let is_port = |end: &str| end.strip_prefix('-').is_some_and(|port| port.parse::<u16>().is_ok());
     let wanted = plain(asked);
-    // A third of a word may be wrong: more makes it another one.
+    // Allow up to a third of the characters to differ; beyond that it is a different word.
     let distance_max = wanted.chars().count() / 3;
     let compared = names.filter_map(|name| {
         let near = plain(name);
@@ -187,9 +188,10 @@ fn similar<'a>(asked: &str, names: impl Iterator<Item = &'a str>) -> Vec<(&'a st
             return Some((0, name, "hyphens and underscores are different characters"));
         }
         if near.strip_prefix(&wanted).is_some_and(is_port) {
-            return Some((1, name, "a container with several ports has a service for each"));
+            return Some((1, name, "a container with several ports has one service per port"));
         }
-        // The distance is at least the difference in length, and computing it takes the product of the lengths.
+        // The edit distance is at least the difference in length, so skip the quadratic computation if that
+        // is already too large.
         if near.chars().count().abs_diff(wanted.chars().count()) > distance_max {
             return None;
         }

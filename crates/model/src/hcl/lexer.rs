@@ -37,7 +37,7 @@ impl fmt::Display for Token {
             Self::Close => f.write_str("`}`"),
             Self::OpenList => f.write_str("`[`"),
             Self::CloseList => f.write_str("`]`"),
-            Self::End => f.write_str("the end of the text"),
+            Self::End => f.write_str("the end of the input"),
         }
     }
 }
@@ -47,23 +47,23 @@ pub(super) struct Lexer<'a> {
     rest: Chars<'a>,
     /// Start of the last token, in bytes.
     begin: usize,
-    /// Its line, from 1.
+    /// The 1-based line of the last token.
     line: usize,
 }
 
 impl<'a> Lexer<'a> {
     pub(super) fn new(text: &'a str) -> Self {
-        // Editors on Windows may put a byte order mark there.
+        // Windows editors may write a byte order mark.
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         Self { text, rest: text.chars(), begin: 0, line: 1 }
     }
 
-    /// The line of the last token, from 1.
+    /// Returns the 1-based line of the last token.
     pub(super) fn line(&self) -> usize {
         self.line
     }
 
-    /// An error at the last token.
+    /// Creates an error at the position of the last token.
     pub(super) fn fault(&self, message: impl Into<String>) -> HclError {
         let before = self.text.get(..self.begin).unwrap_or(self.text);
         let line = self.line;
@@ -140,7 +140,7 @@ impl<'a> Lexer<'a> {
                 Ok(Token::Word(self.take_while(in_word).to_owned()))
             }
             other if is_wrong_quote(other) => {
-                Err(self.fault(format!("a string has plain double quotes, `\"`, not `{other}`")))
+                Err(self.fault(format!("strings need plain double quotes, `\"`, not `{other}`")))
             }
             other => Err(self.fault(format!("{other:?} is not allowed here"))),
         }
@@ -191,7 +191,7 @@ impl<'a> Lexer<'a> {
             Some('U') => 8,
             other => {
                 let shown = other.map_or_else(String::new, String::from);
-                return Err(self.fault(format!("`\\{shown}` is not an escape of HCL")));
+                return Err(self.fault(format!("`\\{shown}` is not a valid HCL escape sequence")));
             }
         };
         let code: String = self.rest.by_ref().take(digits).collect();
@@ -202,12 +202,13 @@ impl<'a> Lexer<'a> {
             .ok_or_else(|| self.fault(format!("`{code}` is not a valid character code")))
     }
 
-    /// Reads lines up to the one with only the word after `<<`. `<<-` removes that line's indentation from all lines.
+    /// Reads a heredoc up to its closing delimiter. With `<<-`, the delimiter's indentation is removed from
+    /// all lines.
     fn heredoc(&mut self) -> Result<Token, HclError> {
         let indented = self.strip("-");
         let word = self.take_while(|character| character != '\n').trim_end_matches('\r');
         if word.is_empty() || !word.chars().all(|character| character.is_alphanumeric() || character == '_') {
-            return Err(self.fault("`<<` must be followed by the word that ends the text, and nothing else"));
+            return Err(self.fault("`<<` must be followed by a heredoc delimiter and a line break"));
         }
         self.strip("\n");
         let mut lines: Vec<&str> = Vec::new();
@@ -224,6 +225,6 @@ impl<'a> Lexer<'a> {
             lines.push(content);
             self.strip("\n");
         }
-        Err(self.fault(format!("the text after <<{word} is not closed: a line with only {word} is missing")))
+        Err(self.fault(format!("the heredoc <<{word} is not closed: a line with only {word} is missing")))
     }
 }

@@ -1,8 +1,8 @@
-//! Parses HCL as Consul does: the first version of the language (hashicorp/hcl v1). The result is the equivalent JSON.
+//! Parses HCL 1 (hashicorp/hcl v1), the version that Consul uses, into the equivalent JSON.
 //!
-//! There are `key = value` and `key "label" { … }`. A block becomes an object, and several blocks with the same key become a
-//! list. Of other values with the same key, the last is used. The expressions and variables of HCL 2 are not supported: `${…}`
-//! stays text.
+//! The syntax is `key = value` and `key "label" { … }`. A block becomes an object, and several blocks with
+//! the same key become a list. For other duplicate keys, the last value is used. HCL 2 expressions and
+//! variables are not supported: `${…}` is kept as a literal string.
 
 mod lexer;
 
@@ -11,33 +11,32 @@ use serde_json::{Map, Number, Value};
 use self::lexer::{Lexer, Token};
 use super::lines::Lines;
 
-/// Deepest nesting. Configurations have five levels, and each level uses stack.
+/// Maximum nesting depth, which bounds stack use. Real configurations have five levels.
 const DEPTH_MAX: usize = 64;
 
 /// A syntax error and its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {message}")]
 pub struct HclError {
-    /// Line, from 1.
+    /// The 1-based line.
     pub line: usize,
-    /// Column, from 1, in characters.
+    /// The 1-based column, in characters.
     pub column: usize,
-    /// The problem.
     pub message: String,
 }
 
-/// Parses a text.
+/// Parses HCL into a JSON object.
 ///
 /// # Errors
-/// With the first syntax error.
+/// Returns the first syntax error.
 pub fn parse(text: &str) -> Result<Map<String, Value>, HclError> {
     parse_with_lines(text).map(|(object, _)| object)
 }
 
-/// Parses a text into an object and the lines on which its values begin.
+/// Parses HCL into a JSON object and the line numbers of its values.
 ///
 /// # Errors
-/// With the first syntax error.
+/// Returns the first syntax error.
 pub fn parse_with_lines(text: &str) -> Result<(Map<String, Value>, Lines), HclError> {
     let mut parser = Parser { lexer: Lexer::new(text), ahead: None };
     parser.items(None, 0)
@@ -71,7 +70,7 @@ impl Parser<'_> {
     /// Parses items up to `end`, or up to the end of the text.
     fn items(&mut self, end: Option<&Token>, depth: usize) -> Result<(Map<String, Value>, Lines), HclError> {
         if depth > DEPTH_MAX {
-            return self.fault(format!("more than {DEPTH_MAX} blocks are nested"));
+            return self.fault(format!("blocks are nested more than {DEPTH_MAX} levels deep"));
         }
         let mut object = Map::new();
         let mut lines = Lines::at(self.lexer.line());
@@ -133,7 +132,7 @@ impl Parser<'_> {
 
     fn list(&mut self, depth: usize) -> Result<(Value, Lines), HclError> {
         if depth > DEPTH_MAX {
-            return self.fault(format!("more than {DEPTH_MAX} lists are nested"));
+            return self.fault(format!("lists are nested more than {DEPTH_MAX} levels deep"));
         }
         let mut list = Vec::new();
         let mut lines = Lines::at(self.lexer.line());
@@ -154,7 +153,8 @@ impl Parser<'_> {
     }
 }
 
-/// Adds a value. Blocks with the same key become a list; of other values, the last is kept.
+/// Adds a value to an object. Blocks with the same key become a list; any other duplicate replaces the
+/// earlier value.
 pub fn insert(object: &mut Map<String, Value>, lines: &mut Lines, key: String, value: (Value, Lines)) {
     let is_blocks = |value: &Value| match value {
         Value::Array(list) => list.iter().all(Value::is_object) && !list.is_empty(),
@@ -177,7 +177,7 @@ pub fn insert(object: &mut Map<String, Value>, lines: &mut Lines, key: String, v
     object.insert(key, value.0);
 }
 
-/// A list as it is, and a single block as a list of one.
+/// Wraps a single block in a list; returns a list unchanged.
 fn blocks((value, lines): (Value, Lines)) -> (Vec<Value>, Lines) {
     match value {
         Value::Array(list) => (list, lines),
@@ -281,7 +281,7 @@ mod tests {
         assert_eq!((lines.of("a").line(), services.line()), (1, 2));
         assert_eq!(services.of("0").of("tags").of("1").line(), 6);
         assert_eq!(services.of("1").of("port").line(), 9);
-        // What is not known has the line of what it is in.
+        // A missing key has the line of its parent.
         assert_eq!(services.of("1").of("name").line(), 8);
     }
 
@@ -293,9 +293,9 @@ mod tests {
         refused("a = [1 2]", "`,` or `]` is expected");
         refused("a\nb", "`=` or `{` is expected after a key");
         refused("= 1", "a key is expected, not `=`");
-        refused("a = “x”", "a string has plain double quotes, `\"`, not `“`");
+        refused("a = “x”", "strings need plain double quotes, `\"`, not `“`");
         refused("a = 1x", "`1x` is not a number");
-        refused("a = <<END\nx", "the text after <<END is not closed");
+        refused("a = <<END\nx", "the heredoc <<END is not closed");
         refused("/* a", "a comment is not closed");
         refused(&"a {".repeat(100), "nested");
         refused(&format!("a = {}", "[".repeat(100)), "nested");

@@ -1,11 +1,11 @@
-//! Alias checks: the health of another service, or of a node.
+//! Alias checks, which mirror the health of another service or node.
 
 use std::sync::Arc;
 
 use crate::catalog::{Check, Status};
 
-/// The result of an alias of a service, with Consul's texts. `checks` are those of the service and of its node. `node` is
-/// empty for the agent's own.
+/// Computes the result of an alias check, with Consul's messages. `checks` are those of the aliased service
+/// and its node. `node` is empty for the local node.
 pub fn alias_result<'a>(
     node: &str,
     service: &str,
@@ -32,7 +32,7 @@ mod tests {
     use crate::catalog::{Check, Status};
 
     #[test]
-    fn an_alias_is_as_ill_as_the_worst_check_and_names_it() {
+    fn alias_takes_the_status_of_the_worst_check_and_names_it() {
         let check = |name: &str, status| {
             Arc::new(Check { name: name.to_owned(), status, output: "why".to_owned(), ..Check::default() })
         };

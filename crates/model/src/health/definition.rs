@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// How a probe uses TLS.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbeTls {
-    /// The name that the server's certificate must have; empty for the host that is asked.
+    /// The name that the server's certificate must have; if empty, the target's host name.
     pub server_name: String,
     /// Do not verify certificates.
     pub skip_verify: bool,
@@ -17,7 +17,7 @@ pub struct ProbeTls {
 /// The kind of a check, with its settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CheckKind {
-    /// A client reports the status, and must repeat that within the time to live.
+    /// A client reports the status, and must report again before the TTL expires.
     Ttl {
         /// Time until the check becomes critical without a new report.
         ttl: Duration,
@@ -44,7 +44,7 @@ pub enum CheckKind {
     Tcp {
         /// `host:port`.
         address: String,
-        /// Also a TLS handshake.
+        /// If set, also perform a TLS handshake.
         #[serde(default)]
         tls: Option<ProbeTls>,
     },
@@ -53,18 +53,18 @@ pub enum CheckKind {
         /// `host:port`.
         address: String,
     },
-    /// A question of the gRPC health checking protocol.
+    /// A request using the gRPC health checking protocol.
     Grpc {
         /// `host:port` for the whole server, or `host:port/service`.
         target: String,
-        /// Without it in clear text.
+        /// TLS settings; `None` for plaintext.
         tls: Option<ProbeTls>,
     },
-    /// A ping of HTTP/2.
+    /// An HTTP/2 ping.
     H2Ping {
         /// `host:port`.
         address: String,
-        /// Without it in clear text.
+        /// TLS settings; `None` for plaintext.
         tls: Option<ProbeTls>,
     },
     /// A command on this machine. Exit code 0 means passing, 1 warning, and all else critical.
@@ -72,7 +72,7 @@ pub enum CheckKind {
         /// The program and its arguments.
         args: Vec<String>,
     },
-    /// The same in a container.
+    /// A command in a container, with the same exit codes as `Script`.
     Docker {
         /// The container's id or name.
         container: String,
@@ -83,10 +83,10 @@ pub enum CheckKind {
     Alias {
         /// The service's node; empty for the agent's own.
         node: String,
-        /// Id of the service; empty for the node alone.
+        /// The service ID; empty to alias the node itself.
         service: String,
     },
-    /// A unit of this machine's systemd.
+    /// A local systemd unit.
     OsService {
         /// The unit's name.
         name: String,
@@ -110,12 +110,12 @@ impl CheckKind {
         }
     }
 
-    /// Whether whoever registers the check chooses a command that this machine runs.
+    /// Whether the check runs a user-supplied command on this machine.
     pub fn runs_command(&self) -> bool {
         matches!(self, Self::Script { .. } | Self::Docker { .. })
     }
 
-    /// The service of the agent's own node whose health this is.
+    /// Returns the aliased service ID if this is an alias check on the local node.
     pub fn own_alias(&self) -> Option<&str> {
         match self {
             Self::Alias { node, service } if node.is_empty() => Some(service),
@@ -123,7 +123,8 @@ impl CheckKind {
         }
     }
 
-    /// Whether the agent has to look for the result. The others follow from reports and from other checks.
+    /// Whether the agent's check runner produces the result. TTL checks and local aliases are updated by
+    /// other means.
     pub fn is_probed(&self) -> bool {
         !matches!(self, Self::Ttl { .. }) && self.own_alias().is_none()
     }
@@ -132,26 +133,26 @@ impl CheckKind {
 /// A valid check definition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckDefinition {
-    /// Its kind.
     pub kind: CheckKind,
-    /// Time between two runs, at least 1 s; zero where nothing runs.
+    /// Time between runs, at least 1 s; zero for kinds that are not run periodically.
     pub interval: Duration,
-    /// Longest time of one run; `None` is the kind's default (10 s, for commands 30 s).
+    /// Timeout of one run; `None` uses the default (10 s, or 30 s for commands).
     pub timeout: Option<Duration>,
-    /// Successes in a row until it passes; 0 means at once.
+    /// Consecutive successes before the check becomes passing; 0 means immediately.
     pub success_before_passing: u32,
-    /// Failures in a row until it warns.
+    /// Consecutive failures before the check becomes warning.
     pub failures_before_warning: u32,
-    /// Failures in a row until it is critical.
+    /// Consecutive failures before the check becomes critical.
     pub failures_before_critical: u32,
     /// Remove the service after the check has been critical for this time, at least 1 minute.
     pub deregister_critical_service_after: Option<Duration>,
-    /// Largest output in bytes, if the agent's limit is not lower.
+    /// Maximum output size in bytes. The agent's limit applies if it is lower.
     pub output_max_size: Option<usize>,
 }
 
 impl CheckDefinition {
-    /// Most bytes of output to keep at an agent that keeps this many at most: all outputs are in the memory of every agent.
+    /// Returns the effective output limit. A check cannot exceed the agent's limit, because every agent keeps
+    /// all outputs in memory.
     pub fn output_max(&self, of_agent: usize) -> usize {
         self.output_max_size.map_or(of_agent, |own| own.min(of_agent))
     }

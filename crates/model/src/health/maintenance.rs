@@ -51,7 +51,7 @@ mod tests {
     use super::maintenance_check;
 
     #[test]
-    fn ids_names_and_notes_are_those_of_consul() {
+    fn ids_names_and_notes_match_consul() {
         let node = maintenance_check("", "");
         assert_eq!(
             (node.check_id.as_str(), node.name.as_str()),

@@ -1,4 +1,4 @@
-//! The texts of check results, which are the same as Consul's, byte for byte.
+//! Output messages of checks, which match Consul's byte for byte.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -14,7 +14,7 @@ pub const USER_AGENT: &str = "Consul Health Check";
 /// Default `Accept` header of HTTP checks.
 pub const ACCEPT: &str = "text/plain, text/*, */*";
 
-/// Cuts a client's report to its first `max` bytes, with a note.
+/// Truncates a client's report to its first `max` bytes and appends a note.
 pub fn cap_head(output: &str, max: usize) -> String {
     if output.len() <= max {
         return output.to_owned();
@@ -52,7 +52,7 @@ impl Tail {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// The same for the output of a command, which says that it was cut.
+    /// Like `into_text`, but prefixed with a note if the output was truncated. Used for commands.
     pub fn into_captured(self) -> String {
         let (max, total) = (self.max, self.total);
         let text = self.into_text();
@@ -65,13 +65,13 @@ impl Tail {
 pub enum Failure {
     /// The connection was refused.
     Refused,
-    /// No answer in time.
+    /// No response before the timeout.
     TimedOut,
     /// The host name does not exist.
     NoSuchHost,
     /// The address has no port.
     MissingPort,
-    /// Another error of the operating system.
+    /// Any other error.
     Other(String),
 }
 
@@ -80,7 +80,7 @@ pub fn connected(how: &str, address: &str) -> String {
     format!("{how} connect {address}: Success")
 }
 
-/// What a failed connection says in Go; `network` is `tcp` or `udp`.
+/// Formats a connection failure as Go does; `network` is `tcp` or `udp`.
 pub fn dial_failure(network: &str, address: &str, failure: &Failure) -> String {
     match failure {
         Failure::Refused => format!("dial {network} {address}: connect: connection refused"),
@@ -94,7 +94,8 @@ pub fn dial_failure(network: &str, address: &str, failure: &Failure) -> String {
     }
 }
 
-/// The status for the exit code of a command, as for plugins of Nagios. A command that a signal has ended has none.
+/// Maps an exit code to a status, following the Nagios plugin convention. `code` is `None` if a signal killed
+/// the command.
 pub fn exit_status(code: Option<i64>) -> Status {
     match code {
         Some(0) => Status::Passing,
@@ -103,18 +104,18 @@ pub fn exit_status(code: Option<i64>) -> Status {
     }
 }
 
-/// Output of a command that did not end in time, with what it has said.
+/// Output of a command that timed out, including what it printed.
 pub fn timed_out(timeout: Duration, output: &str) -> String {
     let between = if output.is_empty() { "" } else { "\n\n" };
     format!("Timed out ({}) running check{between}{output}", duration::format(timeout))
 }
 
-/// Output of an HTTP check with an answer; `status` is for example `200 OK`.
+/// Output of an HTTP check that got a response; `status` is for example `200 OK`.
 pub fn http_answer(method: &str, url: &str, status: &str, body: &str) -> String {
     format!("HTTP {method} {}: {status} Output: {body}", without_password(url))
 }
 
-/// Output of an HTTP check without an answer; `address` is the URL's `host:port`.
+/// Output of an HTTP check that got no response; `address` is the URL's `host:port`.
 pub fn http_failure(method: &str, url: &str, address: &str, failure: &Failure) -> String {
     let method = title_case(method);
     let reason = match failure {
@@ -127,7 +128,7 @@ pub fn http_failure(method: &str, url: &str, address: &str, failure: &Failure) -
     format!("{method} \"{}\": {reason}", without_password(url))
 }
 
-/// The URL as Go shows it in errors: whoever may read the catalog sees the output of checks.
+/// Masks the password in a URL as Go does, because anyone who can read the catalog sees check output.
 fn without_password(url: &str) -> Cow<'_, str> {
     let (scheme, rest) = url.split_once("://").unwrap_or_default();
     let host_end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
@@ -138,7 +139,7 @@ fn without_password(url: &str) -> Cow<'_, str> {
     }
 }
 
-/// The status for an HTTP answer: 2xx is passing, 429 (Too Many Requests) warning, and all else critical.
+/// Maps an HTTP status code: 2xx is passing, 429 (Too Many Requests) is warning, and anything else is critical.
 pub fn http_status(code: u16) -> Status {
     match code {
         200..=299 => Status::Passing,
@@ -166,7 +167,7 @@ mod tests {
     use crate::catalog::Status;
 
     #[test]
-    fn long_reports_are_cut_with_a_note() {
+    fn long_reports_are_truncated_with_a_note() {
         assert_eq!(cap_head("short", 4096), "short");
         let want = format!("{} ... (captured 4096 of 5000 bytes)", "x".repeat(4096));
         assert_eq!(cap_head(&"x".repeat(5000), 4096), want);
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_those_of_consul() {
+    fn messages_match_consul() {
         assert_eq!(connected("TCP+TLS", "127.0.0.1:80"), "TCP+TLS connect 127.0.0.1:80: Success");
         let failures = [
             (Failure::Refused, "dial tcp h:1: connect: connection refused"),
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_password_of_a_url_is_not_shown() {
+    fn url_password_is_masked() {
         for (url, shown) in [
             ("http://me:secret@h:1/x?a@b:c", "http://me:***@h:1/x?a@b:c"),
             ("https://me:a@b:c@h", "https://me:***@h"),
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_become_statuses() {
+    fn exit_codes_and_http_codes_map_to_statuses() {
         for (code, want) in [
             (Some(0), Status::Passing),
             (Some(1), Status::Warning),

@@ -1,4 +1,4 @@
-//! Counts results in a row, to decide when a check changes its status.
+//! Counts consecutive results to decide when a check changes its status.
 //!
 //! The rules are Consul's (`SuccessBeforePassing`, `FailuresBeforeWarning`, `FailuresBeforeCritical`).
 
@@ -97,20 +97,20 @@ mod tests {
     }
 
     #[test]
-    fn the_first_result_is_used_at_once() {
+    fn first_result_applies_immediately() {
         check(3, 0, 3, "p", "p");
         check(3, 0, 3, "c", "c");
     }
 
     #[test]
-    fn later_results_count_when_the_threshold_is_reached() {
+    fn later_results_apply_once_the_threshold_is_reached() {
         check(3, 0, 3, "pccpccc", "p-----c");
         check(3, 0, 3, "cppp", "c--p");
         check(2, 0, 0, "cwpp", "c-pp");
     }
 
     #[test]
-    fn failures_warn_before_they_are_critical() {
+    fn failures_cause_warning_before_critical() {
         check(0, 1, 3, "pccc", "pwwc");
         check(0, 2, 4, "pcccc", "p-wwc");
     }

@@ -1,6 +1,6 @@
 //! TTL checks: a client reports the status, which expires without a new report.
 //!
-//! Times are measured from a start that the caller chooses.
+//! Times are durations since an epoch that the caller chooses.
 
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_that_is_never_reported_expires_once() {
+    fn unreported_check_expires_exactly_once() {
         let mut ttl = Ttl::start(at(10), Status::Passing, at(5));
         assert_eq!(ttl.status(at(14)), Status::Passing);
         assert_eq!(ttl.status(at(15)), Status::Critical);

@@ -27,7 +27,7 @@ pub enum LimitError {
         found: usize,
         /// Its largest allowed value.
         limit: usize,
-        /// What the caller can do.
+        /// A hint on how to stay within the limit.
         fix: &'static str,
     },
     /// The response would repeat too much data.

@@ -8,13 +8,13 @@ use crate::catalog::tables::sessions::Session;
 use crate::catalog::{Catalog, Check, NodeRegistration, Registration, RowVerb, TxnOp};
 use crate::sync::CheckRegistration;
 
-/// Most checks in one registration or session.
+/// Maximum number of checks in one registration or session.
 pub const CHECKS_MAX: usize = 2048;
-/// Longest name, id or address of a node, service or check, in bytes.
+/// Maximum length of the name, ID or address of a node, service or check.
 const NAME_BYTES_MAX: usize = 8 << 10;
-/// Largest product of the number of checks and the length of the names that each of them stores.
+/// Maximum product of the number of checks and the length of the names that each of them stores.
 const NAME_COPIES_BYTES_MAX: usize = 1 << 20;
-/// Most bytes of a node's metadata and tagged addresses together. Consul's agents allow 40 KiB of metadata.
+/// Maximum combined size of a node's metadata and tagged addresses. Consul's agents allow 40 KiB of metadata.
 const NODE_META_BYTES_MAX: usize = 64 << 10;
 
 fn at_most(what: &'static str, found: usize, limit: usize, fix: &'static str) -> Result<(), LimitError> {
@@ -47,14 +47,15 @@ fn node(node: &NodeRegistration) -> Result<(), LimitError> {
     at_most(what, bytes, NODE_META_BYTES_MAX, "store large values in the KV store")
 }
 
-/// Checks a service that comes with `checks` checks. The checks that it already has get its new name too.
+/// Validates a service that is registered with `checks` checks. Its existing checks count too, because they
+/// get its new name.
 fn service(catalog: &Catalog, node: &str, id: &str, name: &str, checks: usize) -> Result<(), LimitError> {
     names("The length in bytes of the service's name or ID", [id, name])?;
     let present = catalog.node(node).map_or(0, |row| row.checks.count_of_service(id));
     name_copies((node.len() + id.len() + name.len()).saturating_mul(checks.max(present)))
 }
 
-/// Checks the body of `catalog/register`.
+/// Validates the body of `catalog/register` against the limits.
 ///
 /// # Errors
 /// If it exceeds a limit.
@@ -75,7 +76,8 @@ pub fn check_registration(catalog: &Catalog, wanted: &Registration) -> Result<()
     name_copies(wanted.checks.iter().map(stored_names).sum())
 }
 
-/// Checks an operation of a transaction. Rows that exceed a limit can still be read and deleted.
+/// Validates a transaction operation against the limits. Rows that exceed a limit can still be read and
+/// deleted.
 ///
 /// # Errors
 /// If it exceeds a limit.
@@ -105,7 +107,7 @@ pub fn service_definition(catalog: &Catalog, node: &str, body: &Value) -> Result
     service(catalog, node, text("ID").unwrap_or(name), name, checks)
 }
 
-/// Checks a check that is registered at an agent.
+/// Validates an agent check registration against the limits.
 ///
 /// # Errors
 /// If it exceeds a limit.
@@ -113,7 +115,8 @@ pub fn check_definition(check: &CheckRegistration) -> Result<(), LimitError> {
     check_names(&check.check_id, &check.name)
 }
 
-/// Checks a new session. Every agent goes through its checks whenever a check of its node fails.
+/// Validates a new session against the limits. Every agent scans the session's checks whenever a check on its
+/// node fails.
 ///
 /// # Errors
 /// If it exceeds a limit.

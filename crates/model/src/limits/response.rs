@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::{LimitError, cost_of};
 use crate::catalog::{Check, Instance, Node, NodeRow};
 
-/// Most repeated data in one response, as [`cost_of`] counts it.
+/// Maximum amount of repeated data in one response, as measured by [`cost_of`].
 pub(super) const REPEATED_COST_MAX: usize = 64 << 20;
 /// The cost of the field names and numbers of a node or check.
 const ROW_COST: usize = 256;

@@ -8,17 +8,17 @@ use regex::{Regex, RegexBuilder};
 use regex_syntax::ast::parse::Parser;
 use regex_syntax::ast::{Ast, ClassSet, ClassSetItem, Flag, Flags, RepetitionKind, RepetitionRange};
 
-/// Most bytes of all expressions together.
+/// Maximum combined length of all expressions.
 const BYTES_MAX: usize = 4096;
-/// Most capture groups. Matching needs memory for groups × states.
+/// Maximum number of capture groups. Matching needs memory for groups × states.
 const GROUPS_MAX: u64 = 64;
-/// Most Unicode classes whose case is folded. Each fold may visit every code point.
+/// Maximum number of case-folded Unicode classes. Each fold may visit every code point.
 const FOLDS_MAX: u64 = 16;
-/// Largest size of all expressions together; see [`Bounded::size`].
+/// Maximum combined size of all expressions; see [`Bounded::size`].
 const SIZE_MAX: u64 = 16_384;
 /// The size of a class or `.`. Unlike literal characters, many of them can be part of a match attempt at the same time.
 const CLASS_SIZE: u64 = 8;
-/// Largest cache of the lazy DFA in bytes. An expression has one for each thread that uses it.
+/// Maximum size of the lazy DFA's cache. An expression has one cache for each thread that uses it.
 const CACHE_BYTES_MAX: usize = 256 * 1024;
 
 /// The limit that the regular expressions of a request exceed.
@@ -55,7 +55,8 @@ pub enum LimitError {
 pub struct Bounded {
     /// The expression.
     pub regex: Regex,
-    /// Its characters and classes, with repetitions expanded. In the worst case, matching takes this many steps for each byte.
+    /// The number of characters and classes, with repetitions expanded. In the worst case, matching takes
+    /// this many steps per byte.
     pub size: u64,
 }
 
@@ -212,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn expensive_expressions_are_refused_with_their_limit() {
+    fn expensive_expressions_are_rejected_with_the_exceeded_limit() {
         let ignoring_case = |class: &str| format!("(?i){}", class.repeat(17));
         for (text, want) in [
             (r"\W".repeat(100_000), LimitError::Bytes),

@@ -1,4 +1,4 @@
-//! Regular expressions that users give, with Go's error texts.
+//! Compiles user-supplied regular expressions, with Go's error messages.
 
 mod budget;
 
@@ -6,25 +6,26 @@ use regex::{Regex, RegexBuilder};
 
 pub use self::budget::{Bounded, Budget, LimitError};
 
-/// Largest compiled expression in bytes. Agents evaluate those that others send them.
+/// Maximum size of a compiled expression. Agents evaluate expressions that other agents send them.
 pub const COMPILED_BYTES_MAX: usize = 1 << 20;
 
-/// Compiles a regular expression. One from a request must pass a [`Budget`] first.
+/// Compiles a regular expression. An expression from a request must pass a [`Budget`] first.
 ///
 /// # Errors
-/// What Go says about an invalid one; for rare mistakes, what the crate `regex` says.
+/// Returns Go's message for common syntax errors, and that of the `regex` crate for the rest.
 pub fn compile(text: &str) -> Result<Regex, String> {
     let compiled = RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).build();
     compiled.map_err(|error| format!("error parsing regexp: {}", reason(text, &error.to_string())))
 }
 
-/// `told` has the expression, a line that marks the mistake, and the cause after `error: `.
-fn reason(text: &str, told: &str) -> String {
-    /// Before the expression and the mark.
+/// Converts a `regex` error to Go's wording. `message` contains the expression, a line of `^` markers, and the
+/// cause after `error: `.
+fn reason(text: &str, message: &str) -> String {
+    /// The indentation of the expression and the marker line.
     const INDENTATION: usize = 4;
-    let last = told.lines().last().unwrap_or_default();
+    let last = message.lines().last().unwrap_or_default();
     let cause = last.strip_prefix("error: ").unwrap_or(last);
-    let mark = told.lines().nth(2).and_then(|line| line.chars().position(|one| one == '^'));
+    let mark = message.lines().nth(2).and_then(|line| line.chars().position(|one| one == '^'));
     let from_mark = || text.chars().skip(mark.unwrap_or(0).saturating_sub(INDENTATION));
     match cause {
         "unclosed character class" => format!("missing closing ]: `{}`", from_mark().collect::<String>()),
@@ -42,7 +43,7 @@ mod tests {
     use super::compile;
 
     #[test]
-    fn invalid_expressions_are_refused_in_gos_words() {
+    fn invalid_expressions_get_gos_error_messages() {
         for (text, want) in [
             ("[", "missing closing ]: `[`"),
             ("web[a-", "missing closing ]: `[a-`"),

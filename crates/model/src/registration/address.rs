@@ -1,11 +1,11 @@
-//! Where other machines reach a container's port: the host's binding, and the address to register.
+//! Chooses the host binding and the address under which a container's port is registered.
 
 use std::net::IpAddr;
 
 use super::facts::{Binding, Facts, NetworkMode, Port};
 use super::naming::Rules;
 
-/// The network of Swarm's routing mesh. Containers have an address there at which nobody else reaches them.
+/// The network of Swarm's routing mesh. A container's address in it is not reachable by other clients.
 const SWARM_MESH: &str = "ingress";
 
 /// How clients outside the container reach a port.
@@ -18,7 +18,8 @@ pub(super) enum Publication<'a> {
     None,
 }
 
-/// How `port` is reached. Of several bindings, the first that other machines can reach is used; engines list loopback first.
+/// Determines how `port` is reached. Of several bindings it picks the first that other machines can reach,
+/// because engines list loopback first.
 pub(super) fn publication<'a>(facts: &'a Facts, rules: &Rules, port: Port) -> Publication<'a> {
     let bindings = facts.published.get(&port);
     if let Some(binding) = bindings.and_then(|all| all.iter().min_by_key(|one| detour(one, rules))) {
@@ -32,7 +33,7 @@ pub(super) fn publication<'a>(facts: &'a Facts, rules: &Rules, port: Port) -> Pu
     }
 }
 
-/// How badly a binding suits the address that is registered; 0 is best.
+/// Ranks how well a binding matches the registered address; lower is better.
 fn detour(binding: &Binding, rules: &Rules) -> u8 {
     let parsed = |text: &str| text.parse::<IpAddr>().ok();
     let forced = rules.forced_address.as_deref();
@@ -53,7 +54,8 @@ fn detour(binding: &Binding, rules: &Rules) -> u8 {
     if forced.is_some() { 3 } else { 1 }
 }
 
-/// The address to register for a port; empty if none is known. `network` is that from which the container's own address is taken.
+/// Returns the address to register for a port, or an empty string if there is none. `network` selects the
+/// network for the container's own address.
 pub(super) fn address(
     facts: &Facts,
     rules: &Rules,
@@ -99,20 +101,21 @@ fn labelled_address<'a>(facts: &'a Facts, rules: &Rules) -> Option<&'a str> {
     Some(bare_address(value)).filter(|address| !address.is_empty())
 }
 
-/// An address as people copy it, `10.0.0.1/24` or `[fd00::1]`, without prefix length, brackets and blanks.
+/// Strips the prefix length, brackets and whitespace from an address such as `10.0.0.1/24` or `[fd00::1]`.
 pub fn bare_address(text: &str) -> &str {
     let text = text.trim();
     let address = text.rsplit_once('/').map_or(text, |(address, _)| address);
     address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(address)
 }
 
-/// The container's address in the wanted network. If it is not there, in its main network, or else in the first network by name.
+/// Returns the container's address in the `wanted` network, falling back to its main network and then to the
+/// first network by name.
 fn container_address<'a>(facts: &'a Facts, wanted: Option<&str>) -> Option<&'a str> {
     let main = match &facts.network {
         NetworkMode::Named(name) => name.as_str(),
         _ => "bridge",
     };
-    // Compose puts the project's name before that of a network.
+    // Compose prefixes network names with the project name.
     let is_wanted = |name: &str| {
         let project = wanted.and_then(|wanted| name.strip_suffix(wanted));
         project.is_some_and(|project| project.is_empty() || project.ends_with('_'))
@@ -130,13 +133,13 @@ fn is_unspecified(address: &str) -> bool {
     address.is_empty() || address.parse().is_ok_and(|address: IpAddr| address.is_unspecified())
 }
 
-/// Whether the address is a machine's own, such as `127.0.0.1` or `::1`.
+/// Whether `address` is a loopback address, such as `127.0.0.1` or `::1`.
 pub fn is_loopback(address: &str) -> bool {
     address.parse().is_ok_and(|address: IpAddr| address.to_canonical().is_loopback())
 }
 
-/// Whether all machines of the cluster can reach the address. A loopback address counts only for a cluster on a single machine:
-/// if `-ip` sets it, or if the agent itself has one.
+/// Whether all machines of the cluster can reach the address. A loopback address counts only in a
+/// single-machine cluster, that is, if `-ip` sets it or the agent itself advertises loopback.
 pub(super) fn is_reachable(address: &str, rules: &Rules) -> bool {
     let is_forced = rules.forced_address.as_deref() == Some(address);
     let is_one_machine = rules.machine_address.as_deref().is_some_and(is_loopback);
@@ -149,7 +152,7 @@ mod tests {
     use crate::registration::{Binding, Facts, Rules};
 
     #[test]
-    fn addresses_are_read_as_people_copy_them() {
+    fn bare_address_strips_prefix_brackets_and_whitespace() {
         for (text, want) in [
             ("10.0.0.1", "10.0.0.1"),
             (" 10.0.0.1/24\n", "10.0.0.1"),
@@ -177,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_binding_that_others_can_reach_is_used() {
+    fn first_reachable_binding_is_used() {
         for (bindings, machine, forced, want) in [
             ("127.0.0.1 192.168.1.5", "10.0.0.1", "", "192.168.1.5"),
             ("::1 fd00::5", "10.0.0.1", "", "fd00::5"),

@@ -9,12 +9,12 @@ use crate::duration::{self, DurationError};
 
 /// Default of `SERVICE_CHECK_INTERVAL`, as in gliderlabs/registrator.
 const INTERVAL_DEFAULT: &str = "10s";
-/// What a setting with an invalid duration should be.
+/// The expected format, for warnings about an invalid duration.
 const A_DURATION: &str = "a duration such as `10s`";
 /// How long the agent keeps the last reported HEALTHCHECK status. The registrator repeats it every minute. If it stops, the
 /// status becomes critical after this time, and DNS no longer returns the service.
 const HEALTH_TTL: &str = "5m";
-/// Most bytes of a probe's output to send. The agent keeps 4096 by default.
+/// Maximum size of the probe output that is sent. The agent keeps 4096 bytes by default.
 const HEALTH_OUTPUT_BYTES_MAX: usize = 4096;
 
 /// Status of a check, named as in Consul.
@@ -27,7 +27,7 @@ pub enum CheckStatus {
 }
 
 impl CheckStatus {
-    /// The text in Consul's API.
+    /// Returns the status name used in Consul's API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Passing => "passing",
@@ -70,7 +70,7 @@ pub struct Check {
     deregister_critical_service_after: Option<String>,
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde hands over a reference")]
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_false(value: &bool) -> bool {
     !value
 }
@@ -92,7 +92,7 @@ pub struct Target<'a> {
 /// and grpc is used, as in gliderlabs/registrator. Invalid settings are left out, with a remark.
 ///
 /// # Errors
-/// If the check of kind ttl has no valid time to live.
+/// Fails if `SERVICE_CHECK_TTL` is not a valid duration.
 pub fn check_of(
     metadata: &Metadata,
     target: Target<'_>,
@@ -149,7 +149,7 @@ pub fn check_of(
     Ok(Some(check))
 }
 
-/// The URL of an HTTP check: of a path at the service, or the value itself if it is a whole URL.
+/// Builds the URL of an HTTP check. `value` is either a path on the service or a full URL.
 fn url(scheme: &str, host_and_port: &str, value: &str) -> String {
     let is_url = value
         .split_once("://")
@@ -161,7 +161,7 @@ fn url(scheme: &str, host_and_port: &str, value: &str) -> String {
     format!("{scheme}://{host_and_port}{slash}{value}")
 }
 
-/// A duration above zero, as agents read it. A number without a unit is in seconds.
+/// Normalises a positive duration to the syntax that agents accept. A number without a unit is in seconds.
 fn with_unit(text: &str) -> Option<String> {
     let compact = || text.split_whitespace().collect::<String>().to_ascii_lowercase();
     let is_positive = |text: &str| duration::parse(text).is_ok_and(|nanoseconds| nanoseconds > 0);
@@ -173,7 +173,7 @@ fn with_unit(text: &str) -> Option<String> {
     is_positive(&text).then_some(text)
 }
 
-/// The name of a status in Consul's spelling.
+/// Normalises a status name to Consul's spelling.
 fn status(text: &str) -> Option<String> {
     let text = text.to_ascii_lowercase();
     matches!(text.as_str(), "passing" | "warning" | "critical").then_some(text)
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn https_is_http_with_its_own_method() {
+    fn https_check_has_its_own_method_key() {
         check(
             "CHECK_HTTPS=/x CHECK_HTTPS_METHOD=POST CHECK_HTTP_METHOD=GET",
             r#"{"Interval":"10s","HTTP":"https://10.0.0.1:32768/x","Method":"POST"}"#,
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn cmd_names_the_container_and_its_own_port() {
+    fn cmd_check_passes_the_container_id_and_exposed_port() {
         check(
             "CHECK_CMD=redis-cli+ping",
             r#"{"Args":["check-cmd","0123456789ab","80","redis-cli ping"],"Interval":"10s"}"#,
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_gets_address_and_port_and_a_shell_to_run_it() {
+    fn script_check_substitutes_address_and_port_and_runs_in_a_shell() {
         check(
             "CHECK_SCRIPT=nc+-z+$SERVICE_IP+$SERVICE_PORT",
             r#"{"Args":["/bin/sh","-c","nc -z 10.0.0.1 32768"],"Interval":"10s"}"#,
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn tcp_takes_any_value() {
+    fn tcp_check_connects_to_the_registered_address() {
         check(
             "CHECK_TCP=true CHECK_TIMEOUT=3s",
             r#"{"Interval":"10s","Timeout":"3s","TCP":"10.0.0.1:32768"}"#,
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_kind_is_used_and_a_status_alone_makes_no_check() {
+    fn first_check_kind_is_used_and_settings_alone_create_no_check() {
         check(
             "CHECK_TCP=1 CHECK_TTL=5s CHECK_HTTP=/",
             r#"{"Interval":"10s","HTTP":"http://10.0.0.1:32768/"}"#,
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_can_be_removed_if_it_stays_critical() {
+    fn deregister_after_is_passed_through() {
         check(
             "CHECK_TTL=5s CHECK_DEREGISTER_AFTER=1h",
             r#"{"TTL":"5s","DeregisterCriticalServiceAfter":"1h"}"#,
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_needs_no_slash_and_a_whole_url_is_taken() {
+    fn http_path_needs_no_slash_and_may_be_a_full_url() {
         for (value, want) in [
             ("health", "http://10.0.0.1:32768/health"),
             ("?ready=1", "http://10.0.0.1:32768/?ready=1"),
@@ -362,22 +362,22 @@ mod tests {
     }
 
     #[test]
-    fn invalid_settings_are_left_out_and_named() {
+    fn invalid_settings_are_ignored_with_a_remark() {
         check(
             "CHECK_TCP=1 CHECK_INTERVAL=often CHECK_TIMEOUT=0 CHECK_INITIAL_STATUS=up",
             "{\"Interval\":\"10s\",\"TCP\":\"10.0.0.1:32768\"}\n\
-             SERVICE_CHECK_INTERVAL is `often` and is not used; write a duration such as `10s`\n\
-             SERVICE_CHECK_TIMEOUT is `0` and is not used; write a duration such as `10s`\n\
-             SERVICE_CHECK_INITIAL_STATUS is `up` and is not used; write `passing`, `warning` or `critical`",
+             ignoring invalid SERVICE_CHECK_INTERVAL `often`; expected a duration such as `10s`\n\
+             ignoring invalid SERVICE_CHECK_TIMEOUT `0`; expected a duration such as `10s`\n\
+             ignoring invalid SERVICE_CHECK_INITIAL_STATUS `up`; expected `passing`, `warning` or `critical`",
         );
         check(
             "CHECK_TTL=soon",
-            "port 80/tcp: SERVICE_CHECK_TTL is `soon`, which is no duration; write for example `30s`",
+            "port 80/tcp: SERVICE_CHECK_TTL is `soon`, which is not a duration; use a value such as `30s`",
         );
     }
 
     #[test]
-    fn switches_can_be_off_and_names_may_have_any_case() {
+    fn boolean_keys_accept_false_and_values_ignore_case() {
         check("CHECK_TCP=false CHECK_GRPC=no", "null");
         check(
             "CHECK_HTTPS=/ CHECK_TLS_SKIP_VERIFY=false CHECK_HTTPS_METHOD=head CHECK_INITIAL_STATUS=Passing",

@@ -14,13 +14,10 @@ use crate::health::SERVICE_MAINTENANCE_PREFIX;
 /// A service as the agent reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RegisteredService {
-    /// Name.
     pub name: String,
     /// Tags, in order.
     pub tags: Vec<String>,
-    /// Address.
     pub address: String,
-    /// Port.
     pub port: u16,
     /// Metadata. Agents older than Consul 1.0 never have any.
     pub meta: BTreeMap<String, String>,
@@ -38,9 +35,7 @@ pub struct RegisteredCheck {
 /// The agent's services and checks, by id.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Registered {
-    /// Services.
     pub services: BTreeMap<String, RegisteredService>,
-    /// Checks.
     pub checks: BTreeMap<String, RegisteredCheck>,
 }
 
@@ -53,32 +48,32 @@ pub enum Command {
     Deregister {
         /// Service id.
         id: String,
-        /// Short id of its container; `None` if the registry does not show it, as for what gliderlabs/registrator left behind.
+        /// Short ID of its container; `None` if the registry does not record it, as for services left behind
+        /// by gliderlabs/registrator.
         container: Option<String>,
     },
     /// Report the status of a HEALTHCHECK.
     UpdateCheck {
         /// Check id.
         id: String,
-        /// Its status.
         status: CheckStatus,
         /// Output of the last probe.
         output: String,
     },
-    /// Remove a check that an earlier registration had and the current one does not. Replacing all checks instead would end an
-    /// operator's maintenance and remove checks that others have added.
+    /// Remove a check that an earlier registration had and the current one does not. Replacing all checks
+    /// instead would cancel maintenance mode set by an operator, and remove checks that others have added.
     RemoveCheck {
         /// Check id.
         id: String,
     },
-    /// Put the service into maintenance, so that DNS does not return it.
+    /// Enable maintenance mode for the service, so that DNS does not return it.
     Pause {
         /// Service id.
         id: String,
-        /// The reason that its check shows.
+        /// The reason shown in the maintenance check.
         why: Hidden,
     },
-    /// End the maintenance.
+    /// Disable maintenance mode.
     Resume {
         /// Service id.
         id: String,
@@ -87,9 +82,9 @@ pub enum Command {
 
 /// Returns the commands that turn `registered` into `wanted`.
 ///
-/// `sent` has the services that this process has registered. The agent does not report the definitions of checks, so a service
-/// that is not in `sent` is registered once, even if it looks up to date. With `refresh`, the status of every HEALTHCHECK is
-/// reported again, before its time to live ends.
+/// `sent` contains the services that this process has registered. The agent does not report check
+/// definitions, so a service that is not in `sent` is registered once, even if it looks up to date. With
+/// `refresh`, the status of every HEALTHCHECK is reported again, to keep its TTL from expiring.
 pub fn diff(
     wanted: &BTreeMap<String, Wanted>,
     registered: &Registered,
@@ -124,8 +119,8 @@ pub fn diff(
     commands
 }
 
-/// Ids of our services that another running registrator has registered over. They are left to it, because otherwise the two would
-/// overwrite each other for ever.
+/// Returns the IDs of our services that another running registrator has overwritten. They are left alone,
+/// because otherwise the two registrators would overwrite each other forever.
 pub fn taken<'a>(
     registered: &'a Registered,
     sent: &'a BTreeMap<String, Service>,
@@ -148,7 +143,8 @@ fn removal(
     sent: Option<&Service>,
     ownership: &Ownership,
 ) -> Option<Command> {
-    // An agent without metadata cannot show the owner. Then a service is ours if this process has registered it.
+    // An agent without metadata support cannot store the owner. In that case a service is ours if this
+    // process registered it.
     let ours = if held.meta.contains_key(META_OWNER) {
         ownership.has(id, held).then_some(&held.meta)
     } else {
@@ -249,7 +245,7 @@ mod tests {
         RegisteredService { meta, ..RegisteredService::default() }
     }
 
-    /// A simulated agent that carries out every command.
+    /// A simulated agent that applies every command.
     #[derive(Default)]
     struct Agent {
         registered: Registered,
@@ -309,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_service_is_registered_again_because_its_checks_cannot_be_compared() {
+    fn service_not_sent_by_this_process_is_registered_again() {
         let wanted = wanted(&[container("web", State::Running, None)]);
         let mut agent = Agent::default();
         agent.converge(&wanted);
@@ -357,14 +353,14 @@ mod tests {
         let (unit, _) = unit::read("db.service", &["[Service]\nX-Corediscover-Service=db:5432\n"]);
         agent.converge(&wanted(&[unit, container("web", State::Running, None)]));
         let ownership = Ownership { only_units: true, ..mine() };
-        // After a restart of the registrator, it has sent nothing.
+        // A restarted registrator has not sent anything yet.
         let removed = diff(&BTreeMap::new(), &agent.registered, &BTreeMap::new(), &ownership, false);
         let container = Some("db.service".to_owned());
         assert_eq!(removed, [Command::Deregister { id: "vm:db.service:5432".to_owned(), container }]);
     }
 
     #[test]
-    fn services_of_instances_stay_while_their_template_cannot_be_read() {
+    fn services_of_unit_instances_stay_while_their_template_is_unreadable() {
         let mut agent = Agent::default();
         let (unit, errors) = unit::read("web@8001.service", &["[Service]\nX-Corediscover-Service=web:%i\n"]);
         assert!(errors.is_empty());
@@ -377,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_without_metadata_does_not_get_the_same_registration_again() {
+    fn agent_without_metadata_support_causes_no_repeated_registration() {
         let mut agent = Agent::default();
         let web = wanted(&[container("web", State::Running, None)]);
         agent.converge(&web);
@@ -398,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operators_maintenance_stays_and_a_refresh_repeats_the_health_status() {
+    fn operator_maintenance_is_kept_and_refresh_resends_health_status() {
         let mut agent = Agent::default();
         let web = wanted(&[container("web", State::Running, Some(HealthStatus::Healthy))]);
         agent.converge(&web);
@@ -410,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn unwanted_checks_of_ours_are_removed_and_checks_of_others_stay() {
+    fn removes_only_our_own_unwanted_checks() {
         let mut agent = Agent::default();
         let web = wanted(&[container("web", State::Running, None)]);
         agent.converge(&web);
@@ -422,9 +418,10 @@ mod tests {
     }
 
     proptest::proptest! {
-        /// After any history of containers, and even if the agent has lost its data, one round of commands is enough.
+        /// After any sequence of container changes, one round of commands converges, even if the agent has
+        /// lost its data.
         #[test]
-        fn every_history_converges(story in proptest::collection::vec((0_usize..3, 0_u8..7, 0_u8..8), 1..30)) {
+        fn always_converges_in_one_round(story in proptest::collection::vec((0_usize..3, 0_u8..7, 0_u8..8), 1..30)) {
             let names = ["a", "b", "c"];
             let mut containers: BTreeMap<usize, Facts> = BTreeMap::new();
             let mut agent = Agent::default();

@@ -1,21 +1,20 @@
-//! Services that DNS no longer returns although their containers still run: those of paused containers, and those of containers
-//! that are being stopped.
+//! Removes services from DNS while their containers are paused or being stopped.
 
 use super::facts::{Facts, Port, State};
 use super::metadata::{Metadata, is_no};
 use super::remark::Remark;
 
-/// What happens to a service when its container is told to stop, while it finishes its last requests.
+/// How a service is treated while its container is stopping and finishing its last requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Drain {
-    /// It is deregistered at once.
+    /// The service is deregistered immediately.
     Deregister,
-    /// It is in maintenance until the container has ended.
+    /// The service is in maintenance mode until the container exits.
     Maintenance,
 }
 
 impl Drain {
-    /// Reads `deregister` or `maintenance`.
+    /// Parses `deregister` or `maintenance`.
     pub fn read(text: &str) -> Option<Self> {
         match text.to_ascii_lowercase().as_str() {
             "deregister" => Some(Self::Deregister),
@@ -30,12 +29,12 @@ impl Drain {
 pub enum Hidden {
     /// Its container is paused.
     Paused,
-    /// Its container was told to stop.
+    /// Its container is being stopped.
     Stopping,
 }
 
 impl Hidden {
-    /// The reason shown at the service's check.
+    /// The reason shown in the service's maintenance check.
     pub fn reason(self) -> &'static str {
         match self {
             Self::Paused => "the container is paused",
@@ -43,13 +42,14 @@ impl Hidden {
         }
     }
 
-    /// The one with this reason. An operator's maintenance has another, and must not be ended.
+    /// The inverse of [`Hidden::reason`]. Returns `None` for any other reason, which means that an operator
+    /// enabled maintenance mode and it must be left on.
     pub fn of_reason(text: &str) -> Option<Self> {
         [Self::Paused, Self::Stopping].into_iter().find(|hidden| hidden.reason() == text)
     }
 }
 
-/// What `SERVICE_DRAIN` says, or else `-drain`.
+/// Returns the drain mode from `SERVICE_DRAIN`, falling back to `-drain`.
 pub(super) fn wanted_drain(
     metadata: &Metadata,
     default: Option<Drain>,
@@ -68,7 +68,7 @@ pub(super) fn wanted_drain(
 /// Whether and why the service on `port` is hidden.
 ///
 /// # Errors
-/// If it must not be registered any more.
+/// Returns a remark if the service must be deregistered.
 pub(super) fn hidden(facts: &Facts, drain: Option<Drain>, port: Port) -> Result<Option<Hidden>, Remark> {
     match (facts.state, drain) {
         (State::Paused, _) => Ok(Some(Hidden::Paused)),

@@ -7,7 +7,7 @@ use std::str::FromStr;
 /// Length of a short container id, as Docker's commands show it.
 const SHORT_ID_CHARACTERS: usize = 12;
 
-/// One container, or a unit of systemd that is registered like one.
+/// A container, or a systemd unit that is registered like one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Facts {
     /// Full id.
@@ -20,21 +20,18 @@ pub struct Facts {
     pub image_tags: Vec<String>,
     /// Start time (RFC 3339 in UTC, which sorts by time).
     pub started_at: String,
-    /// Its state.
     pub state: State,
     /// State of its HEALTHCHECK, if it has one.
     pub health: Option<Health>,
     /// `NAME=value` entries, in order.
     pub environment: Vec<String>,
-    /// Labels.
     pub labels: BTreeMap<String, String>,
     /// Ports that the image or the user exposed.
     pub exposed: BTreeSet<Port>,
     /// Ports in Docker's network settings. A port without a binding is exposed, but not published.
     pub published: BTreeMap<Port, Vec<Binding>>,
-    /// Its network mode.
     pub network: NetworkMode,
-    /// Its address in each network, by the network's name; empty addresses are left out.
+    /// The container's address in each network, by network name. Empty addresses are omitted.
     pub addresses: BTreeMap<String, String>,
 }
 
@@ -45,7 +42,7 @@ impl Facts {
     }
 }
 
-/// The first twelve characters of a container's id. A unit's name stays whole.
+/// Returns the first twelve characters of a container ID. Unit names are returned unchanged.
 pub fn short_id(id: &str) -> &str {
     let is_number = id.bytes().all(|byte| byte.is_ascii_hexdigit());
     id.get(..SHORT_ID_CHARACTERS).filter(|_| is_number).unwrap_or(id)
@@ -59,7 +56,7 @@ pub enum State {
     Running,
     /// It is paused. Its services stay registered, but in maintenance.
     Paused,
-    /// It was told to stop, and still runs.
+    /// It has been asked to stop, but is still running.
     Stopping,
     /// It has exited with this code. A restart policy may start it again.
     Exited(i64),
@@ -73,8 +70,9 @@ impl State {
         matches!(self, Self::Running | Self::Paused | Self::Stopping)
     }
 
-    /// Whether the container has failed, so that `-deregister on-success` keeps its services. Codes from 128 on mean that it was
-    /// stopped by a signal, which is not a failure; as in gliderlabs/registrator.
+    /// Whether the container has failed, in which case `-deregister on-success` keeps its services. As in
+    /// gliderlabs/registrator, exit codes of 128 and above mean that a signal stopped it, which is not a
+    /// failure.
     pub fn is_failure(self) -> bool {
         matches!(self, Self::Exited(code) if code != 0 && code & 128 == 0)
     }
@@ -83,7 +81,6 @@ impl State {
 /// State of Docker's HEALTHCHECK.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Health {
-    /// Its status.
     pub status: HealthStatus,
     /// Output of the last probe.
     pub output: String,
@@ -141,9 +138,7 @@ impl Protocol {
 /// A port of a container, `80/tcp`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Port {
-    /// Number.
     pub number: u16,
-    /// Transport.
     pub protocol: Protocol,
 }
 
@@ -153,9 +148,9 @@ impl fmt::Display for Port {
     }
 }
 
-/// The text is not a port.
+/// The error for a string that is not a port.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not a port, as in 80/tcp")]
+#[error("`{0}` is not a port such as 80/tcp")]
 pub struct PortError(String);
 
 impl FromStr for Port {

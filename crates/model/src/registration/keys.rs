@@ -1,4 +1,4 @@
-//! Services in a store of keys, at the paths and with the values of gliderlabs/registrator.
+//! Maps services to entries in a key/value store, with the same paths and values as gliderlabs/registrator.
 
 use serde::Deserialize;
 use serde_json::json;
@@ -7,10 +7,10 @@ use super::checks::bracketed;
 use super::diff::RegisteredService;
 use super::service::{META_OWNER, OWNER_UNKNOWN, Service};
 
-/// Where the keys are, and the form of their values.
+/// The key prefix and the value format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Layout {
-    /// Beginning of every key, with a slash at the end.
+    /// The prefix of every key, with a trailing slash.
     root: String,
     form: Form,
 }
@@ -23,7 +23,7 @@ enum Form {
     SkyDns,
 }
 
-/// The fields of a record that we write; others have more.
+/// The fields of a `SkyDNS` record that we write. Records from other programs may have more.
 #[derive(Deserialize)]
 struct Record {
     host: String,
@@ -31,19 +31,20 @@ struct Record {
 }
 
 impl Layout {
-    /// `PREFIX/NAME/ID` has the address and the port.
+    /// The layout that stores `address:port` at `PREFIX/NAME/ID`.
     pub fn addresses(prefix: &str) -> Self {
         Self { root: format!("{}/", prefix.trim_end_matches('/')), form: Form::Address }
     }
 
-    /// `/skydns/local/skydns/NAME/ID` has a record, for the domain `skydns.local`. `None` without a domain.
+    /// The `SkyDNS` layout: for the domain `skydns.local`, records are stored at
+    /// `/skydns/local/skydns/NAME/ID`. Returns `None` if `domain` is empty.
     pub fn skydns(domain: &str) -> Option<Self> {
         let labels: Vec<&str> = domain.split('.').rev().filter(|label| !label.is_empty()).collect();
         let root = format!("/skydns/{}/", labels.join("/"));
         (!labels.is_empty()).then_some(Self { root, form: Form::SkyDns })
     }
 
-    /// Beginning of every key, with a slash at the end.
+    /// Returns the prefix of every key, with a trailing slash.
     pub fn root(&self) -> &str {
         &self.root
     }
@@ -58,7 +59,8 @@ impl Layout {
         (format!("{}{name}/{id}", self.root), value)
     }
 
-    /// The id and the service that a key stands for; `None` if another program wrote it for something else.
+    /// Parses an entry into a service ID and a service. Returns `None` if the entry does not describe a
+    /// service.
     pub fn read(&self, key: &str, value: &str) -> Option<(String, RegisteredService)> {
         let (name, id) = key.strip_prefix(&self.root)?.split_once('/')?;
         let (address, port) = match self.form {
@@ -111,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_values_are_those_of_the_original() {
+    fn keys_and_values_match_gliderlabs_registrator() {
         let plain = Layout::addresses("/services/");
         check(&plain, "10.0.0.1", "/services/nginx/core-01:nginx:80", "10.0.0.1:8000");
         check(&plain, "fd00::1", "/services/nginx/core-01:nginx:80", "[fd00::1]:8000");
@@ -125,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_other_programs_are_not_read() {
+    fn ignores_entries_that_are_not_services() {
         let (plain, dns) = (Layout::addresses("/s"), Layout::skydns("a").unwrap());
         for (key, value) in [("/s/leader", "10.0.0.1:80"), ("/s/a/b", "text"), ("/t/a/b", "10.0.0.1:80")] {
             assert!(plain.read(key, value).is_none(), "{key} = {value}");

@@ -5,7 +5,7 @@
 //! * If a label and an environment variable have the same key, the label is used.
 //! * The prefix is case-sensitive; the rest is converted to lower case.
 //! * `SERVICE_80=x` is a plain key named `80`.
-//! * Blanks around a value do not count, nor does a pair of quotes: `docker run --env-file` and lists in compose files keep both.
+//! * Whitespace and quotes around a value are stripped, because `docker run --env-file` and Compose lists keep both.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ struct Value {
     scope: Scope,
 }
 
-/// The ports that a key applies to. The last one in this list is the most specific.
+/// The ports that a key applies to, from least to most specific.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Scope {
     All,
@@ -53,7 +53,8 @@ impl Metadata {
         self.values.get(key).map(|value| value.text.as_str()).filter(|text| !text.is_empty())
     }
 
-    /// Whether a switch such as `check_tcp` is on: any value means yes, except those that say no.
+    /// Whether a boolean key such as `check_tcp` is enabled. Any value enables it, except those that
+    /// [`is_no`] matches.
     pub fn is_on(&self, key: &str) -> bool {
         self.get(key).is_some_and(|value| !is_no(value))
     }
@@ -69,7 +70,7 @@ impl Metadata {
     }
 }
 
-/// For gliderlabs/registrator, every value of a switch means yes. These mean no.
+/// Whether `value` means false. gliderlabs/registrator treats every value, including these, as true.
 pub fn is_no(value: &str) -> bool {
     matches!(value.to_ascii_lowercase().as_str(), "false" | "0" | "no" | "off" | "f" | "n")
 }
@@ -82,7 +83,8 @@ pub fn names_a_service(facts: &Facts) -> bool {
     })
 }
 
-/// Keys that look like ours and are not read, because their prefix is not in capitals, with their values.
+/// Returns the keys, with their values, that are ignored only because their `SERVICE_` prefix is not in upper
+/// case.
 pub fn misspelt(facts: &Facts) -> impl Iterator<Item = (&str, &str)> {
     pairs(facts).filter_map(|(key, value)| {
         let key = key.trim();
@@ -105,7 +107,7 @@ fn pairs(facts: &Facts) -> impl Iterator<Item = (&str, &str)> {
     environment.chain(facts.labels.iter().map(|(key, value)| (key.as_str(), value.as_str())))
 }
 
-/// The value without blanks and quotes around it.
+/// Strips surrounding whitespace and quotes.
 fn plain(value: &str) -> &str {
     let value = value.trim();
     let unquoted = ['"', '\''].into_iter().find_map(|quote| {
@@ -115,7 +117,7 @@ fn plain(value: &str) -> &str {
     unquoted.unwrap_or(value)
 }
 
-/// If the key applies to `port`: the key without its port, and its scope.
+/// Returns the key without its port part, and its scope, if the key applies to `port`.
 fn scoped(key: &str, port: Port) -> Option<(String, Scope)> {
     let plain = |key: &str, scope| Some((key.to_ascii_lowercase(), scope));
     let Some((head, rest)) = key.split_once('_') else { return plain(key, Scope::All) };
@@ -145,7 +147,7 @@ fn range(text: &str) -> Option<(u16, u16)> {
     Some((first.parse().ok()?, last.parse().ok()?))
 }
 
-/// `udp_NAME` as (`udp`, `NAME`).
+/// Splits `udp_NAME` into (`udp`, `NAME`).
 fn with_protocol(text: &str) -> Option<(String, &str)> {
     let (protocol, key) = text.split_once('_')?;
     let protocol = protocol.to_ascii_lowercase();
@@ -220,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn blanks_and_quotes_around_a_value_do_not_count() {
+    fn strips_whitespace_and_quotes_around_values() {
         for (value, want) in [
             (" web ", "web"),
             ("web\r", "web"),

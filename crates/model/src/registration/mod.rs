@@ -1,19 +1,19 @@
 //! Turns Docker's containers into services, and lists the changes that the agent needs.
 //!
-//! `registrator/` talks to Docker and the agent, and carries out the commands. Names, ids and `SERVICE_*` keys are those of
-//! gliderlabs/registrator, so that existing labels keep working. The intended differences:
+//! `registrator/` talks to Docker and the agent, and executes the commands. Names, IDs and `SERVICE_*` keys
+//! are those of gliderlabs/registrator, so that existing labels keep working. The intended differences are:
 //!
 //! * tags keep the order in which they were written ([`Compat::tags_reversed`] restores the reversed order);
-//! * `SERVICE_IGNORE=false` does not ignore the port, and other switches can be set to `false` as well;
-//! * blanks and quotes around values do not count, and numbers without a unit are seconds;
+//! * `SERVICE_IGNORE=false` does not ignore the port, and other boolean keys can be set to `false` as well;
+//! * whitespace and quotes around values are stripped, and numbers without a unit are seconds;
 //! * of several bindings, the first that other machines can reach is registered;
-//! * an image that is given by its id does not name the service: its compose service does, or its tag;
+//! * if the image is specified by ID, the service is named after the Compose service or the image's tag;
 //! * a service without an address that other machines can reach is not registered, and the reason is logged;
 //! * a port published from a user-defined network is registered with the host's address, as on the default bridge
 //!   ([`Compat::network_address`] restores the container's address with the host's port);
 //! * `check_*` keys are not added to the metadata.
 //!
-//! Units of systemd are read as containers in the machine's network ([`unit`]).
+//! systemd units are treated as containers on the host network ([`unit`]).
 
 pub mod address;
 pub mod checks;

@@ -58,12 +58,13 @@ pub struct Compat {
 pub struct Reading {
     /// The services, by port.
     pub services: Vec<Wanted>,
-    /// Why something is missing or different.
+    /// Reasons why a port or setting was not registered as configured.
     pub remarks: Vec<Remark>,
 }
 
-/// The services of all containers by id, and the remarks with the containers' short ids. If two services have the same id, the
-/// one of the container started last is registered; within one container, the one of the first port.
+/// Returns the services of all containers by ID, and the remarks with their containers' short IDs. If two
+/// services have the same ID, the most recently started container takes precedence, and within one container
+/// the first port.
 pub fn wanted(containers: &[Facts], rules: &Rules) -> (BTreeMap<String, Wanted>, BTreeSet<(String, Remark)>) {
     let mut services: BTreeMap<String, (Port, Wanted)> = BTreeMap::new();
     let mut remarks = BTreeSet::new();
@@ -88,7 +89,7 @@ fn is_newer(new: &Wanted, held: &Wanted) -> bool {
     new.container != held.container && (&new.started_at, &new.container) > (&held.started_at, &held.container)
 }
 
-/// The services of one container. One that does not run, not even paused, has none.
+/// Returns the services of one container. A container that is neither running nor paused has none.
 pub fn read(facts: &Facts, rules: &Rules) -> Reading {
     let (services, remarks) = read_with_ports(facts, rules);
     Reading { services: services.into_iter().map(|(_, wanted)| wanted).collect(), remarks }
@@ -192,7 +193,7 @@ fn name(facts: &Facts, metadata: &Metadata, port: Port, is_group: bool) -> Optio
     Some(if is_group && !is_for_this_port { format!("{name}-{}", port.number) } else { name.to_owned() })
 }
 
-/// What the container's service is called in its compose or stack file.
+/// Returns the container's service name from its Compose or stack file.
 fn name_in_file(facts: &Facts) -> Option<&str> {
     let label = |name: &str| facts.labels.get(name).map(String::as_str).filter(|text| !text.is_empty());
     label(COMPOSE_SERVICE_LABEL).or_else(|| {
@@ -207,7 +208,7 @@ fn name_in_file(facts: &Facts) -> Option<&str> {
 pub fn names(facts: &Facts) -> BTreeSet<String> {
     let mut ports: BTreeSet<Port> = facts.exposed.iter().chain(facts.published.keys()).copied().collect();
     if ports.is_empty() {
-        // No key belongs to this port alone, so this finds what applies to all.
+        // Port 0 has no port-specific keys, so it yields the name that applies to all ports.
         ports.insert(Port { number: 0, protocol: Protocol::Tcp });
     }
     let of_port = |port: Port| {
@@ -237,7 +238,7 @@ fn tags(metadata: &Metadata, rules: &Rules, port: Port) -> Vec<String> {
     own
 }
 
-/// Splits a list at its commas. `\,` is a comma within a tag; blanks around tags and empty tags are dropped.
+/// Splits a comma-separated list. `\,` is a comma within a tag. Tags are trimmed, and empty ones are dropped.
 pub fn split_tags(list: &str) -> Vec<String> {
     let mut tags = vec![String::new()];
     let mut characters = list.chars().peekable();
@@ -270,15 +271,15 @@ fn meta(
             continue;
         }
         let refused = if key.len() > META_KEY_BYTES_MAX {
-            Some("a key has at most 128 characters")
+            Some("keys are limited to 128 characters")
         } else if !key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) {
-            Some("a key has only letters, digits, `-` and `_`")
+            Some("keys may contain only letters, digits, `-` and `_`")
         } else if key.starts_with(META_RESERVED_PREFIX) {
-            Some("`consul-` is reserved")
+            Some("the prefix `consul-` is reserved")
         } else if value.len() > META_VALUE_BYTES_MAX {
-            Some("a value has at most 512 characters")
+            Some("values are limited to 512 characters")
         } else if meta.len() >= META_PAIRS_MAX {
-            Some("a service has at most 64 pairs")
+            Some("a service is limited to 64 metadata pairs")
         } else {
             None
         };
@@ -321,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn the_names_of_a_container_are_known_also_if_it_publishes_nothing() {
+    fn names_are_derived_even_without_published_ports() {
         let facts = Facts { image: "a/redis:7".to_owned(), ..Facts::default() };
         assert!(names(&facts).contains("redis"));
         let exposed = ["80/tcp".parse().unwrap(), "81/tcp".parse().unwrap()].into();
@@ -348,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_services_with_one_id_the_newest_container_and_its_first_port_are_used() {
+    fn duplicate_id_goes_to_the_newest_container_and_its_first_port() {
         let rules = Rules { machine_address: Some("10.0.0.1".to_owned()), ..Rules::default() };
         let containers = [container("new", "2026-01-02", "same"), container("old", "2026-01-01", "same")];
         let (services, remarks) = wanted(&containers, &rules);

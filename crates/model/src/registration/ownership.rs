@@ -1,7 +1,9 @@
-//! Decides which registered services belong to this registrator, and may be removed when no container stands for them.
+//! Decides which registered services belong to this registrator and may be removed when their container is
+//! gone.
 //!
-//! An agent has one registrator for each machine name. The engine's id alone does not tell whose a service is: it changes with an
-//! upgrade from 20.10 or a moved data directory, and Podman gives another one at each call.
+//! An agent has one registrator per hostname. The engine ID alone does not identify the owner of a service:
+//! it changes on an upgrade from Docker 20.10 or when the data directory moves, and Podman returns a new one
+//! on each call.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +11,7 @@ use super::diff::RegisteredService;
 use super::service::{META_HOSTNAME, META_OWNER, OWNER_UNKNOWN};
 use crate::unit_file::template_of;
 
-/// What this registrator knows about itself, its containers and other registrators.
+/// The data for deciding whether this registrator owns a service and may remove it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ownership {
     /// The owner in the metadata of our services: the engine's id, and `/HOSTNAME` if the hostname was configured.
@@ -18,22 +20,24 @@ pub struct Ownership {
     pub hostname: String,
     /// This machine's address.
     pub machine_address: Option<String>,
-    /// Owners that are other running registrators, although they have our hostname.
+    /// The owners of other running registrators that share our hostname.
     pub others: BTreeSet<String>,
     /// `-cleanup`: also remove services that gliderlabs/registrator left behind. It did not mark them, so they are recognised by
     /// the form of their ids.
     pub cleanup: bool,
-    /// Short ids of stopped or unreadable containers, and names of unreadable units, whose services must stay registered. That of
-    /// a unit's template stands for all its instances.
+    /// Short IDs of stopped or unreadable containers, and names of unreadable units, whose services must stay
+    /// registered. The name of a template unit covers all its instances.
     pub kept_containers: BTreeSet<String>,
-    /// Whether only units are known, because no engine answers. Then the services of all containers must stay registered.
+    /// Whether the container engine is unreachable, so that only units are known. The services of all
+    /// containers must then stay registered.
     pub only_units: bool,
     /// Names of the running containers. Their services never count as left behind.
     pub running_names: BTreeSet<String>,
 }
 
 impl Ownership {
-    /// Whether this machine's registrator has registered the service, with today's engine id or an earlier one.
+    /// Whether this machine's registrator registered the service, under the current engine ID or an earlier
+    /// one.
     pub fn has(&self, id: &str, held: &RegisteredService) -> bool {
         let Some(owner) = held.meta.get(META_OWNER) else { return false };
         if *owner == self.owner {
@@ -54,7 +58,8 @@ impl Ownership {
         }
     }
 
-    /// Whether the services of this container or unit must stay registered. `None` if the registry does not show whose they are.
+    /// Whether the services of this container or unit must stay registered. `container` is `None` if the
+    /// registry does not record it.
     pub(super) fn keeps(&self, container: Option<&str>) -> bool {
         let Some(container) = container else { return self.only_units };
         let has = |name: &str| self.kept_containers.contains(name);
@@ -65,15 +70,17 @@ impl Ownership {
     }
 }
 
-/// The hostname of the registrator that has registered the service. Releases without [`META_HOSTNAME`] show it in the owner, if it
-/// was configured, or in the id, if `SERVICE_ID` has not replaced that.
+/// Returns the hostname of the registrator that registered the service. For releases that do not write
+/// [`META_HOSTNAME`], it is taken from the owner (if the hostname was configured) or from the service ID
+/// (unless `SERVICE_ID` replaced it).
 fn hostname_of<'a>(id: &'a str, owner: &'a str, held: &'a RegisteredService) -> Option<&'a str> {
     let stored = held.meta.get(META_HOSTNAME).map(String::as_str);
     let configured = || owner.split_once('/').map(|(_, hostname)| hostname);
     stored.or_else(configured).or_else(|| Some(parts_of(id)?.0))
 }
 
-/// The hostname and the container's name in an id of the form `hostname:name:port[:udp]`, as gliderlabs/registrator makes them.
+/// Extracts the hostname and container name from a gliderlabs/registrator ID of the form
+/// `hostname:name:port[:udp]`.
 pub fn parts_of(id: &str) -> Option<(&str, &str)> {
     let rest = [":udp", ":sctp"].into_iter().find_map(|protocol| id.strip_suffix(protocol)).unwrap_or(id);
     let (rest, port) = rest.rsplit_once(':')?;
@@ -90,7 +97,7 @@ mod tests {
     use super::{META_HOSTNAME, META_OWNER, OWNER_UNKNOWN, Ownership, RegisteredService};
 
     #[test]
-    fn services_of_an_earlier_engine_id_are_ours_and_those_of_other_machines_are_not() {
+    fn ownership_survives_an_engine_id_change_but_excludes_other_machines() {
         let default = Ownership {
             owner: "NEW".to_owned(),
             hostname: "vm".to_owned(),

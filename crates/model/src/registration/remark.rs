@@ -1,10 +1,11 @@
-//! Why a port is not registered, or not exactly as configured: lines for the log.
+//! Log messages that explain why a port is not registered, or not exactly as configured.
 
 use std::fmt;
 
 use super::facts::Port;
 
-/// See the module. The texts of the first variants are gliderlabs/registrator's.
+/// A reason why a port or setting is not registered as configured. The first variants use
+/// gliderlabs/registrator's messages.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Remark {
     /// The container has no ports.
@@ -19,7 +20,6 @@ pub enum Remark {
     NoName(Port),
     /// Other machines cannot reach the port's address.
     Unreachable {
-        /// The port.
         port: Port,
         /// The address; empty if there is none.
         address: String,
@@ -30,33 +30,22 @@ pub enum Remark {
     SameId {
         /// The port that is not registered.
         port: Port,
-        /// The id.
         id: String,
     },
-    /// The time to live is no duration. Without its check, the service would always pass.
-    Ttl {
-        /// The port.
-        port: Port,
-        /// The value.
-        value: String,
-    },
-    /// The setting of a check is not valid. The service is registered with the default.
+    /// `SERVICE_CHECK_TTL` is not a duration. The port is not registered, because without its check the
+    /// service would always pass.
+    Ttl { port: Port, value: String },
+    /// A setting is invalid. The service is registered with the default.
     Setting {
         /// The key, in lower case and without `SERVICE_`.
         key: &'static str,
-        /// Its value.
         value: String,
-        /// What is expected.
+        /// A description of the valid values.
         expected: &'static str,
     },
-    /// Consul would refuse this metadata key. The service is registered without it.
-    Meta {
-        /// The key.
-        key: String,
-        /// The reason.
-        reason: &'static str,
-    },
-    /// The container was told to stop, and its services are deregistered before it ends.
+    /// Consul would reject this metadata key. The service is registered without it.
+    Meta { key: String, reason: &'static str },
+    /// The container is being stopped, and its services are deregistered before it exits.
     Stopping(Port),
     /// `SERVICE_IGNORE=false`: the port is registered, unlike with gliderlabs/registrator.
     NotIgnored(Port),
@@ -78,28 +67,28 @@ impl fmt::Display for Remark {
             Self::NotNamed => f.write_str("no SERVICE_NAME, and -explicit was given"),
             Self::NoName(port) => write!(
                 f,
-                "port {port} has no service name: the image was given by its id and has no tag; set SERVICE_NAME"
+                "port {port} has no service name: the image was specified by ID and has no tag; set SERVICE_NAME"
             ),
             Self::Unreachable { port, address } if address.is_empty() => {
                 write!(f, "port {port} has no address; set this machine's address with -ip")
             }
             Self::Unreachable { port, address } => write!(
                 f,
-                "port {port} is at {address}, which no other machine can reach; publish it elsewhere or give \
+                "port {port} is at {address}, which no other machine can reach; publish it elsewhere or set \
                  this machine's address with -ip"
             ),
             Self::NoOwnAddress(port) => write!(f, "port {port}: the container has no address of its own"),
             Self::SameId { port, id } => write!(f, "port {port}: another service has the id {id}"),
             Self::Ttl { port, value } => write!(
                 f,
-                "port {port}: SERVICE_CHECK_TTL is `{value}`, which is no duration; write for example `30s`"
+                "port {port}: SERVICE_CHECK_TTL is `{value}`, which is not a duration; use a value such as `30s`"
             ),
             Self::Setting { key, value, expected } => write!(
                 f,
-                "SERVICE_{} is `{value}` and is not used; write {expected}",
+                "ignoring invalid SERVICE_{} `{value}`; expected {expected}",
                 key.to_ascii_uppercase()
             ),
-            Self::Stopping(port) => write!(f, "port {port}: the container was told to stop"),
+            Self::Stopping(port) => write!(f, "port {port}: the container is being stopped"),
             Self::Meta { key, reason } => write!(f, "metadata `{key}` is not registered: {reason}"),
             Self::NotIgnored(port) => {
                 write!(

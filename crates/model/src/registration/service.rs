@@ -10,10 +10,10 @@ use super::facts::Health;
 
 /// Metadata key that marks our services. Its value is the owner ([`super::Rules::owner`]).
 pub const META_OWNER: &str = "corediscover-registrator";
-/// The owner of a service in a registry that shows none.
+/// The owner of a service in a registry that cannot store one.
 pub const OWNER_UNKNOWN: &str = "";
-/// Metadata key with the first part of our service ids ([`super::Rules::hostname`]). It still tells our services from those of
-/// other machines when the engine has another id than before.
+/// Metadata key with the first part of our service IDs ([`super::Rules::hostname`]). It distinguishes our
+/// services from those of other machines even after the engine ID has changed.
 pub const META_HOSTNAME: &str = "corediscover-hostname";
 /// Metadata key with the short id of the service's container.
 pub const META_CONTAINER: &str = "corediscover-container";
@@ -55,8 +55,9 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    /// The same service for a registry without checks. `None` if it should be hidden because its container stops: there it can
-    /// only be removed. That of a paused container stays, as in gliderlabs/registrator.
+    /// Adapts the service to a registry that has no checks. Returns `None` if its container is stopping,
+    /// because such a registry can only hide a service by removing it. As in gliderlabs/registrator, the
+    /// service of a paused container stays.
     #[must_use]
     pub fn without_checks(mut self) -> Option<Self> {
         if self.hidden == Some(Hidden::Stopping) {

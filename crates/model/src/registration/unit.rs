@@ -1,7 +1,8 @@
-//! Units of systemd that offer services: `X-Corediscover-Service=web:8080 TAGS=a,b CHECK_HTTP=/health`.
+//! Services declared in systemd units: `X-Corediscover-Service=web:8080 TAGS=a,b CHECK_HTTP=/health`.
 //!
-//! systemd ignores options whose names begin with `X-`. Each line has a service's name and its port, and then what a container's
-//! `SERVICE_*` variables would say about it. The unit counts as a container in the machine's network.
+//! systemd ignores options whose names begin with `X-`. Each line has a service name and port, followed by
+//! the equivalents of a container's `SERVICE_*` variables. The unit is treated as a container on the host
+//! network.
 
 use super::facts::{Facts, NetworkMode, Port};
 use crate::unit_file::unit_options;
@@ -10,30 +11,32 @@ use crate::unit_file::{resolve_specifiers, words};
 /// The name of the option, in `[Unit]` or `[Service]`.
 pub const OPTION: &str = "X-Corediscover-Service";
 
-/// A mistake in a line.
+/// An error in an `X-Corediscover-Service` line.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LineError {
-    /// It names no service.
+    /// The line is not a name and port followed by `KEY=value` pairs.
     #[error(
-        "X-Corediscover-Service={0} is not used: write a name with a port, as in `web:8080`, and then keys such as `TAGS=a,b`"
+        "ignoring X-Corediscover-Service={0}: expected a name and port such as `web:8080`, followed by \
+         keys such as `TAGS=a,b`"
     )]
     NoService(String),
-    /// Another line has another name for the same port.
+    /// An earlier line gives the same port a different name.
     #[error(
-        "X-Corediscover-Service={0} replaces another name of this port: a port has one service, which may have several tags"
+        "X-Corediscover-Service={0} overrides an earlier name for this port: a port can have only one \
+         service, but several tags"
     )]
     SamePort(String),
 }
 
-/// What a running unit offers, and the mistakes in its lines. `texts` are its file and its drop-ins, in the order in which
-/// systemd reads them.
+/// Parses the services of a running unit, and returns them with any errors. `texts` are the contents of the
+/// unit file and its drop-ins, in the order in which systemd reads them.
 pub fn read(name: &str, texts: &[&str]) -> (Facts, Vec<LineError>) {
     let mut lines = Vec::new();
     for option in texts.iter().flat_map(|text| unit_options(text)) {
         if option.key != OPTION || !matches!(option.section.as_str(), "Unit" | "Service") {
             continue;
         }
-        // As in systemd's lists, an empty value takes back what stands before it.
+        // As with systemd's list options, an empty value clears the earlier ones.
         if option.value.trim().is_empty() {
             lines.clear();
         } else {
@@ -42,7 +45,7 @@ pub fn read(name: &str, texts: &[&str]) -> (Facts, Vec<LineError>) {
     }
     let mut facts = Facts {
         id: name.to_owned(),
-        // Ids of services cannot have the `@` of an instance.
+        // Service IDs cannot contain the `@` of an instance name.
         name: name.replace('@', "."),
         network: NetworkMode::Host,
         ..Facts::default()
@@ -64,7 +67,7 @@ pub fn read(name: &str, texts: &[&str]) -> (Facts, Vec<LineError>) {
     (facts, errors)
 }
 
-/// The port of a line, and the variables that say the same about a container.
+/// Converts a line to its port and the equivalent container variables.
 fn service(line: &str) -> Option<(Port, Vec<String>)> {
     let words = words(line);
     let (service, keys) = words.split_first()?;
@@ -116,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn instances_have_their_own_ports_and_drop_ins_may_begin_again() {
+    fn instances_have_their_own_ports_and_drop_ins_can_reset_the_list() {
         let unit = "[Service]\nX-Corediscover-Service=web:%i\n";
         let of_instance = vec!["vm:web.8001.service:8001 web 10.0.0.1:8001 ".to_owned()];
         assert_eq!(services("web@8001.service", &[unit]), (of_instance, 0));

@@ -8,18 +8,18 @@ use ring::digest::{Context, SHA256};
 
 use super::{META, STATE, SUMS, SnapshotFileError, hex, sum};
 
-/// Largest catalog in bytes. A small file can unpack to a large one.
+/// Maximum size of the catalog. A small file can decompress to a huge one.
 const STATE_BYTES_MAX: u64 = 1 << 30;
-/// Largest size in bytes of each other file, of the headers before a file, and of the padding after the last file.
+/// Maximum size of each other file, of the headers before a file, and of the padding after the last file.
 const OTHER_BYTES_MAX: u64 = 1 << 20;
-/// Bytes in front of the compressed data.
+/// Size of the gzip header.
 const GZIP_HEADER_BYTES: usize = 10;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// Every encoded catalog is a `MessagePack` map with this first key, which follows one byte for the size of the map.
 const FIRST_KEY: &[u8] = b"\xa6format";
 
-/// A reader with a limit that its owner renews. The `tar` crate reads long names and extended headers into memory, whatever
-/// size they claim.
+/// A reader with a byte budget that its owner resets. It is needed because the `tar` crate reads long names
+/// and extended headers into memory, whatever size they claim.
 struct Metered<'a, R> {
     source: R,
     allowed: &'a Cell<u64>,
@@ -30,7 +30,7 @@ struct Metered<'a, R> {
 impl<R: Read> Read for Metered<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.source.read(buffer).inspect_err(|error| {
-            // Go's words for a file that is cut off.
+            // Go's message for a truncated file.
             let is_cut = error.kind() == io::ErrorKind::UnexpectedEof;
             self.failure.get_or_init(|| if is_cut { "unexpected EOF".to_owned() } else { error.to_string() });
         })?;
@@ -48,7 +48,7 @@ fn broken(error: io::Error) -> SnapshotFileError {
 
 /// Checks the whole file in constant memory. Returns the content of `meta.json` and the size of the catalog.
 pub(super) fn verify(bytes: &[u8]) -> Result<(Vec<u8>, u64), SnapshotFileError> {
-    // The errors are in Go's words.
+    // These are Go's error messages.
     let problem = match bytes.len() {
         0 => "EOF",
         1..GZIP_HEADER_BYTES => "unexpected EOF",
@@ -58,7 +58,7 @@ pub(super) fn verify(bytes: &[u8]) -> Result<(Vec<u8>, u64), SnapshotFileError> 
     Err(SnapshotFileError::Compression(problem.to_owned()))
 }
 
-/// As [`verify`], for the archive without its compression.
+/// Like [`verify`], for an uncompressed archive.
 pub(super) fn verify_unpacked(source: impl Read) -> Result<(Vec<u8>, u64), SnapshotFileError> {
     let (allowed, failure) = (Cell::new(OTHER_BYTES_MAX), OnceCell::new());
     let verified = verify_files(Metered { source, allowed: &allowed, failure: &failure }, &allowed);
@@ -91,7 +91,9 @@ fn verify_files(source: impl Read, allowed: &Cell<u64>) -> Result<(Vec<u8>, u64)
         allowed.set(OTHER_BYTES_MAX);
     }
     let (Some(meta), Some((state_sum, size)), Some(sums)) = (meta, state, sums) else {
-        return Err(SnapshotFileError::Archive(format!("it needs the files {META}, {STATE}, {SUMS}")));
+        return Err(SnapshotFileError::Archive(format!(
+            "the archive must contain the files {META}, {STATE}, {SUMS}"
+        )));
     };
     // The checksum of gzip comes after the padding.
     io::copy(&mut archive.into_inner(), &mut io::sink()).map_err(broken)?;
@@ -105,7 +107,8 @@ fn verify_files(source: impl Read, allowed: &Cell<u64>) -> Result<(Vec<u8>, u64)
     Ok((meta, size))
 }
 
-/// The checksum of the catalog. Content that does not begin like a catalog is refused without reading the rest.
+/// Computes the checksum of the catalog. Content that does not start like a catalog is rejected without
+/// reading the rest.
 fn state_sum(mut content: impl Read) -> Result<String, SnapshotFileError> {
     let mut start = Vec::new();
     content.by_ref().take(1 + FIRST_KEY.len() as u64).read_to_end(&mut start).map_err(broken)?;
@@ -123,7 +126,7 @@ fn state_sum(mut content: impl Read) -> Result<String, SnapshotFileError> {
     }
 }
 
-/// The catalog in a file that [`verify`] has accepted with this `size`.
+/// Extracts the catalog from a file that [`verify`] has accepted with this `size`.
 pub(super) fn state(bytes: &[u8], size: u64) -> Result<Vec<u8>, SnapshotFileError> {
     let mut state = Vec::new();
     state.try_reserve_exact(usize::try_from(size).unwrap_or(usize::MAX)).map_err(|_| {

@@ -1,4 +1,4 @@
-//! The file of `/v1/snapshot`, in the form of Consul's: a compressed archive of three files.
+//! Reads and writes the files of `/v1/snapshot`. Like Consul's, they are a compressed archive of three files.
 //!
 //! `state.bin` is the whole catalog, `meta.json` describes it, `SHA256SUMS` has the checksums of both.
 
@@ -14,14 +14,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Catalog, SnapshotError};
 
-/// The version of this form.
+/// The version of this file format.
 const VERSION: u32 = 1;
 
 const META: &str = "meta.json";
 const STATE: &str = "state.bin";
 const SUMS: &str = "SHA256SUMS";
 
-/// The description of a snapshot.
+/// The metadata of a snapshot (`meta.json`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Meta {
@@ -31,29 +31,28 @@ pub struct Meta {
     /// Size of the catalog in bytes.
     #[serde(default)]
     pub size: u64,
-    /// Log index of the last change in it.
+    /// Raft index of the last change in the snapshot.
     pub index: u64,
-    /// Raft term when it was made.
+    /// Raft term in which the snapshot was taken.
     pub term: u64,
-    /// Version of the form.
+    /// Version of the file format.
     pub version: u32,
 }
 
-/// A snapshot that was read and found whole.
+/// A snapshot that has been read and verified.
 #[derive(Debug, Clone)]
 pub struct SnapshotFile {
-    /// Its description.
     pub meta: Meta,
     /// The encoded catalog.
     pub state: Bytes,
-    /// The same, decoded.
+    /// The decoded catalog.
     pub catalog: Catalog,
 }
 
-/// Why a file is not a snapshot that can be restored. The first texts are Consul's.
+/// The reason why a file cannot be restored as a snapshot. The first variants use Consul's messages.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotFileError {
-    /// Not compressed, or cut off.
+    /// Not gzip data, or truncated.
     #[error("failed to decompress snapshot: {0}")]
     Compression(String),
     /// Not an archive with the three files.
@@ -72,15 +71,16 @@ pub enum SnapshotFileError {
     /// A newer version wrote the catalog.
     #[error(transparent)]
     TooNew(SnapshotError),
-    /// Whole, but of another program.
+    /// The archive is intact, but another program wrote it.
     #[error(
-        "the snapshot does not hold a catalog of corediscover. Snapshots of HashiCorp's Consul cannot be restored here: take keys over with `consul kv export` and `corediscover kv import`"
+        "the snapshot does not contain a corediscover catalog. Snapshots of HashiCorp's Consul cannot \
+         be restored here: migrate KV entries with `consul kv export` and `corediscover kv import`"
     )]
     Foreign,
 }
 
 impl Meta {
-    /// Describes the catalog `state`; `millis` is the time since 1970.
+    /// Creates the metadata for the encoded catalog `state`; `millis` is the Unix time in milliseconds.
     pub fn new(state: &[u8], index: u64, term: u64, millis: u128) -> Self {
         Self {
             id: format!("{term}-{index}-{millis}"),
@@ -92,10 +92,10 @@ impl Meta {
     }
 }
 
-/// The file with a catalog that [`Catalog::to_bytes`] wrote.
+/// Builds a snapshot file from a catalog encoded by [`Catalog::to_bytes`].
 ///
 /// # Errors
-/// If encoding fails, which means a defect in this program.
+/// Fails only if encoding fails, which would be a bug.
 pub fn write(meta: &Meta, state: &[u8]) -> io::Result<Vec<u8>> {
     let meta = serde_json::to_vec(meta)?;
     let sums = format!("{}  {META}\n{}  {STATE}\n", sum(&meta), sum(state));
@@ -109,12 +109,12 @@ pub fn write(meta: &Meta, state: &[u8]) -> io::Result<Vec<u8>> {
     archive.into_inner()?.finish()
 }
 
-/// Reads such a file and checks all of it.
+/// Reads and fully verifies a snapshot file.
 ///
 /// # Errors
 /// If it is damaged, or was written by another program or a newer version.
 pub fn read(bytes: &[u8]) -> Result<SnapshotFile, SnapshotFileError> {
-    // The first pass keeps no catalog, so a file that is damaged or no snapshot costs almost no memory.
+    // The first pass does not keep the catalog, so a corrupt or unrelated file costs almost no memory.
     let (meta, size) = archive::verify(bytes)?;
     let broken = SnapshotFileError::Archive;
     let meta = serde_json::from_slice(&meta).map_err(|error| broken(format!("{META}: {error}")))?;
@@ -141,15 +141,15 @@ fn decompress(bytes: &[u8]) -> io::Result<Vec<u8>> {
     Ok(unpacked)
 }
 
-/// For `corediscover::fuzz`: what is read can be written and read again.
+/// Fuzz target for `corediscover::fuzz`: any file that can be read must survive a write/read round trip.
 #[cfg(any(test, feature = "testing"))]
 pub fn fuzz(bytes: &[u8]) {
     if let Ok(file) = read(bytes) {
         let written = write(&file.meta, &file.state).expect("a snapshot can be written");
-        let again = read(&written).expect("what we write we read");
+        let again = read(&written).expect("a written snapshot can be read back");
         assert_eq!((again.meta, again.state), (file.meta, file.state));
     }
-    // Damaged copies of a compressed file hardly ever get further than its checksum.
+    // Mutations of a compressed file rarely get past its checksum, so also fuzz the uncompressed parser.
     drop(archive::verify_unpacked(bytes));
 }
 
@@ -157,10 +157,10 @@ pub fn fuzz(bytes: &[u8]) {
 #[cfg(any(test, feature = "testing"))]
 const STORED: &[u8] = include_bytes!("../../../../tests/fixtures/snapshot/form-1.snap");
 
-/// A whole file, and the archive in it without compression.
+/// Returns a valid snapshot file and its uncompressed archive.
 #[cfg(any(test, feature = "testing"))]
 pub fn fuzz_seeds() -> Vec<Vec<u8>> {
-    vec![STORED.to_vec(), decompress(STORED).expect("it is whole")]
+    vec![STORED.to_vec(), decompress(STORED).expect("the fixture is valid gzip")]
 }
 
 #[cfg(test)]
@@ -169,7 +169,7 @@ mod tests {
     use crate::catalog::{Catalog, Depth};
 
     #[test]
-    fn a_file_is_read_as_it_was_written_and_every_damage_is_noticed() {
+    fn snapshot_round_trips_and_any_corruption_is_detected() {
         let mut catalog = Catalog::default();
         catalog.skip_to(82);
         let state = catalog.to_bytes(Depth::Full).unwrap();
@@ -181,11 +181,11 @@ mod tests {
         for length in 0..file.len() {
             assert!(read(&file[..length]).is_err(), "the first {length} bytes");
         }
-        // The bytes before are fields of the header that have no meaning here.
+        // The first ten bytes are gzip header fields, most of which are ignored.
         for at in 10..file.len() {
             let mut bad = file.clone();
             bad[at] ^= 0x10;
-            // The last bits of the compressed text may mean nothing.
+            // The last bits of the compressed stream may be padding.
             let is_noticed = read(&bad).map_or(true, |found| found.state == state);
             assert!(is_noticed, "byte {at}");
         }
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_snapshot_is_refused_with_the_cause() {
+    fn non_snapshots_are_rejected_with_the_cause() {
         for (bytes, want) in [
             (&b""[..], "failed to decompress snapshot: EOF"),
             (b"garbage\n", "failed to decompress snapshot: unexpected EOF"),

@@ -1,4 +1,4 @@
-//! Follows what is watched, from answer to answer: what to ask next, and when there is something new.
+//! The state machine of a watch: builds each blocking query and detects changes in the responses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,68 +10,66 @@ use super::rows::{CheckRow, Entry, EventRow, Instance, NodeRow};
 use super::{Question, Target, Watch};
 use crate::api::go;
 
-/// Pause after the first failure (Consul's); it grows with the square of their number.
+/// Backoff after the first failure (Consul's value). It grows with the square of the number of failures.
 const RETRY: Duration = Duration::from_secs(5);
-/// Longest pause.
+/// Maximum backoff.
 const RETRY_MAX: Duration = Duration::from_mins(3);
 
-/// What the agent answered.
+/// The agent's HTTP response.
 #[derive(Debug, Clone, Copy)]
 pub struct Answer<'a> {
     /// The HTTP status.
     pub status: u16,
     /// `X-Consul-Index`.
     pub index: Option<u64>,
-    /// The body.
     pub body: &'a [u8],
 }
 
-/// Why an answer says nothing about what is watched.
+/// The reason why a response cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum AnswerError {
-    /// An error, in the words of Consul's Go client.
+    /// An error status, in the wording of Consul's Go client.
     #[error("Unexpected response code: {0} ({1})")]
     Status(u16, String),
-    /// Without an index, the next question could not wait for a change.
-    #[error("the answer has no X-Consul-Index")]
+    /// The index is missing, so the next request could not block.
+    #[error("the response has no X-Consul-Index header")]
     NoIndex,
-    /// Not what the API specifies.
-    #[error("the answer is not understood")]
+    /// The body does not have the format that the API specifies.
+    #[error("cannot parse the response")]
     Json(#[from] serde_json::Error),
 }
 
 /// HTTP status for a missing key.
 const NOT_FOUND: u16 = 404;
 
-/// Something new.
+/// A change to pass to the handler.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// Its index.
+    /// The `X-Consul-Index` of the response.
     pub index: u64,
-    /// What there is now, as compact JSON.
+    /// The current data, as compact JSON.
     pub json: Vec<u8>,
 }
 
-/// A watch at work.
+/// A running watch.
 #[derive(Debug, Clone)]
 pub struct Follower {
     watch: Watch,
-    /// The next question waits until the index differs; 0 does not wait.
+    /// The next request blocks until the index differs from this one; 0 does not block.
     index: u64,
-    /// What was told last.
-    told: Option<Vec<u8>>,
-    /// The last event that was told.
+    /// The data last passed to the handler.
+    reported: Option<Vec<u8>>,
+    /// The ID of the last event passed to the handler.
     event: Option<String>,
     failures: u32,
 }
 
 impl Follower {
-    /// Begins to follow.
     pub fn new(watch: Watch) -> Self {
-        Self { watch, index: 0, told: None, event: None, failures: 0 }
+        Self { watch, index: 0, reported: None, event: None, failures: 0 }
     }
 
-    /// What to ask next. The answer may take as long as the longest wait of a blocking query.
+    /// Returns the next request. Its response may take as long as the maximum wait time of a blocking query.
     pub fn question(&self) -> Question<'_> {
         let mut question = self.watch.question();
         if self.index > 0 {
@@ -80,10 +78,10 @@ impl Follower {
         question
     }
 
-    /// Takes an answer. The first one is always new.
+    /// Processes a response and returns the change, if any. The first response always counts as a change.
     ///
     /// # Errors
-    /// If it is an error, or not what the API specifies.
+    /// Fails if the response has an error status or is malformed.
     pub fn answered(&mut self, answer: Answer<'_>) -> Result<Option<Change>, AnswerError> {
         let is_key = matches!(self.watch.target, Target::Key(_) | Target::Prefix(_));
         let body = match answer.status {
@@ -97,25 +95,25 @@ impl Follower {
         let index = answer.index.filter(|index| *index > 0).ok_or(AnswerError::NoIndex)?;
         let json = self.json(body)?;
         self.failures = 0;
-        // After a snapshot was restored the index is smaller: what changes from there on would not be heard otherwise.
-        // That of events is no counter.
+        // The index goes backwards after a snapshot restore. Reset it, or later changes would be missed. The
+        // index of events is not a counter, so it is exempt.
         let is_back = index < self.index && !matches!(self.watch.target, Target::Events(_));
         self.index = if is_back { 0 } else { index };
-        if json.is_none() || json == self.told {
+        if json.is_none() || json == self.reported {
             return Ok(None);
         }
-        self.told.clone_from(&json);
+        self.reported.clone_from(&json);
         Ok(json.map(|json| Change { index, json }))
     }
 
-    /// Takes a failure; returns how long to wait before the next question.
+    /// Records a failure and returns the backoff before the next request.
     pub fn failed(&mut self) -> Duration {
         self.failures = self.failures.saturating_add(1);
         self.index = 0;
         RETRY.saturating_mul(self.failures.saturating_mul(self.failures)).min(RETRY_MAX)
     }
 
-    /// The answer in the form for handlers; `None` without new events.
+    /// Converts a response body to the JSON that handlers get; `None` if there are no new events.
     fn json(&mut self, body: Option<&[u8]>) -> serde_json::Result<Option<Vec<u8>>> {
         let Some(body) = body else { return Ok(Some(b"null".to_vec())) };
         let json = match &self.watch.target {
@@ -129,12 +127,12 @@ impl Follower {
             Target::ChecksOfService(_) | Target::ChecksInState(_) => again::<CheckRow>(body),
             Target::Events(_) => {
                 let mut events = rows::<EventRow>(body)?;
-                if let Some(told) = &self.event
-                    && let Some(position) = events.iter().position(|event| event.id == *told)
+                if let Some(reported) = &self.event
+                    && let Some(position) = events.iter().position(|event| event.id == *reported)
                 {
                     events.drain(..=position);
                 }
-                if events.is_empty() && self.told.is_some() {
+                if events.is_empty() && self.reported.is_some() {
                     return Ok(None);
                 }
                 if let Some(last) = events.last() {
@@ -147,7 +145,7 @@ impl Follower {
     }
 }
 
-/// The rows of a body; Go writes an empty list as `null`, too.
+/// Parses the rows of a body. Go may encode an empty list as `null`.
 fn rows<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<Vec<T>> {
     Ok(serde_json::from_slice::<Option<Vec<T>>>(body)?.unwrap_or_default())
 }
@@ -169,7 +167,7 @@ mod tests {
     }
 
     #[track_caller]
-    fn told(follower: &mut Follower, index: u64, body: &str) -> Option<String> {
+    fn reported(follower: &mut Follower, index: u64, body: &str) -> Option<String> {
         let answer = Answer { status: 200, index: Some(index), body: body.as_bytes() };
         let change = follower.answered(answer).unwrap();
         change.map(|change| String::from_utf8(change.json).unwrap())
@@ -180,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_those_of_consuls_client() {
+    fn handler_json_matches_consuls_go_client() {
         let entry = r#"[{"LockIndex":1,"Key":"a","Flags":2,"Value":"MQ==","CreateIndex":5,"ModifyIndex":6}]"#;
         let check = r#"[{"Node":"m1","CheckID":"c","Name":"up","Status":"passing","Notes":"","Output":"<","ServiceID":"w","ServiceName":"web","ServiceTags":["a"],"Type":"http","Interval":"10s","Timeout":"1s","ExposedPort":0,"Definition":{"HTTP":"http://a","Interval":"10s"},"CreateIndex":1,"ModifyIndex":2}]"#;
         for (watch, body, want) in [
@@ -207,26 +205,26 @@ mod tests {
             ),
             ("type=nodes", "[]", "[]"),
         ] {
-            assert_eq!(told(&mut follower(watch), 7, body).as_deref(), Some(want), "{watch}");
+            assert_eq!(reported(&mut follower(watch), 7, body).as_deref(), Some(want), "{watch}");
         }
         let missing = Answer { status: 404, index: Some(3), body: b"" };
         assert_eq!(follower("type=key key=a").answered(missing).unwrap().unwrap().json, b"null");
     }
 
     #[test]
-    fn only_what_is_new_is_told() {
+    fn only_changes_are_reported() {
         let mut services = follower("type=services");
         assert_eq!(asks_for_index(&services), None);
-        assert!(told(&mut services, 5, r#"{"a":[]}"#).is_some());
+        assert!(reported(&mut services, 5, r#"{"a":[]}"#).is_some());
         assert_eq!(asks_for_index(&services).as_deref(), Some("5"));
-        assert_eq!(told(&mut services, 5, r#"{"a":[]}"#), None, "the wait timed out");
-        assert_eq!(told(&mut services, 6, r#"{"a":[]}"#), None, "the change was undone");
-        assert!(told(&mut services, 7, r#"{"b":[]}"#).is_some());
-        assert!(told(&mut services, 2, r#"{"c":[]}"#).is_some(), "a snapshot was restored");
+        assert_eq!(reported(&mut services, 5, r#"{"a":[]}"#), None, "the wait timed out");
+        assert_eq!(reported(&mut services, 6, r#"{"a":[]}"#), None, "the change was undone");
+        assert!(reported(&mut services, 7, r#"{"b":[]}"#).is_some());
+        assert!(reported(&mut services, 2, r#"{"c":[]}"#).is_some(), "a snapshot was restored");
         assert_eq!(asks_for_index(&services), None);
         for (status, index, body, want) in [
-            (200, Some(9), "[", "the answer is not understood"),
-            (200, None, "{}", "the answer has no X-Consul-Index"),
+            (200, Some(9), "[", "cannot parse the response"),
+            (200, None, "{}", "the response has no X-Consul-Index header"),
             (404, Some(9), "", "Unexpected response code: 404 ()"),
             (500, None, "No cluster leader\n", "Unexpected response code: 500 (No cluster leader)"),
         ] {
@@ -236,18 +234,18 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_followed_by_longer_and_longer_pauses() {
+    fn backoff_grows_with_consecutive_failures() {
         let mut nodes = follower("type=nodes");
-        assert!(told(&mut nodes, 5, "[]").is_some());
+        assert!(reported(&mut nodes, 5, "[]").is_some());
         let pauses: Vec<u64> = (0..8).map(|_| nodes.failed().as_secs()).collect();
         assert_eq!(pauses, [5, 20, 45, 80, 125, 180, 180, 180]);
         assert_eq!(asks_for_index(&nodes), None);
-        assert_eq!(told(&mut nodes, 5, "[]"), None, "nothing has changed meanwhile");
+        assert_eq!(reported(&mut nodes, 5, "[]"), None, "nothing has changed meanwhile");
         assert_eq!(nodes.failed(), Duration::from_secs(5));
     }
 
     #[test]
-    fn every_event_is_told_once() {
+    fn each_event_is_reported_once() {
         let list = |ids: &[&str]| {
             let rows: Vec<String> = ids.iter().map(|id| format!(r#"{{"ID":"{id}","Name":"e"}}"#)).collect();
             format!("[{}]", rows.join(","))
@@ -257,10 +255,10 @@ mod tests {
             Some(rows.iter().map(|row| row["ID"].as_str().unwrap().to_owned()).collect())
         };
         let mut events = follower("type=event");
-        assert_eq!(ids(told(&mut events, 1, "[]")).unwrap().len(), 0);
-        assert_eq!(ids(told(&mut events, 900, &list(&["x"]))).unwrap(), ["x"]);
-        assert_eq!(told(&mut events, 900, &list(&["x"])), None);
-        assert_eq!(ids(told(&mut events, 40, &list(&["x", "y", "z"]))).unwrap(), ["y", "z"]);
+        assert_eq!(ids(reported(&mut events, 1, "[]")).unwrap().len(), 0);
+        assert_eq!(ids(reported(&mut events, 900, &list(&["x"]))).unwrap(), ["x"]);
+        assert_eq!(reported(&mut events, 900, &list(&["x"])), None);
+        assert_eq!(ids(reported(&mut events, 40, &list(&["x", "y", "z"]))).unwrap(), ["y", "z"]);
         assert_eq!(asks_for_index(&events).as_deref(), Some("40"));
     }
 }

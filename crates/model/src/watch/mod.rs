@@ -1,11 +1,11 @@
-//! Watches: which read of the API each asks for again and again, and what its handler hears of the answers.
+//! Watches: the API query that each type repeats, and the data that its handler receives.
 
 mod follower;
 mod rows;
 
 pub use self::follower::{Answer, AnswerError, Change, Follower};
 
-/// How a watch is described on the command line and in configuration files. Empty fields were not given.
+/// The parameters of a watch, from the command line or a configuration file. Empty fields are unset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Parameters {
     /// `key`, `keyprefix`, `services`, `nodes`, `service`, `checks` or `event`.
@@ -16,9 +16,9 @@ pub struct Parameters {
     pub prefix: String,
     /// For `service` and `checks`.
     pub service: String,
-    /// For `service`: an instance needs all of them.
+    /// For `service`: an instance must have all of these tags.
     pub tags: Vec<String>,
-    /// For `service`: whether only healthy instances count.
+    /// For `service`: whether to include only passing instances.
     pub only_passing: Option<bool>,
     /// For `checks`.
     pub state: String,
@@ -28,7 +28,7 @@ pub struct Parameters {
     pub filter: String,
 }
 
-/// Why the parameters describe no watch, in Consul's words.
+/// An error in the parameters of a watch, in Consul's wording.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WatchError {
     /// The type is missing.
@@ -40,7 +40,7 @@ pub enum WatchError {
     /// The type needs this parameter.
     #[error("Must specify a single {0} to watch")]
     Missing(&'static str),
-    /// A watch of checks has one of both.
+    /// A `checks` watch takes either a service or a state, not both.
     #[error("Cannot specify service and state")]
     ServiceAndState,
     /// Parameters that belong to other types.
@@ -48,7 +48,7 @@ pub enum WatchError {
     Surplus(Vec<&'static str>),
 }
 
-/// What is watched.
+/// The data to watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Target {
     Key(String),
@@ -66,7 +66,7 @@ enum Target {
     Events(String),
 }
 
-/// A watch whose parameters fit together.
+/// A watch with validated parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watch {
     target: Target,
@@ -76,7 +76,7 @@ pub struct Watch {
 /// A `GET` request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Question<'a> {
-    /// The path as in the table of routes: `*` stands for the name.
+    /// The path as it appears in the route table; `*` stands for `name`.
     pub route: &'static str,
     /// The name, not encoded.
     pub name: &'a str,
@@ -85,10 +85,10 @@ pub struct Question<'a> {
 }
 
 impl Watch {
-    /// Checks the parameters.
+    /// Validates the parameters.
     ///
     /// # Errors
-    /// If one is missing or belongs to another type.
+    /// Fails if a parameter is missing or belongs to another type.
     pub fn new(mut given: Parameters) -> Result<Self, WatchError> {
         let take = std::mem::take::<String>;
         let needed = |text: &mut String, name| {
@@ -124,7 +124,7 @@ impl Watch {
         if surplus.is_empty() { Ok(Self { target, filter }) } else { Err(WatchError::Surplus(surplus)) }
     }
 
-    /// The read that answers what is watched.
+    /// Returns the request that reads the watched data.
     fn question(&self) -> Question<'_> {
         let mut query = Vec::new();
         let (route, name) = match &self.target {
@@ -158,13 +158,13 @@ impl Watch {
     }
 }
 
-/// Keys have no slash in front, but people write one. Consul's Go client leaves it out, too.
+/// Strips the leading slash that users often write before a KV key, as Consul's Go client does.
 fn without_slash(key: &str) -> &str {
     key.strip_prefix('/').unwrap_or(key)
 }
 
 impl Parameters {
-    /// The names of those that are given, beside the type.
+    /// Returns the names of the parameters that are set, other than the type.
     fn names(&self) -> Vec<&'static str> {
         let given = [
             ("key", !self.key.is_empty()),
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn each_type_asks_its_part_of_the_api() {
+    fn each_type_queries_the_right_endpoint() {
         for (text, want) in [
             ("type=key key=a/b", "/v1/kv/* a/b"),
             ("type=key key=/a/b", "/v1/kv/* a/b"),
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_watch_is_refused_in_consuls_words() {
+    fn invalid_parameters_get_consuls_error_messages() {
         for (text, want) in [
             ("", "Watch type must be specified"),
             ("type=bogus", "Unsupported watch type: bogus"),

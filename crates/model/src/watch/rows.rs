@@ -1,5 +1,5 @@
-//! The rows that handlers get: those of the API as Consul's Go client writes them again, with its order of fields and with
-//! every field that it knows. Scripts of people cut them by position, too.
+//! The JSON rows that handlers receive. They match how Consul's Go client re-encodes API responses, with the
+//! same fields in the same order, because some user scripts extract values by position.
 
 use std::collections::BTreeMap;
 
@@ -86,7 +86,7 @@ struct Weights {
     warning: u32,
 }
 
-/// The part of the service mesh that every service shows.
+/// The service mesh fields that appear in every service.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Proxy {

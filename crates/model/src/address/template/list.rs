@@ -48,7 +48,7 @@ pub(super) enum Filter {
     },
     /// Reserved by RFC 6890, which go-sockaddr calls private.
     Special,
-    /// Routers forward it.
+    /// Forwardable by routers.
     Forwarded,
 }
 
@@ -91,7 +91,8 @@ pub(super) enum Print {
     Joined(Attribute, String),
 }
 
-/// A list of addresses, and the way to print it if the template has said so yet.
+/// A pipeline that yields a list of addresses. `print` is set once the pipeline has a stage that produces a
+/// string.
 #[derive(Debug)]
 pub(super) struct List {
     origin: Origin,
@@ -104,7 +105,7 @@ impl List {
         Self { origin, steps: Vec::new(), print: None }
     }
 
-    /// `GetPrivateInterfaces` and `GetPublicInterfaces`, as go-sockaddr writes them out.
+    /// The pipeline that go-sockaddr documents for `GetPrivateInterfaces` and `GetPublicInterfaces`.
     pub(super) fn routed(private: bool) -> Self {
         let keys = vec![(Key::Default, Order::Up), (Key::Type, Order::Up), (Key::Size, Order::Up)];
         Self::new(Origin::All)
@@ -124,7 +125,7 @@ impl List {
         self
     }
 
-    /// The text that it gives on a machine with these facts.
+    /// Evaluates the pipeline on a machine with these facts.
     pub(super) fn text(&self, facts: &Facts) -> Result<String, TemplateError> {
         let mut addresses: Vec<&InterfaceAddress> = facts.addresses.iter().collect();
         if matches!(self.origin, Origin::Default) {
@@ -227,7 +228,8 @@ fn has_flags(entry: &InterfaceAddress, flags: &[String]) -> bool {
 }
 
 impl Key {
-    /// Sorts IPv4 before IPv6 where the two have no common measure: a sort needs a total order.
+    /// Compares two addresses by this key. Where IPv4 and IPv6 are not comparable, IPv4 sorts first to keep
+    /// the order total.
     fn compare(self, a: &InterfaceAddress, b: &InterfaceAddress, facts: &Facts) -> Ordering {
         let family = a.address.is_ipv6().cmp(&b.address.is_ipv6());
         let is_default =

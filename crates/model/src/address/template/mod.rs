@@ -1,9 +1,10 @@
 //! Address templates of hashicorp/go-sockaddr, which Consul accepts in `-bind`, `-client` and `-advertise`:
 //! `{{ GetPrivateInterfaces | include "network" "10.0.0.0/8" | attr "address" }}`.
 //!
-//! All functions that list, filter, sort and print addresses are supported. Unsupported ones (`math`, Go's loops and
-//! conditions) are refused by name. Differences: values joined by `|` match any of them, for `exclude` too; `down`
-//! matches every interface that is not `up`; addresses that `sort` finds equal keep the kernel's order.
+//! All functions that list, filter, sort and print addresses are supported. Unsupported ones (`math`, Go's
+//! loops and conditionals) are rejected with an error that names them. Differences from go-sockaddr: values
+//! joined by `|` match any of them, also for `exclude`; `down` matches every interface that is not `up`; and
+//! `sort` is stable, so equal addresses keep the kernel's order.
 
 mod list;
 mod read;
@@ -12,35 +13,30 @@ mod token;
 use self::list::List;
 use super::Facts;
 
-/// Longest template in bytes; templates in use have up to 200.
+/// Maximum template length. Real templates have up to 200 bytes.
 pub const TEMPLATE_BYTES_MAX: usize = 4096;
 
-/// Why a template cannot be used.
+/// An error from parsing or evaluating a template.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
     /// Longer than [`TEMPLATE_BYTES_MAX`].
-    #[error("it has {0} bytes; {TEMPLATE_BYTES_MAX} are allowed")]
+    #[error("the template is {0} bytes long; the limit is {TEMPLATE_BYTES_MAX}")]
     TooLong(usize),
     /// `{{` without `}}`, a quote that is not closed, and the like.
     #[error("{0}")]
     Syntax(String),
     /// Not a function of go-sockaddr, or an unsupported one.
     #[error(
-        "there is no function `{0}`: there are GetPrivateIP, GetPrivateIPs, GetPublicIP, GetPublicIPs, GetInterfaceIP, \
+        "there is no function `{0}`; use one of GetPrivateIP, GetPrivateIPs, GetPublicIP, GetPublicIPs, GetInterfaceIP, \
          GetInterfaceIPs, GetAllInterfaces, GetDefaultInterfaces, GetPrivateInterfaces, GetPublicInterfaces, include, \
-         exclude, sort, unique, limit, offset, attr and join"
+         exclude, sort, unique, limit, offset, attr or join"
     )]
     Unknown(String),
-    /// A wrong argument.
+    /// An invalid argument.
     #[error("{function}: {reason}")]
-    Argument {
-        /// The function.
-        function: &'static str,
-        /// What is wrong.
-        reason: String,
-    },
+    Argument { function: &'static str, reason: String },
     /// The template ends in a list of interfaces, which has no text form.
-    #[error("it gives interfaces, not text: end it with `| attr \"address\"`")]
+    #[error("the result is a list of interfaces, not a string: append `| attr \"address\"`")]
     NoText,
     /// `GetDefaultInterfaces` on a machine without a default route.
     #[error("this machine has no default route, which GetDefaultInterfaces needs")]
@@ -48,7 +44,6 @@ pub enum TemplateError {
     /// `offset` beyond the end.
     #[error("offset {offset} is out of range: there are {count} addresses")]
     Offset {
-        /// The offset.
         offset: i64,
         /// Number of addresses.
         count: usize,
@@ -65,10 +60,10 @@ enum Part {
     Addresses(List),
 }
 
-/// Parses a template; text outside the braces stays as it is.
+/// Parses a template. Text outside the braces is kept verbatim.
 ///
 /// # Errors
-/// Names the part that is not supported.
+/// Fails if the template is invalid. The error names the offending part.
 pub fn parse(text: &str) -> Result<Template, TemplateError> {
     if text.len() > TEMPLATE_BYTES_MAX {
         return Err(TemplateError::TooLong(text.len()));
@@ -90,7 +85,7 @@ impl Template {
     /// Expands the template on a machine with these facts.
     ///
     /// # Errors
-    /// When a function cannot work on that machine.
+    /// Fails if a function needs a missing default route, or an offset is out of range.
     pub fn expand(&self, facts: &Facts) -> Result<String, TemplateError> {
         let mut result = String::new();
         for part in &self.0 {
@@ -103,10 +98,10 @@ impl Template {
     }
 }
 
-/// Parses and expands `text` on a machine with these facts; text without braces stays as it is.
+/// Parses and expands `text` on a machine with these facts. Text outside the braces is kept verbatim.
 ///
 /// # Errors
-/// Names the part that is not supported, or why a function cannot work on that machine.
+/// Fails like [`parse`] and [`Template::expand`].
 pub fn expand(text: &str, facts: &Facts) -> Result<String, TemplateError> {
     parse(text)?.expand(facts)
 }
@@ -140,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn functions_without_a_pipeline_give_addresses() {
+    fn functions_without_a_pipeline_yield_addresses() {
         gives("10.0.0.1", "10.0.0.1");
         gives("{{ GetPrivateIP }}", "192.168.1.7");
         gives("{{GetPrivateIP}}", "192.168.1.7");
@@ -201,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_the_part_that_is_wrong() {
+    fn errors_name_the_offending_part() {
         refused("{{ GetMyIP }}", "no function `GetMyIP`");
         refused(r#"{{ GetAllInterfaces | math "address" "+1" | attr "address" }}"#, "no function `math`");
         refused("{{ range GetAllInterfaces }}x{{ end }}", "no function `range`");

@@ -7,7 +7,7 @@ use super::list::{Attribute, Filter, Key, List, Order, Origin, Print, Step};
 use super::token::Token;
 use crate::address::networks::{Network, is_of_rfc, known_rfcs};
 
-/// Deepest nesting of brackets; templates in use have one level.
+/// Maximum nesting depth of parentheses. Real templates have one level.
 const DEPTH_MAX: usize = 8;
 /// Valid values of `include "flags"`.
 const FLAGS: [&str; 12] = [
@@ -76,7 +76,13 @@ impl Reader<'_> {
                 return Err(TemplateError::Syntax("a function is missing".to_owned()));
             }
             Some(token) => {
-                return Err(TemplateError::Syntax(format!("{token:?} is not a function")));
+                let found = match token {
+                    Token::Text(text) => format!("{text:?}"),
+                    Token::Number(number) => number.to_string(),
+                    Token::Dot => "`.`".to_owned(),
+                    _ => "`(`".to_owned(),
+                };
+                return Err(TemplateError::Syntax(format!("{found} is not a function")));
             }
         };
         let mut arguments = Vec::new();
@@ -109,7 +115,8 @@ impl Reader<'_> {
     }
 }
 
-/// One call. Its arguments are consumed from the front; the list to work on comes last, or through the pipe.
+/// A function call. Arguments are consumed from the front; the input list is the last argument or comes
+/// through the pipe.
 struct Call {
     function: &'static str,
     arguments: std::vec::IntoIter<Argument>,
@@ -124,7 +131,7 @@ impl Call {
     fn text(&mut self, what: &str) -> Result<String, TemplateError> {
         match self.arguments.next() {
             Some(Argument::Text(text)) => Ok(text),
-            _ => Err(self.fault(format!("it takes {what}, in quotes"))),
+            _ => Err(self.fault(format!("expected {what} in quotes"))),
         }
     }
 
@@ -134,21 +141,23 @@ impl Call {
             Some(Argument::Text(text)) => text.parse().ok(),
             _ => None,
         };
-        number.ok_or_else(|| self.fault("it takes a number"))
+        number.ok_or_else(|| self.fault("expected a number"))
     }
 
     /// The list that the function works on, which must be the last argument.
     fn list(mut self) -> Result<List, TemplateError> {
         let list = match (self.arguments.next(), self.input.take()) {
             (Some(Argument::List(list)), None) | (None, Some(list)) => list,
-            (None, None) => return Err(self.fault("it works on interfaces: `GetAllInterfaces | …`")),
-            _ => return Err(self.fault("it has too many arguments")),
+            (None, None) => {
+                return Err(self.fault("expected a list of interfaces, as in `GetAllInterfaces | …`"));
+            }
+            _ => return Err(self.fault("too many arguments")),
         };
         if list.print.is_some() {
-            return Err(self.fault("it works on interfaces, but gets text"));
+            return Err(self.fault("expected a list of interfaces, but got a string"));
         }
         if self.arguments.next().is_some() {
-            return Err(self.fault("it has too many arguments"));
+            return Err(self.fault("too many arguments"));
         }
         Ok(list)
     }
@@ -156,7 +165,7 @@ impl Call {
     /// Checks that no arguments are left.
     fn end(mut self, list: List) -> Result<List, TemplateError> {
         if self.arguments.next().is_some() || self.input.is_some() {
-            return Err(self.fault("it has too many arguments"));
+            return Err(self.fault("too many arguments"));
         }
         Ok(list)
     }
@@ -271,7 +280,7 @@ fn keep(mut call: Call, wanted: bool) -> Result<List, TemplateError> {
             Filter::Flags(flags)
         }
         "rfc" | "rfcs" => {
-            let text = call.text("numbers of RFCs")?;
+            let text = call.text("RFC numbers")?;
             let is_known = |number: &u32| is_of_rfc(*number, std::net::Ipv4Addr::LOCALHOST.into()).is_some();
             let numbers = text.split('|').map(|number| number.parse().ok().filter(is_known).ok_or(number));
             let numbers = numbers.collect::<Result<_, _>>().map_err(|number| {

@@ -7,7 +7,7 @@ use super::TemplateError;
 pub(super) enum Token {
     /// The name of a function, or a keyword of Go's templates.
     Name(String),
-    /// A quoted text.
+    /// A quoted string.
     Text(String),
     /// A number.
     Number(i64),
@@ -53,7 +53,7 @@ pub(super) fn action(text: &str) -> Result<Action<'_>, TemplateError> {
             ')' => (Token::Close, 1),
             '.' => (Token::Dot, 1),
             '`' => {
-                let end = rest[1..].find('`').ok_or_else(|| syntax("a quote ` is not closed"))?;
+                let end = rest[1..].find('`').ok_or_else(|| syntax("missing closing quote `"))?;
                 (Token::Text(rest[1..=end].to_owned()), end + 2)
             }
             '"' => quoted(rest)?,
@@ -76,10 +76,10 @@ pub(super) fn action(text: &str) -> Result<Action<'_>, TemplateError> {
 
 fn unreadable(rest: &str) -> TemplateError {
     let word: String = rest.chars().take_while(|character| !character.is_whitespace()).collect();
-    TemplateError::Syntax(format!("`{word}` is not understood"))
+    TemplateError::Syntax(format!("unexpected `{word}`"))
 }
 
-/// A text in double quotes, with Go's usual escapes.
+/// Reads a double-quoted string with Go's common escapes.
 fn quoted(text: &str) -> Result<(Token, usize), TemplateError> {
     let mut value = String::new();
     let mut characters = text.char_indices().skip(1);
@@ -100,5 +100,5 @@ fn quoted(text: &str) -> Result<(Token, usize), TemplateError> {
             other => value.push(other),
         }
     }
-    Err(TemplateError::Syntax("a quote \" is not closed".to_owned()))
+    Err(TemplateError::Syntax("missing closing quote \"".to_owned()))
 }
