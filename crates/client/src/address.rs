@@ -7,15 +7,16 @@ use std::str::FromStr;
 
 /// Default port of the HTTP API.
 pub const HTTP_PORT_DEFAULT: u16 = 8500;
-/// Port of `https://` addresses without one. It is that of all URLs, because a proxy usually serves such an address.
+/// Default port of `https://` addresses. It is the standard HTTPS port, because such an address is usually
+/// served by a proxy.
 const HTTPS_PORT_DEFAULT: u16 = 443;
 
-/// Why a text is not a valid address.
+/// The reason a string is not a valid address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// Neither a host with a port nor a supported URL.
     #[error(
-        "`{0}` is not an address of an agent: use host:port, http://host:port, https://host:port or unix:///path/to/socket"
+        "`{0}` is not a valid agent address: use host:port, http://host:port, https://host:port or unix:///path/to/socket"
     )]
     Form(String),
 }
@@ -30,7 +31,7 @@ pub enum Address {
         /// TCP port.
         port: u16,
     },
-    /// HTTP over TLS; otherwise the same.
+    /// HTTP over TLS.
     Https {
         /// Host name or address.
         host: String,
@@ -42,7 +43,7 @@ pub enum Address {
 }
 
 impl Address {
-    /// The beginning of every URL, without a slash at the end. For a unix socket the host has no meaning.
+    /// The base URL without a trailing slash. For a Unix socket the host is a placeholder.
     pub(super) fn base_url(&self) -> String {
         match self {
             Self::Http { host, port } => format!("http://{host}:{port}"),
@@ -51,7 +52,7 @@ impl Address {
         }
     }
 
-    /// Whether it is a socket or a loopback address, so that the agent is on this machine.
+    /// Whether this is a Unix socket or a loopback address, so that the agent is on this machine.
     pub fn is_here(&self) -> bool {
         match self {
             Self::Unix(_) => true,
@@ -62,7 +63,7 @@ impl Address {
         }
     }
 
-    /// The same address with TLS (`CONSUL_HTTP_SSL`). A unix socket never has it.
+    /// Switches the address to TLS (`CONSUL_HTTP_SSL`). Unix socket addresses are unchanged.
     #[must_use]
     pub fn with_tls(self) -> Self {
         match self {
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_addresses_are_refused_with_a_hint() {
+    fn rejects_invalid_addresses_with_a_hint() {
         for text in [
             "",
             "http://",

@@ -1,4 +1,5 @@
-//! Methods for requests that several commands use. For other paths there are [`Client::get`] and the like.
+//! Typed methods for the endpoints that several commands use. Other paths go through [`Client::get`] and
+//! similar methods.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,27 +14,27 @@ use super::{
     REQUEST_TIME_MAX, Reply, SNAPSHOT_TIME_MAX, escape,
 };
 
-/// The keys of the cluster.
+/// The endpoint for the cluster's encryption keys.
 pub(super) const KEYRING_PATH: &str = "/v1/operator/keyring";
 const KEYRING_BEGIN_PATH: &str = "/v1/operator/keyring/begin";
-/// How long an agent may wait for a change when a request does not say: `default_query_time` of its configuration is 5 minutes
-/// unless somebody sets it, up to `max_query_time`.
+/// The longest that an agent blocks when a request specifies no wait. Its `default_query_time` is 5 minutes
+/// by default, and can be raised up to `max_query_time`.
 const WAIT_MAX: Duration = Duration::from_mins(10);
 
 impl Client {
     /// `GET /v1/status/leader`: the leader's address, or `None` without a leader.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn status_leader(&self) -> Result<Option<String>, ClientError> {
         let leader: String = self.get_json("/v1/status/leader", &[]).await?;
         Ok(Some(leader).filter(|leader| !leader.is_empty()))
     }
 
-    /// Milliseconds since the agent last heard from the leader; `None` if it never has.
+    /// Milliseconds since the agent's last contact with the leader; `None` if there was none.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn leader_heard_millis_ago(&self) -> Result<Option<u64>, ClientError> {
         let reply = self.get("/v1/catalog/services", &[("stale", "")]).await?.accepted()?;
         let millis = reply.headers.get("x-consul-lastcontact").and_then(|millis| millis.parse().ok());
@@ -43,15 +44,15 @@ impl Client {
     /// `GET /v1/agent/self`.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn agent_self(&self) -> Result<Value, ClientError> {
         self.get_json("/v1/agent/self", &[]).await
     }
 
-    /// `GET /v1/agent/members`, and whether there are others that the token may not read.
+    /// `GET /v1/agent/members`: the members, and whether ACLs filtered any out.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn agent_members(&self) -> Result<(Vec<Member>, bool), ClientError> {
         let path = "/v1/agent/members";
         let reply = self.get(path, &[]).await?.accepted()?;
@@ -61,7 +62,7 @@ impl Client {
     /// `GET /v1/agent/services`: the services registered at this agent, by id.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn agent_services(&self) -> Result<BTreeMap<String, AgentService>, ClientError> {
         self.get_json("/v1/agent/services", &[]).await
     }
@@ -69,7 +70,7 @@ impl Client {
     /// `GET /v1/agent/checks`: the checks registered at this agent, by id.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn agent_checks(&self) -> Result<BTreeMap<String, AgentCheck>, ClientError> {
         self.get_json("/v1/agent/checks", &[]).await
     }
@@ -77,7 +78,7 @@ impl Client {
     /// `PUT /v1/agent/leave`: returns when the agent has left its cluster.
     ///
     /// # Errors
-    /// As [`Client::register_service`].
+    /// Same as [`Client::register_service`].
     pub async fn leave(&self) -> Result<(), ClientError> {
         let reply = self.ask(Method::PUT, "/v1/agent/leave", &[], Bytes::new(), LEAVE_TIME_MAX).await?;
         reply.accepted().map(drop)
@@ -86,7 +87,7 @@ impl Client {
     /// `GET /v1/snapshot`: the whole catalog as a file.
     ///
     /// # Errors
-    /// As [`Client::get`].
+    /// Same as [`Client::get`].
     pub async fn snapshot(&self, query: Query<'_>) -> Result<Reply, ClientError> {
         self.ask(Method::GET, "/v1/snapshot", query, Bytes::new(), SNAPSHOT_TIME_MAX).await
     }
@@ -94,7 +95,7 @@ impl Client {
     /// `PUT /v1/snapshot`: replaces the whole catalog.
     ///
     /// # Errors
-    /// As [`Client::get`].
+    /// Same as [`Client::get`].
     pub async fn restore_snapshot(&self, query: Query<'_>, file: Bytes) -> Result<Reply, ClientError> {
         self.ask(Method::PUT, "/v1/snapshot", query, file, SNAPSHOT_TIME_MAX).await
     }
@@ -112,7 +113,7 @@ impl Client {
     /// `PUT /v1/agent/service/deregister/ID`; succeeds if the service does not exist.
     ///
     /// # Errors
-    /// As [`Client::register_service`].
+    /// Same as [`Client::register_service`].
     pub async fn deregister_service(&self, id: &str) -> Result<(), ClientError> {
         let path = format!("/v1/agent/service/deregister/{}", escape(id));
         let reply = self.put(&path, &[], Bytes::new()).await?;
@@ -122,7 +123,7 @@ impl Client {
     /// `PUT /v1/agent/service/maintenance/ID`.
     ///
     /// # Errors
-    /// As [`Client::register_service`].
+    /// Same as [`Client::register_service`].
     pub async fn service_maintenance(&self, id: &str, enable: bool, reason: &str) -> Result<(), ClientError> {
         let path = format!("/v1/agent/service/maintenance/{}", escape(id));
         let enable = if enable { "true" } else { "false" };
@@ -132,7 +133,7 @@ impl Client {
     /// `PUT /v1/agent/check/update/ID`: the status (`passing`, `warning`, `critical`) of a TTL check.
     ///
     /// # Errors
-    /// As [`Client::register_service`].
+    /// Same as [`Client::register_service`].
     pub async fn update_check(&self, id: &str, status: &str, output: &str) -> Result<(), ClientError> {
         let path = format!("/v1/agent/check/update/{}", escape(id));
         let body = json_body(&path, &json!({ "Status": status, "Output": output }))?;
@@ -142,15 +143,15 @@ impl Client {
     /// `PUT /v1/agent/check/deregister/ID`; succeeds if the check does not exist.
     ///
     /// # Errors
-    /// As [`Client::register_service`].
+    /// Same as [`Client::register_service`].
     pub async fn deregister_check(&self, id: &str) -> Result<(), ClientError> {
         let path = format!("/v1/agent/check/deregister/{}", escape(id));
         let reply = self.put(&path, &[], Bytes::new()).await?;
         if reply.status == 404 { Ok(()) } else { reply.accepted().map(drop) }
     }
 
-    /// `GET /v1/kv/KEY`, with the answer as it is (404 for a missing key). `query` may have `recurse`, `keys` or
-    /// `raw`.
+    /// `GET /v1/kv/KEY`: the unchecked response, which is 404 for a missing key. `query` may contain
+    /// `recurse`, `keys` or `raw`.
     ///
     /// # Errors
     /// [`ClientError::Unreachable`].
@@ -158,10 +159,11 @@ impl Client {
         self.get(&kv_path(key), query).await
     }
 
-    /// All keys with this prefix and their values. On a slow way that takes long, as with a snapshot.
+    /// All KV entries with this prefix. Uses the snapshot timeout, because the response can take long on a
+    /// slow link.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn kv_list<T: DeserializeOwned>(
         &self,
         prefix: &str,
@@ -178,7 +180,7 @@ impl Client {
     /// `PUT /v1/kv/KEY`: whether the key was written; `false` only with `?cas`, `?acquire` or `?release`.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn kv_put(
         &self,
         key: &str,
@@ -191,7 +193,7 @@ impl Client {
     /// `DELETE /v1/kv/KEY`: whether the key was deleted; `false` only with `?cas`.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn kv_delete(&self, key: &str, query: Query<'_>) -> Result<bool, ClientError> {
         Ok(self.delete(&kv_path(key), query).await?.accepted()?.text().trim() == "true")
     }
@@ -199,7 +201,7 @@ impl Client {
     /// `PUT /v1/session/create`: the ID of the new session.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn session_create(
         &self,
         wanted: &impl Serialize,
@@ -220,7 +222,7 @@ impl Client {
     /// `PUT /v1/session/renew/ID`; `false` if the session has ended.
     ///
     /// # Errors
-    /// As [`Client::register_service`].
+    /// Same as [`Client::register_service`].
     pub async fn session_renew(&self, id: &str, query: Query<'_>) -> Result<bool, ClientError> {
         let reply = self.put(&format!("/v1/session/renew/{}", escape(id)), query, Bytes::new()).await?;
         if reply.status == 404 { Ok(false) } else { reply.accepted().map(|_| true) }
@@ -229,16 +231,17 @@ impl Client {
     /// `PUT /v1/session/destroy/ID`; succeeds if the session does not exist.
     ///
     /// # Errors
-    /// As [`Client::register_service`].
+    /// Same as [`Client::register_service`].
     pub async fn session_destroy(&self, id: &str, query: Query<'_>) -> Result<(), ClientError> {
         let path = format!("/v1/session/destroy/{}", escape(id));
         self.put(&path, query, Bytes::new()).await?.accepted().map(drop)
     }
 
-    /// How often the cluster went on after the loss of its majority. Consul does not count that: 0.
+    /// The number of times the cluster was recovered after losing its quorum. Returns 0 for Consul, which
+    /// does not count that.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn recoveries(&self) -> Result<u64, ClientError> {
         let servers: Result<Value, ClientError> = self.get_json("/v1/operator/servers", &[]).await;
         match servers {
@@ -248,7 +251,7 @@ impl Client {
         }
     }
 
-    /// Asks what a watch wants to know next; with an index, the agent answers after a change or after its default wait.
+    /// Sends a watch's next query. With an index, the agent responds after a change or after its default wait.
     ///
     /// # Errors
     /// [`ClientError::Unreachable`].
@@ -263,15 +266,16 @@ impl Client {
         if query.iter().any(|(name, _)| *name == "index") {
             self.get_blocking(&path, &query, WAIT_MAX).await
         } else {
-            // It may be a whole tree of keys, which takes long on a slow way.
+            // The response may be a whole KV tree, which takes long on a slow link.
             self.ask(Method::GET, &path, &query, Bytes::new(), SNAPSHOT_TIME_MAX).await
         }
     }
 
-    /// Whether the token may read keys, nodes and services that no rule names. Without ACLs the agent refuses the question.
+    /// Whether the token may read KV entries, nodes and services that no rule names. Fails if ACLs are
+    /// disabled.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn reads_all(&self) -> Result<bool, ClientError> {
         let path = "/v1/internal/acl/authorize";
         let questions = ["key", "node", "service"].map(|kind| json!({ "Resource": kind, "Access": "read" }));
@@ -285,7 +289,7 @@ impl Client {
     /// `GET /v1/catalog/datacenters`.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn catalog_datacenters(&self) -> Result<Vec<String>, ClientError> {
         self.get_json("/v1/catalog/datacenters", &[]).await
     }
@@ -293,7 +297,7 @@ impl Client {
     /// `GET /v1/catalog/nodes`.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn catalog_nodes(&self, query: Query<'_>) -> Result<Vec<Value>, ClientError> {
         self.get_json("/v1/catalog/nodes", query).await
     }
@@ -301,7 +305,7 @@ impl Client {
     /// `GET /v1/catalog/services`: service names with their tags.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn catalog_services(
         &self,
         query: Query<'_>,
@@ -312,7 +316,7 @@ impl Client {
     /// `GET /v1/catalog/service/NAME`.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn catalog_service(&self, name: &str, query: Query<'_>) -> Result<Vec<Value>, ClientError> {
         self.get_json(&format!("/v1/catalog/service/{}", escape(name)), query).await
     }
@@ -320,40 +324,40 @@ impl Client {
     /// `GET /v1/health/service/NAME`.
     ///
     /// # Errors
-    /// As [`Client::get_json`].
+    /// Same as [`Client::get_json`].
     pub async fn health_service(&self, name: &str, query: Query<'_>) -> Result<Vec<Value>, ClientError> {
         self.get_json(&format!("/v1/health/service/{}", escape(name)), query).await
     }
 
-    /// A request of the FleetLock protocol for the machine with this node name: `POST /v1/pre-reboot` asks whether it may reboot,
-    /// `POST /v1/steady-state` says that it is back.
+    /// Sends a FleetLock request for the machine with this node name. `POST /v1/pre-reboot` requests
+    /// permission to reboot, and `POST /v1/steady-state` reports that the machine is back.
     ///
     /// # Errors
-    /// As [`Client::register_service`]; the answer's text says why not.
+    /// Same as [`Client::register_service`]. The response body gives the reason for a denial.
     pub async fn fleet_lock(&self, path: &str, node: &str) -> Result<(), ClientError> {
         let body = json_body(path, &json!({ "client_params": { "group": "default", "id": node } }))?;
         self.ask(Method::POST, path, &[], body, REQUEST_TIME_MAX).await?.accepted().map(drop)
     }
 }
 
-/// What happens to a key of the cluster.
+/// An operation on one of the cluster's encryption keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyChange {
-    /// This agent gets the first key of a cluster that has none.
+    /// Installs the cluster's first key on this agent.
     Begin,
-    /// All members can read what is encrypted with it.
+    /// Adds the key, so that all members can decrypt with it.
     Install,
-    /// All members encrypt with it.
+    /// Makes it the primary key, which all members encrypt with.
     Use,
-    /// All members forget it.
+    /// Removes the key from all members.
     Remove,
 }
 
 impl Client {
-    /// `/v1/operator/keyring`: changes a key on all members, or begins with one on this agent.
+    /// `/v1/operator/keyring`: changes a key on all members, or installs the first key on this agent.
     ///
     /// # Errors
-    /// As [`Client::get`].
+    /// Same as [`Client::get`].
     pub async fn change_key(
         &self,
         change: KeyChange,
@@ -371,8 +375,9 @@ impl Client {
     }
 }
 
-/// The URL path of a key. Slashes are kept, so that every agent finds the same key, except beside a part `.` or `..`: URLs
-/// resolve those, and `../agent/leave` would become a different request.
+/// The URL path of a KV key. Slashes are kept, so that every agent finds the same key. They are escaped if
+/// the key has a `.` or `..` segment, because URL normalization would turn `../agent/leave` into a different
+/// request.
 fn kv_path(key: &str) -> String {
     if key.split('/').any(|part| matches!(part, "." | "..")) {
         return format!("/v1/kv/{}", escape(key));
@@ -398,8 +403,8 @@ mod tests {
 
     use super::{Client, ClientError, Question, Value, kv_path};
 
-    /// How long a client waits for an agent that takes a request and does not answer.
-    async fn patience<T>(ask: impl AsyncFnOnce(Client) -> Result<T, ClientError>) -> Duration {
+    /// Measures how long a client waits for an agent that accepts a request and never responds.
+    async fn measure_timeout<T>(ask: impl AsyncFnOnce(Client) -> Result<T, ClientError>) -> Duration {
         let agent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = agent.local_addr().unwrap().to_string().parse().unwrap();
         let client = Client::new(address, Secret::default()).unwrap();
@@ -407,7 +412,7 @@ mod tests {
         let silent = async {
             let (mut stream, _) = agent.accept().await.unwrap();
             stream.read_u8().await.unwrap();
-            // Not earlier, or the time for connecting would be over at once.
+            // Pausing earlier would trigger the connect timeout immediately.
             tokio::time::pause();
             stream
         };
@@ -421,22 +426,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_watch_outlasts_the_longest_wait_of_an_agent() {
+    async fn watch_timeout_exceeds_the_longest_blocking_wait() {
         let change = question(vec![("index", "7".to_owned())]);
-        let waited = patience(async |client: Client| client.watch(&change, &[]).await).await;
+        let waited = measure_timeout(async |client: Client| client.watch(&change, &[]).await).await;
         assert!(waited > Duration::from_mins(11), "{waited:?}");
     }
 
     #[tokio::test]
-    async fn the_first_answer_of_a_watch_may_take_minutes_on_a_slow_way() {
+    async fn first_watch_response_may_take_minutes() {
         let first = question(Vec::new());
-        let waited = patience(async |client: Client| client.watch(&first, &[]).await).await;
+        let waited = measure_timeout(async |client: Client| client.watch(&first, &[]).await).await;
         assert!(waited > Duration::from_mins(5), "{waited:?}");
     }
 
     #[tokio::test]
-    async fn all_keys_may_take_minutes_on_a_slow_way() {
-        let waited = patience(async |client: Client| client.kv_list::<Value>("", &[]).await).await;
+    async fn kv_list_response_may_take_minutes() {
+        let waited = measure_timeout(async |client: Client| client.kv_list::<Value>("", &[]).await).await;
         assert!(waited > Duration::from_mins(5), "{waited:?}");
     }
 
@@ -447,7 +452,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_with_dots_cannot_become_another_request() {
+    async fn dot_segments_in_a_name_cannot_change_the_request_path() {
         assert_eq!(kv_path("../agent/leave"), "/v1/kv/..%2Fagent%2Fleave");
         let client = Client::new("127.0.0.1:1".parse().unwrap(), Secret::default()).unwrap();
         for refused in [client.kv_get("..", &[]).await.map(drop), client.deregister_service("..").await] {

@@ -1,4 +1,4 @@
-//! A client for the HTTP API of our agent and of others compatible with Consul's.
+//! A client for the HTTP API of corediscover agents and other Consul-compatible agents.
 //!
 //! Commands and the registrator use it for all access to agents. It neither logs nor retries; the caller decides how
 //! to handle an error.
@@ -34,10 +34,10 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
 /// Default timeout of a request. Longer than the election of a new leader, during which agents delay requests.
 pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// Longest time in which an agent leaves: it hands its place to another machine first.
+/// Timeout for `leave`. A leaving agent first hands its role over to another machine.
 const LEAVE_TIME_MAX: Duration = Duration::from_mins(1);
 
-/// Longest time for a snapshot of a large cluster.
+/// Timeout for transferring the snapshot of a large cluster.
 const SNAPSHOT_TIME_MAX: Duration = Duration::from_mins(10);
 
 /// Header for the token, as in Consul's clients.
@@ -54,8 +54,8 @@ pub enum ClientError {
         /// The network error.
         source: reqwest::Error,
     },
-    /// The agent answered with a status other than 2xx. The text is that of Consul's Go client, because scripts
-    /// search for it.
+    /// The agent responded with a status other than 2xx. The message matches Consul's Go client, because
+    /// scripts search for it.
     #[error("Unexpected response code: {code} ({body})")]
     Status {
         /// The HTTP status.
@@ -63,33 +63,33 @@ pub enum ClientError {
         /// The agent's error message.
         body: String,
     },
-    /// The answer is not what the API specifies.
-    #[error("the agent's answer to {path} is not understood")]
+    /// The response does not have the format that the API specifies.
+    #[error("cannot parse the agent's response to {path}")]
     Answer {
         /// The requested path.
         path: String,
         /// The JSON error.
         source: serde_json::Error,
     },
-    /// URLs cannot contain the name: `.` and `..` are relative parts of a path.
-    #[error("the name `{0}` cannot be written into a URL")]
+    /// The name is `.` or `..`, which a URL treats as a relative path segment.
+    #[error("the name `{0}` cannot be used in a URL")]
     Name(String),
     /// The machine's certificates cannot be read.
-    #[error("cannot prepare TLS")]
+    #[error("cannot set up TLS")]
     Tls(#[source] anyhow::Error),
-    /// The name in the agent's certificate has no address.
-    #[error("cannot find the address of {0}")]
+    /// The agent's host name cannot be resolved.
+    #[error("cannot resolve {0}")]
     Lookup(String, #[source] std::io::Error),
     /// The HTTP client cannot be created.
     #[error("cannot build the HTTP client")]
     Build(#[source] reqwest::Error),
     /// The token has characters that are not allowed in an HTTP header.
-    #[error("the token has characters that no HTTP header can carry")]
+    #[error("the token contains characters that are not allowed in an HTTP header")]
     Token,
 }
 
 impl ClientError {
-    /// The HTTP status, if the agent answered.
+    /// The HTTP status, if the agent responded.
     pub fn code(&self) -> Option<u16> {
         match self {
             Self::Status { code, .. } => Some(*code),
@@ -97,23 +97,23 @@ impl ClientError {
         }
     }
 
-    /// Whether ACLs have refused the request: there is no such token, or it lacks a permission.
+    /// Whether ACLs denied the request, because the token does not exist or lacks a permission.
     pub fn is_forbidden(&self) -> bool {
         self.code() == Some(403)
     }
 
-    /// Whether the agent did not answer.
+    /// Whether the agent did not respond.
     pub fn is_unreachable(&self) -> bool {
         matches!(self, Self::Unreachable { .. })
     }
 
-    /// Whether the agent answers, but the two do not accept each other's certificates.
+    /// Whether the agent is reachable, but one side rejected the other's certificate.
     pub fn is_about_tls(&self) -> bool {
         matches!(self, Self::Unreachable { source, .. } if tls::is_cause(source))
     }
 }
 
-/// An answer of the agent with any status.
+/// A response from the agent, with any status.
 #[derive(Debug, Clone)]
 pub struct Reply {
     /// The HTTP status.
@@ -135,17 +135,17 @@ impl Reply {
         self.headers.get("x-consul-index")?.parse().ok()
     }
 
-    /// Whether the agent has left out what the token may not read.
+    /// Whether ACLs filtered the results.
     pub fn is_filtered(&self) -> bool {
         self.headers.get("x-consul-results-filtered-by-acls").is_some_and(|value| value == "true")
     }
 
-    /// Whether the agent refuses what no rule allows.
+    /// Whether the agent's default ACL policy is deny.
     pub fn denies_by_default(&self) -> bool {
         self.headers.get("x-consul-default-acl-policy").is_some_and(|policy| policy == "deny")
     }
 
-    /// The body as JSON; `path` is that of the request.
+    /// Parses the body as JSON. `path` is the request path, for the error message.
     ///
     /// # Errors
     /// [`ClientError::Answer`].
@@ -154,7 +154,7 @@ impl Reply {
             .map_err(|source| ClientError::Answer { path: path.to_owned(), source })
     }
 
-    /// Returns this answer if its status is 2xx.
+    /// Returns this response if its status is 2xx.
     ///
     /// # Errors
     /// [`ClientError::Status`] otherwise.
@@ -175,7 +175,7 @@ pub struct Client {
     http: reqwest::Client,
     address: Address,
     base: Arc<str>,
-    /// For a proxy before the agent that asks for a name and a password.
+    /// Basic auth credentials for a proxy in front of the agent.
     login: Option<HeaderValue>,
     has_token: bool,
 }
@@ -185,7 +185,7 @@ impl Client {
     /// `https`, the machine must trust the agent's certificate.
     ///
     /// # Errors
-    /// As [`Client::with_tls`], or [`ClientError::Tls`].
+    /// Same as [`Client::with_tls`], or [`ClientError::Tls`].
     pub fn new(address: Address, token: Secret) -> Result<Self, ClientError> {
         let trust = match &address {
             Address::Https { .. } => Trust::Machine,
@@ -195,8 +195,8 @@ impl Client {
         Self::with_tls(address, token, tls, None)
     }
 
-    /// As [`Client::new`], with these settings for `https`. `name` is that in the agent's certificate, if it differs from the
-    /// host in the address.
+    /// Like [`Client::new`], with these TLS settings for `https`. `name` is the name in the agent's
+    /// certificate, if it differs from the host in the address.
     ///
     /// # Errors
     /// [`ClientError::Token`], [`ClientError::Lookup`] or [`ClientError::Build`].
@@ -233,17 +233,18 @@ impl Client {
         Ok(Self { http, address, base, login: None, has_token: !token.is_empty() })
     }
 
-    /// The same client, which shows a name and a password to the proxy before the agent (RFC 7617).
+    /// Adds basic auth credentials (RFC 7617) for a proxy in front of the agent.
     #[must_use]
     pub fn with_login(mut self, name: &str, password: &str) -> Self {
         let text = format!("Basic {}", STANDARD.encode(format!("{name}:{password}")));
-        let mut value = HeaderValue::from_str(&text).expect("base64 fits into a header");
+        let mut value = HeaderValue::from_str(&text).expect("base64 is a valid header value");
         value.set_sensitive(true);
         self.login = Some(value);
         self
     }
 
-    /// Why an answer may lack something because of ACLs, for the log. Agents only tell it to clients with a token.
+    /// Explains, for the log, why ACLs may have filtered a response. Agents report filtering only to clients
+    /// with a token.
     pub fn lack(&self, reply: &Reply, is_empty: bool) -> Option<&'static str> {
         if reply.is_filtered() {
             return Some("the token may not read all of it");
@@ -265,10 +266,10 @@ impl Client {
         self.ask(Method::GET, path, query, Bytes::new(), REQUEST_TIME_MAX).await
     }
 
-    /// Sends a `GET` that may wait for a change up to `wait`, plus the time that the agent adds.
+    /// Sends a blocking `GET`. The timeout allows for `wait` plus the agent's jitter.
     ///
     /// # Errors
-    /// As [`Client::get`].
+    /// Same as [`Client::get`].
     pub async fn get_blocking(
         &self,
         path: &str,
@@ -282,7 +283,7 @@ impl Client {
     /// Sends `PUT path` with `body`.
     ///
     /// # Errors
-    /// As [`Client::get`].
+    /// Same as [`Client::get`].
     pub async fn put(
         &self,
         path: &str,
@@ -295,12 +296,12 @@ impl Client {
     /// Sends `DELETE path`.
     ///
     /// # Errors
-    /// As [`Client::get`].
+    /// Same as [`Client::get`].
     pub async fn delete(&self, path: &str, query: Query<'_>) -> Result<Reply, ClientError> {
         self.ask(Method::DELETE, path, query, Bytes::new(), REQUEST_TIME_MAX).await
     }
 
-    /// Sends `GET path` and parses the answer as JSON.
+    /// Sends `GET path` and parses the response as JSON.
     ///
     /// # Errors
     /// Any [`ClientError`], including for a status other than 2xx.
@@ -341,7 +342,7 @@ impl Client {
             request = request.header("fleet-lock-protocol", "true");
         }
         if lacks_length {
-            // Proxies before an agent may answer 411 without it.
+            // Without it, a proxy in front of the agent may respond with 411.
             request = request.header(CONTENT_LENGTH, 0);
         }
         let response = request.send().await.map_err(unreachable)?;
@@ -367,7 +368,7 @@ mod tests {
     use super::{Bytes, Client, ClientError, Reply};
 
     #[test]
-    fn error_statuses_read_as_in_consuls_go_client() {
+    fn status_errors_match_the_consul_go_client() {
         let body = Bytes::from_static(b"No cluster leader\n");
         let reply = Reply { status: 500, headers: std::collections::BTreeMap::new(), body };
         let error = reply.accepted().unwrap_err();
@@ -377,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn what_acls_hide_has_a_reason() {
+    fn explains_why_acls_filtered_a_response() {
         let client = |token: &str| Client::new(super::Address::default(), token.into()).unwrap();
         let reply = |name: &str, value: &str| {
             let headers = [(name.to_owned(), value.to_owned())].into();
@@ -390,10 +391,11 @@ mod tests {
         assert!(client("a").lack(&filtered, false).is_some_and(|why| why.contains("may not read all")));
     }
 
-    /// An agent that has lost power closes no connection. Without probes, a blocking query would wait for it for its whole time.
+    /// An agent that loses power does not close its connections. Without keepalive, a blocking query would
+    /// wait for its full timeout.
     #[tokio::test]
-    async fn the_kernel_probes_an_agent_that_is_silent() {
-        // In `/proc/net/tcp`: what the timer of a socket waits for.
+    async fn blocking_queries_use_tcp_keepalive() {
+        // The timer type in `/proc/net/tcp` that indicates keepalive.
         const PROBE: &str = "02:";
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string().parse().unwrap();
@@ -406,14 +408,14 @@ mod tests {
                 let fields: Vec<&str> = line.split_whitespace().collect();
                 fields[1].ends_with(&port) && fields[5].starts_with(PROBE)
             };
-            // Until the request is acknowledged, the timer waits for that.
+            // The retransmission timer is active until the request is acknowledged.
             while !std::fs::read_to_string("/proc/self/net/tcp").unwrap().lines().any(is_meant) {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
         tokio::select! {
             answer = query => panic!("{answer:?}"),
-            probed = tokio::time::timeout(Duration::from_mins(1), is_probed) => probed.expect("a probe is due"),
+            probed = tokio::time::timeout(Duration::from_mins(1), is_probed) => probed.expect("the keepalive timer is active"),
         }
     }
 }

@@ -1,11 +1,11 @@
-//! An answer without an end, such as the log of an agent.
+//! Streaming responses, such as an agent's log.
 
 use bytes::Bytes;
 use reqwest::header::AUTHORIZATION;
 
 use super::{Address, Client, ClientError, Query};
 
-/// The parts of an answer, as they arrive.
+/// The chunks of a streaming response.
 #[derive(Debug)]
 pub struct Parts {
     response: reqwest::Response,
@@ -13,7 +13,7 @@ pub struct Parts {
 }
 
 impl Parts {
-    /// The next part; `None` when the agent has ended the answer. A call that is dropped loses nothing.
+    /// Returns the next chunk, or `None` when the agent ends the response. Cancel safe.
     ///
     /// # Errors
     /// [`ClientError::Unreachable`] when the connection breaks.
@@ -24,10 +24,10 @@ impl Parts {
 }
 
 impl Client {
-    /// Sends `GET path` and returns when the answer begins. It may last for ever.
+    /// Sends `GET path` and returns once the response headers arrive. The body may never end.
     ///
     /// # Errors
-    /// [`ClientError::Unreachable`], or [`ClientError::Status`] for another status than 200.
+    /// [`ClientError::Unreachable`], or [`ClientError::Status`] for a status other than 200.
     pub async fn stream(&self, path: &str, query: Query<'_>) -> Result<Parts, ClientError> {
         let unreachable = |source| ClientError::Unreachable { address: self.address.clone(), source };
         let mut request = self.http.get(format!("{}{path}", self.base)).query(query);

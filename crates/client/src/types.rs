@@ -1,4 +1,4 @@
-//! The parts of the agent's answers that commands and the registrator use; other fields are ignored.
+//! The parts of the agent's responses that commands and the registrator use. Other fields are ignored.
 
 use std::collections::BTreeMap;
 
@@ -9,21 +9,20 @@ use serde::{Deserialize, Deserializer};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AgentService {
-    /// Its id, unique at this agent.
+    /// The service id, unique on this agent.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its name.
     #[serde(rename = "Service")]
     pub name: String,
-    /// Its tags; old agents send `null` for none.
+    /// Old agents send `null` if there are no tags.
     #[serde(deserialize_with = "null_is_default")]
     pub tags: Vec<String>,
-    /// Its metadata; absent before Consul 1.0.
+    /// Absent before Consul 1.0.
     #[serde(deserialize_with = "null_is_default")]
     pub meta: BTreeMap<String, String>,
-    /// Its port; 0 for none.
+    /// 0 if the service has no port.
     pub port: u16,
-    /// Its address; empty for the node's.
+    /// Empty if the service uses the node's address.
     pub address: String,
 }
 
@@ -31,10 +30,9 @@ pub struct AgentService {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AgentCheck {
-    /// Its id, unique at this agent.
+    /// The check id, unique on this agent.
     #[serde(rename = "CheckID")]
     pub id: String,
-    /// Its name.
     pub name: String,
     /// `passing`, `warning` or `critical`.
     pub status: String,
@@ -57,7 +55,7 @@ pub struct Member {
     pub addr: String,
     /// Gossip port.
     pub port: u16,
-    /// Its tags: role, datacenter, build and more.
+    /// Gossip tags: role, datacenter, build and more.
     #[serde(deserialize_with = "null_is_default")]
     pub tags: BTreeMap<String, String>,
     /// 1 alive, 2 leaving, 3 left, 4 failed.
@@ -65,13 +63,13 @@ pub struct Member {
 }
 
 impl Member {
-    /// Whether its tags say that it is a server.
+    /// Whether the member's tags mark it as a server.
     pub fn is_server(&self) -> bool {
         self.tags.get(TAG_ROLE).is_some_and(|role| role == ROLE_SERVER)
     }
 }
 
-/// Go encodes an empty list or map as `null`.
+/// Deserializes `null` as the default value, because Go encodes an empty list or map as `null`.
 pub fn null_is_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     deserializer: D,
 ) -> Result<T, D::Error> {
