@@ -1,4 +1,4 @@
-//! Who sends a request, and why it is refused.
+//! The authenticated caller of a request, and the errors for denied requests.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,21 +6,21 @@ use std::sync::Arc;
 use corediscover_model::acl::{ANONYMOUS, Access, Permissions, Resource, Secret};
 use corediscover_model::catalog::{Extent, Visible};
 
-use super::known::Known;
+use super::known::ResolvedToken;
 use crate::handle::Replica;
 
-/// Who sends a request. By default that is somebody who may do nothing.
+/// The caller of a request. The default value has no permissions.
 #[derive(Clone)]
 pub struct Caller {
     /// The token in the request.
     secret: Secret,
-    /// Without ACLs, everybody may do everything.
-    known: Option<Arc<Known>>,
+    /// `None` if ACLs are disabled, which allows everything.
+    known: Option<Arc<ResolvedToken>>,
 }
 
 impl Default for Caller {
     fn default() -> Self {
-        Self { secret: Secret::default(), known: Some(Arc::new(Known::nobody())) }
+        Self { secret: Secret::default(), known: Some(Arc::new(ResolvedToken::nobody())) }
     }
 }
 
@@ -32,21 +32,21 @@ impl fmt::Debug for Caller {
 }
 
 impl Caller {
-    /// Somebody who may do everything, because there are no ACLs.
+    /// A caller with all permissions, for use when ACLs are disabled.
     pub fn anybody(secret: Secret) -> Self {
         Self { secret, known: None }
     }
 
-    pub(super) fn new(secret: Secret, known: Arc<Known>) -> Self {
+    pub(super) fn new(secret: Secret, known: Arc<ResolvedToken>) -> Self {
         Self { secret, known: Some(known) }
     }
 
-    /// Whether there are ACLs, so that it may see less than everything.
+    /// Whether ACLs are enforced, so that results may have to be filtered.
     pub fn is_restricted(&self) -> bool {
         self.known.is_some()
     }
 
-    /// What it may do; `None` for everything, because there are no ACLs.
+    /// The caller's permissions; `None` if ACLs are disabled.
     pub fn permissions(&self) -> Option<&Permissions> {
         self.known.as_ref().map(|known| &known.identity.permissions)
     }
@@ -56,15 +56,15 @@ impl Caller {
         &self.secret
     }
 
-    /// Whether it may have this access to a resource.
+    /// Whether the caller has this access to a resource.
     pub fn allows(&self, resource: Resource<'_>, access: Access) -> bool {
         self.known.as_ref().is_none_or(|known| known.identity.permissions.allows(resource, access))
     }
 
-    /// As [`Caller::allows`], with the reason for a refusal.
+    /// Like [`Caller::allows`], but returns the reason for a denial.
     ///
     /// # Errors
-    /// If it may not.
+    /// If access is denied.
     pub fn check(&self, resource: Resource<'_>, access: Access) -> Result<(), Denied> {
         match &self.known {
             Some(known) if !known.identity.permissions.allows(resource, access) => {
@@ -74,7 +74,7 @@ impl Caller {
         }
     }
 
-    /// What it sees of the current catalog.
+    /// Returns the current catalog, filtered by the caller's permissions.
     pub fn look(&self, replica: &Replica, extent: Extent) -> Visible {
         match &self.known {
             Some(known) => known.sights.look(replica, extent),
@@ -83,22 +83,22 @@ impl Caller {
     }
 }
 
-/// Why a request is refused. The texts are Consul's.
+/// The reason a request is denied. The messages follow Consul's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    /// Nobody has the token.
+    /// The token does not exist.
     #[error("ACL not found")]
     NotFound,
-    /// Nobody can say whose the token is.
+    /// No server is reachable to resolve the token. `doctor` matches on "no server answers".
     #[error("Permission denied: no server answers, and this agent does not know the token")]
     NoServer,
-    /// A new member has not learned the cluster's ACL policy yet. Clients of Consul retry on the first words.
+    /// A new member has not learned the cluster's ACL policy yet. Consul clients retry on "No cluster leader".
     #[error(
         "No cluster leader: this agent has not reached a leader yet, so it does not know the cluster's ACL policy; its log \
          (`journalctl -u corediscover-agent`) reports why it has not joined"
     )]
     PolicyUnknown,
-    /// The token is not enough.
+    /// The token lacks a permission.
     #[error("Permission denied: {0}")]
     Lacks(Lack),
 }
@@ -109,7 +109,7 @@ pub struct Lack {
     accessor_id: String,
     /// Such as `key:write`.
     permission: String,
-    /// Of what; empty for resources without names.
+    /// The resource name; empty for unnamed resources.
     name: String,
 }
 
@@ -150,7 +150,7 @@ impl fmt::Display for Lack {
     }
 }
 
-/// The kind of a resource as rules name it, and its name.
+/// Returns the resource's kind, as spelled in ACL rules, and its name.
 fn words(resource: Resource<'_>) -> (&'static str, &str) {
     match resource {
         Resource::Acl => ("acl", ""),

@@ -23,7 +23,7 @@ use crate::handle::{ReadMode, Topic};
 const HOLD: Duration = Duration::from_secs(7);
 /// Delay after a failed read barrier.
 const BARRIER_RETRY: Duration = Duration::from_millis(128);
-/// Delay after the file could not be written.
+/// Delay before retrying a failed write of the policy file.
 const SAVE_RETRY: Duration = Duration::from_secs(30);
 
 /// The inputs that decide what this agent enforces.
@@ -45,7 +45,7 @@ impl State {
 }
 
 impl Acl {
-    /// The cluster's policy; `None` at a new member that has not reached a server yet.
+    /// The cluster's policy; `None` on a new member that has not reached a server yet.
     pub fn cluster_policy(&self) -> Option<Enforcement> {
         let state = self.0.as_ref().map(|acl| acl.state());
         state.map_or(Some(Enforcement::default()), |state| state.is_known.then_some(state.cluster))
@@ -54,7 +54,7 @@ impl Acl {
     /// Waits until this agent knows the cluster's policy.
     ///
     /// # Errors
-    /// If it reaches no server in time.
+    /// If no server is reached in time.
     pub async fn await_cluster_policy(&self) -> Result<(), Denied> {
         let Some(acl) = self.0.as_ref().filter(|acl| !acl.state().is_known) else { return Ok(()) };
         let mut states = acl.state.subscribe();
@@ -69,7 +69,7 @@ impl Acl {
         drop(acl.state.subscribe().wait_for(|state| state.enforced().is_on()).await);
     }
 
-    /// Follows the cluster's policy and keeps it in `file`, until `stop` is cancelled.
+    /// Tracks the cluster's policy and persists it in `file` until `stop` is cancelled.
     ///
     /// # Errors
     /// Never.
@@ -139,7 +139,8 @@ impl Inner {
             } else if self.consensus.barrier(ReadMode::Default).await.is_ok() {
                 self.set_cluster_policy(self.observed(&members.borrow()), true);
             } else {
-                // Without a leader no barrier succeeds, but DNS must work: the replica has the latest policy that can be had.
+                // Barriers fail without a leader, but DNS must keep working, so use the replica's policy: it
+                // is the latest available.
                 if self.replica.load().cluster().is_some() && !self.consensus.freshness().known_leader {
                     self.set_cluster_policy(self.state().cluster, true);
                 }

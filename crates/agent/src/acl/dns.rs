@@ -1,5 +1,5 @@
-//! The part of the catalog that DNS may show. DNS questions carry no token, so the agent's own token decides, and for a
-//! prepared query the token stored in it.
+//! Filters the catalog for DNS. DNS questions carry no token, so the agent's own token applies, or for a
+//! prepared query the token stored in the query.
 //!
 //! DNS never waits for a server (I5): [`super::upkeep`] looks up the permissions of these tokens in advance.
 
@@ -9,17 +9,17 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use corediscover_model::catalog::{Catalog, Extent, Visible};
 
-use super::known::Sights;
+use super::known::FilteredViews;
 use crate::handle::Replica;
 
-/// What DNS may see.
+/// The ACL-filtered view of the catalog for DNS.
 pub struct DnsSight {
     replica: Arc<Replica>,
-    eyes: ArcSwap<Eyes>,
+    eyes: ArcSwap<VersionedScope>,
 }
 
-struct Eyes {
-    /// Rises with every change.
+struct VersionedScope {
+    /// Incremented on every change.
     number: u64,
     scope: Scope,
 }
@@ -28,28 +28,28 @@ struct Eyes {
 pub(super) enum Scope {
     /// The cluster's policy is not known yet. DNS answers as it does before the first copy of the catalog has arrived.
     Nothing,
-    /// There are no ACLs.
+    /// ACLs are disabled.
     Everything,
-    Readable(OfTokens),
+    Readable(TokenViews),
 }
 
-/// By whose permissions the answers are found.
-pub(super) struct OfTokens {
-    pub(super) own: Arc<Sights>,
-    /// For prepared queries, by the token in them.
-    pub(super) queries: BTreeMap<String, Arc<Sights>>,
+/// The filtered views for the tokens that DNS uses.
+pub(super) struct TokenViews {
+    pub(super) own: Arc<FilteredViews>,
+    /// Views for prepared queries, keyed by the query's token.
+    pub(super) queries: BTreeMap<String, Arc<FilteredViews>>,
 }
 
-/// One state of the catalog.
+/// A catalog snapshot with its filtered views.
 pub struct Seen {
-    /// The catalog, and what the agent's token sees of it.
+    /// The catalog, and the part visible to the agent's token.
     pub visible: Visible,
-    /// What the tokens in prepared queries see of it.
+    /// The part visible to each prepared query token.
     pub by_token: BTreeMap<String, Arc<Catalog>>,
 }
 
 impl Seen {
-    /// Everything.
+    /// An unfiltered view.
     pub fn all(whole: Arc<Catalog>) -> Self {
         Self { visible: Visible::all(whole), by_token: BTreeMap::new() }
     }
@@ -58,10 +58,10 @@ impl Seen {
 impl DnsSight {
     /// Hides nothing until [`DnsSight::set`] is called.
     pub(super) fn new(replica: Arc<Replica>) -> Self {
-        Self { replica, eyes: ArcSwap::from_pointee(Eyes { number: 1, scope: Scope::Everything }) }
+        Self { replica, eyes: ArcSwap::from_pointee(VersionedScope { number: 1, scope: Scope::Everything }) }
     }
 
-    /// Differs after a change of permissions, so that caches can detect it.
+    /// A version number that changes with the permissions, for cache invalidation.
     pub fn number(&self) -> u64 {
         self.eyes.load().number
     }
@@ -71,7 +71,7 @@ impl DnsSight {
         self.restricted().unwrap_or_else(|| Seen::all(self.replica.snapshot()))
     }
 
-    /// The current catalog; `None` if no ACLs restrict it.
+    /// The current filtered catalog; `None` if ACLs are disabled.
     pub fn restricted(&self) -> Option<Seen> {
         let eyes = self.eyes.load();
         let tokens = match &eyes.scope {
@@ -79,7 +79,7 @@ impl DnsSight {
             Scope::Everything => return None,
             Scope::Readable(tokens) => tokens,
         };
-        let look = |sights: &Sights| sights.look(&self.replica, Extent::ReadableNodes);
+        let look = |sights: &FilteredViews| sights.look(&self.replica, Extent::ReadableNodes);
         let queries = tokens.queries.iter();
         Some(Seen {
             visible: look(&tokens.own),
@@ -101,8 +101,8 @@ impl DnsSight {
             _ => false,
         };
         if !is_same {
-            self.eyes.store(Arc::new(Eyes { number: eyes.number + 1, scope }));
-            // Answers that were prepared before count no more.
+            self.eyes.store(Arc::new(VersionedScope { number: eyes.number + 1, scope }));
+            // Invalidate the precomputed DNS answers.
             self.replica.touch();
         }
     }

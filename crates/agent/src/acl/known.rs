@@ -1,4 +1,4 @@
-//! What an agent knows about tokens: whose they are, and what they see of the catalog.
+//! The agent's cache of resolved tokens and their filtered views of the catalog.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,38 +13,41 @@ use tokio::time::Instant;
 use super::caller::Denied;
 use crate::handle::Replica;
 
-/// Most tokens in one generation; two are kept.
+/// Maximum number of tokens in one cache generation. The cache has two generations.
 const TOKENS_MAX: usize = 4096;
-/// Minimum time between two questions to a server about the same token, as long as an earlier answer can be used.
-const QUESTION_PAUSE: Duration = Duration::from_secs(5);
+/// Minimum interval between two server queries for the same token while a cached result is usable.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A token that exists, or did when it was asked for.
-pub(super) struct Known {
+/// A token that existed when it was resolved.
+pub(super) struct ResolvedToken {
     pub(super) identity: Identity,
-    pub(super) sights: Arc<Sights>,
-    /// When a server answered, and the agent's [`super::Inner::revision`] at that time; `None` for an answer from
-    /// before a restart, and for identities that need no server.
+    pub(super) sights: Arc<FilteredViews>,
+    /// When a server resolved the token, and the agent's [`super::Inner::revision`] at that time. `None` for
+    /// identities restored from disk and for those that need no server.
     answered: Option<(Instant, u64)>,
-    /// When a server was last asked again.
+    /// When the last refresh was started.
     asked: Mutex<Option<Instant>>,
 }
 
-impl Known {
-    /// A new answer of a server. If the permissions are those of `before`, its filtered catalog is reused.
+impl ResolvedToken {
+    /// Creates an entry from a server's response. Reuses the filtered catalog of `before` if the permissions
+    /// are the same.
     pub(super) fn answered(identity: Identity, revision: u64, before: Option<&Self>) -> Self {
         let same = before.filter(|before| before.identity.permissions == identity.permissions);
-        let sights =
-            same.map_or_else(|| Arc::new(Sights::new(&identity.permissions)), |before| before.sights.clone());
+        let sights = same.map_or_else(
+            || Arc::new(FilteredViews::new(&identity.permissions)),
+            |before| before.sights.clone(),
+        );
         Self { identity, sights, answered: Some((Instant::now(), revision)), asked: Mutex::default() }
     }
 
-    /// What was known before a restart, or needs no server.
+    /// Creates an entry for an identity that was restored from disk or needs no server.
     pub(super) fn remembered(identity: Identity) -> Self {
-        let sights = Arc::new(Sights::new(&identity.permissions));
+        let sights = Arc::new(FilteredViews::new(&identity.permissions));
         Self { identity, sights, answered: None, asked: Mutex::default() }
     }
 
-    /// Somebody who may do nothing.
+    /// An identity with no permissions.
     pub(super) fn nobody() -> Self {
         Self::remembered(Identity {
             accessor_id: String::new(),
@@ -54,47 +57,47 @@ impl Known {
         })
     }
 
-    /// Whether the answer still counts without a question.
+    /// Whether the entry can be used without a refresh.
     pub(super) fn is_fresh(&self, revision: u64, ttl: Duration) -> bool {
         !self.is_outdated(revision) && self.answered.is_some_and(|(at, _)| at.elapsed() < ttl)
     }
 
-    /// Whether a token, policy or role has certainly changed since the answer.
+    /// Whether a token, policy or role is known to have changed since the token was resolved.
     pub(super) fn is_outdated(&self, revision: u64) -> bool {
         self.answered.is_some_and(|(_, then)| then != revision)
     }
 
-    /// Returns whether the caller should ask a server again, and records that it does. False if another request has
-    /// done so within the last [`QUESTION_PAUSE`].
-    pub(super) fn begin_question(&self) -> bool {
+    /// Returns whether the caller should refresh the entry, and records the attempt. Returns false if another
+    /// request started a refresh within the last [`REFRESH_INTERVAL`].
+    pub(super) fn begin_refresh(&self) -> bool {
         let mut asked = self.asked.lock();
-        let is_due = asked.is_none_or(|at| at.elapsed() >= QUESTION_PAUSE);
+        let is_due = asked.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL);
         if is_due {
             *asked = Some(Instant::now());
         }
         is_due
     }
 
-    /// This, unless the token has expired. `now` is in nanoseconds since 1970.
+    /// Returns `self` unless the token has expired. `now` is in nanoseconds since the Unix epoch.
     pub(super) fn valid(self: Arc<Self>, now: u64) -> Result<Arc<Self>, Denied> {
         if self.identity.is_expired(now) { Err(Denied::NotFound) } else { Ok(self) }
     }
 }
 
-/// What permissions let a token see, kept up to date from one look to the next.
-pub(super) struct Sights {
+/// The catalog filtered by a set of permissions, updated incrementally on each access.
+pub(super) struct FilteredViews {
     may: Permissions,
-    /// By [`Extent`]: on readable nodes, and on all.
+    /// One view per [`Extent`]: readable nodes, and all nodes.
     seen: [Mutex<Option<Visible>>; 2],
     is_used: AtomicBool,
 }
 
-impl Sights {
+impl FilteredViews {
     pub(super) fn new(may: &Permissions) -> Self {
         Self { may: may.clone(), seen: Default::default(), is_used: AtomicBool::new(false) }
     }
 
-    /// The current catalog, and what may be seen of it.
+    /// Returns the current catalog and its visible part.
     pub(super) fn look(&self, replica: &Replica, extent: Extent) -> Visible {
         self.is_used.store(true, Ordering::Relaxed);
         let place = match extent {
@@ -102,19 +105,19 @@ impl Sights {
             Extent::AllNodes => &self.seen[1],
         };
         let mut seen = place.lock();
-        // Read under the lock, so that nobody goes back to an earlier state.
+        // Take the snapshot under the lock, so that the view never moves back to an earlier state.
         let whole = replica.snapshot();
         let visible = seen.get_or_insert_with(|| Visible::new(whole.clone(), &self.may, extent));
         visible.go_on(whole, &self.may, extent);
         visible.clone()
     }
 
-    /// Whether both show the same.
+    /// Whether both views have the same permissions.
     pub(super) fn is_like(&self, other: &Self) -> bool {
         self.may == other.may
     }
 
-    /// Forgets the catalog if nobody has looked since the last call: an old state of it would only hold memory.
+    /// Drops the views if they were not used since the last call, to free the old catalog snapshot.
     fn rest(&self) {
         if !self.is_used.swap(false, Ordering::Relaxed) {
             self.seen.iter().for_each(|seen| *seen.lock() = None);
@@ -122,15 +125,15 @@ impl Sights {
     }
 }
 
-/// The tokens that were used last. Only existing ones are kept, so guesses push nothing out.
+/// Recently used tokens. Only existing tokens are cached, so guessed tokens cannot evict entries.
 #[derive(Default)]
 pub(super) struct Cache {
-    young: HashMap<SecretHash, Arc<Known>>,
-    old: HashMap<SecretHash, Arc<Known>>,
+    young: HashMap<SecretHash, Arc<ResolvedToken>>,
+    old: HashMap<SecretHash, Arc<ResolvedToken>>,
 }
 
 impl Cache {
-    pub(super) fn get(&mut self, secret: &SecretHash) -> Option<Arc<Known>> {
+    pub(super) fn get(&mut self, secret: &SecretHash) -> Option<Arc<ResolvedToken>> {
         if let Some(known) = self.young.get(secret) {
             return Some(known.clone());
         }
@@ -139,7 +142,7 @@ impl Cache {
         Some(known)
     }
 
-    pub(super) fn insert(&mut self, secret: SecretHash, known: Arc<Known>) {
+    pub(super) fn insert(&mut self, secret: SecretHash, known: Arc<ResolvedToken>) {
         if self.young.len() >= TOKENS_MAX {
             self.old = std::mem::take(&mut self.young);
         }
@@ -151,7 +154,7 @@ impl Cache {
         self.old.remove(secret);
     }
 
-    /// See [`Sights::rest`].
+    /// See [`FilteredViews::rest`].
     pub(super) fn rest(&self) {
         self.young.values().chain(self.old.values()).for_each(|known| known.sights.rest());
     }

@@ -1,9 +1,9 @@
-//! Decides who may do what at this agent. The HTTP API, DNS and the synchronisation of services ask here and nowhere else.
+//! ACL enforcement in the agent. The HTTP API, DNS and anti-entropy sync all authorize through this module.
 //!
 //! An agent enforces the cluster's policy, or its own configuration where that is stricter.
 //!
-//! Servers look into their catalog for the token of a request. Other agents ask a server and keep its answer for a
-//! while (`acl.token_ttl`). While no server answers, they use the answers that they have (`acl.down_policy`).
+//! Servers resolve a request's token from their own catalog. Clients query a server and cache the result for
+//! `acl.token_ttl`. While no server is reachable, they use cached results according to `acl.down_policy`.
 
 mod caller;
 mod cluster_policy;
@@ -30,7 +30,7 @@ use tokio::sync::{Notify, watch};
 pub use self::caller::{Caller, Denied};
 use self::cluster_policy::State;
 pub use self::dns::{DnsSight, Seen};
-use self::known::{Cache, Known};
+use self::known::{Cache, ResolvedToken};
 pub use self::policy_file::PolicyFile;
 use self::store::Store;
 use self::tokens::OwnTokens;
@@ -38,27 +38,25 @@ pub use self::tokens::TokenKind;
 pub use self::upkeep::begun;
 use crate::handle::{Consensus, Replica};
 
-/// The ACLs of an agent. Cheap to clone; by default there are none, and everybody may do everything.
+/// An agent's ACL state. Cheap to clone. The default value has ACLs disabled and allows everything.
 #[derive(Clone, Default)]
 pub struct Acl(Option<Arc<Inner>>);
 
-/// What the ACLs of an agent need.
+/// Inputs for creating an [`Acl`].
 pub struct Setup {
-    /// Its configuration.
+    /// The ACL configuration.
     pub settings: Settings,
-    /// Whether tokens that the API gives it are kept in the data directory.
+    /// Whether tokens set through the API are persisted in the data directory.
     pub keeps_tokens: bool,
-    /// Whether everybody may do everything until the cluster has tokens.
+    /// Whether enforcement is deferred until the cluster has tokens.
     pub waits: bool,
-    /// Its data directory.
     pub data_dir: Option<PathBuf>,
-    /// The name of its node.
+    /// The agent's node name.
     pub node: String,
-    /// Its datacenter.
     pub datacenter: String,
-    /// Its copy of the catalog.
+    /// The agent's replica of the catalog.
     pub replica: Arc<Replica>,
-    /// For questions to servers.
+    /// Used to query servers.
     pub consensus: Arc<dyn Consensus>,
 }
 
@@ -83,7 +81,7 @@ impl Inner {
 }
 
 impl Acl {
-    /// The ACLs of the agent's own configuration, whatever the cluster's policy is.
+    /// Creates ACL state from the agent's own configuration, ignoring the cluster's policy.
     ///
     /// # Errors
     /// If the file with the agent's tokens cannot be read.
@@ -95,10 +93,10 @@ impl Acl {
         }
     }
 
-    /// The ACLs of a member of a cluster. [`Acl::follow_cluster_policy`] keeps them up to date.
+    /// Creates ACL state for a cluster member. [`Acl::follow_cluster_policy`] keeps it up to date.
     ///
     /// # Errors
-    /// As [`Acl::new`].
+    /// Same as [`Acl::new`].
     pub fn of_member(setup: Setup, file: &PolicyFile) -> anyhow::Result<Self> {
         Self::under(setup, file.at_start)
     }
@@ -108,7 +106,7 @@ impl Acl {
         let (store, stored) = Store::open(data_dir.as_deref(), keeps_tokens)?;
         let mut known = Cache::default();
         for (secret, identity) in stored.identities {
-            known.insert(secret, Arc::new(Known::remembered(identity)));
+            known.insert(secret, Arc::new(ResolvedToken::remembered(identity)));
         }
         let state = State {
             own: Enforcement::of(&settings),
@@ -138,7 +136,7 @@ impl Acl {
         self.0.as_ref().is_some_and(|acl| acl.settings.enabled) || self.is_in_force()
     }
 
-    /// Whether ACLs are enforced. They are not while the agent waits for its cluster to have tokens.
+    /// Whether ACLs are enforced. False while the agent waits for the cluster to have tokens.
     pub fn is_in_force(&self) -> bool {
         self.enforced().is_on()
     }
@@ -148,15 +146,15 @@ impl Acl {
         self.enforced().level == Level::Deny
     }
 
-    /// Whether lists of keys need a permission of their own.
+    /// Whether listing KV keys requires the `list` permission.
     pub fn has_key_list_policy(&self) -> bool {
         self.enforced().key_list_policy
     }
 
-    /// Who sends a request with this token; without one, the agent's default token counts.
+    /// Resolves a request's token. An empty token selects the agent's default token.
     ///
     /// # Errors
-    /// If nobody has the token, or nobody can say whose it is.
+    /// If the token does not exist, or no server is reachable to resolve it.
     pub async fn caller(&self, secret: Secret) -> Result<Caller, Denied> {
         match self.in_force() {
             None => Ok(Caller::anybody(secret)),
@@ -165,10 +163,10 @@ impl Acl {
         }
     }
 
-    /// Who the agent is in what it does by itself with the token for this purpose.
+    /// Resolves the agent's own token of this kind, for operations that the agent initiates.
     ///
     /// # Errors
-    /// As [`Acl::caller`].
+    /// Same as [`Acl::caller`].
     pub async fn own(&self, kind: TokenKind) -> Result<Caller, Denied> {
         match self.in_force() {
             None => Ok(Caller::anybody(Secret::default())),
@@ -176,10 +174,10 @@ impl Acl {
         }
     }
 
-    /// Gives the agent another token.
+    /// Replaces one of the agent's tokens.
     ///
     /// # Errors
-    /// If it cannot be written to the data directory; it counts until the next start then.
+    /// If the token cannot be written to the data directory. It then applies only until the agent restarts.
     pub async fn set_token(&self, kind: TokenKind, token: Secret) -> anyhow::Result<()> {
         let Some(acl) = self.0.clone() else { return Ok(()) };
         acl.tokens.set(kind, token.clone());

@@ -1,4 +1,5 @@
-//! The cluster's ACL policy in the data directory, so that a member enforces it after a restart without servers.
+//! Persists the cluster's ACL policy, so that a member can enforce it after a restart while no server is
+//! reachable.
 
 use std::path::{Path, PathBuf};
 
@@ -19,7 +20,7 @@ struct Stored {
     policy: Option<Enforcement>,
 }
 
-/// The file. An agent without a data directory stores nothing.
+/// The policy file. An agent without a data directory stores nothing.
 #[derive(Clone)]
 pub struct PolicyFile {
     path: Option<PathBuf>,

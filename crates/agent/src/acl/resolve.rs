@@ -1,4 +1,4 @@
-//! Finds out whose a token is: from what is known, or from a server.
+//! Resolves tokens to identities, from the cache or by querying a server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,24 +13,24 @@ use tokio::time::timeout;
 
 use super::Inner;
 use super::caller::{Caller, Denied};
-use super::known::Known;
+use super::known::ResolvedToken;
 use super::tokens::TokenKind;
 use crate::handle::{NoLeader, ReadMode, ServerRead};
 
-/// How long a request waits for a server where an earlier answer can do.
-pub(super) const ANSWER_WAIT: Duration = Duration::from_millis(500);
+/// How long a request waits for a server when a cached result is available as a fallback.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Inner {
-    /// Who the agent is with its token for this purpose, or with its default token.
+    /// Resolves the agent's token of this kind, falling back to its default token.
     pub(super) async fn own(&self, kind: TokenKind) -> Result<Caller, Denied> {
         let secret = self.tokens.first_of(&[kind, TokenKind::Default]);
         Ok(Caller::new(Secret::default(), self.resolve(&secret).await?))
     }
 
-    /// Whose a token is. An empty one stands for the anonymous token.
-    pub(super) async fn resolve(&self, secret: &Secret) -> Result<Arc<Known>, Denied> {
+    /// Resolves a token. An empty token is the anonymous token.
+    pub(super) async fn resolve(&self, secret: &Secret) -> Result<Arc<ResolvedToken>, Denied> {
         if self.tokens.is_recovery(secret) {
-            return Ok(Arc::new(Known::remembered(self.recovery())));
+            return Ok(Arc::new(ResolvedToken::remembered(self.recovery())));
         }
         let hash = secret.hash();
         let revision = self.revision();
@@ -38,7 +38,7 @@ impl Inner {
             return match self.ask(hash).await {
                 Ok(found) => self.take(hash, found, revision, None),
                 Err(NoLeader) if self.settings.down_policy == DownPolicy::Allow => {
-                    Ok(Arc::new(Known::remembered(Identity {
+                    Ok(Arc::new(ResolvedToken::remembered(Identity {
                         accessor_id: String::new(),
                         description: String::new(),
                         permissions: Permissions::all(),
@@ -49,11 +49,11 @@ impl Inner {
             };
         };
         let lasts = self.settings.down_policy != DownPolicy::Deny;
-        let others_ask = || lasts && !known.is_outdated(revision) && !known.begin_question();
+        let others_ask = || lasts && !known.is_outdated(revision) && !known.begin_refresh();
         if known.is_fresh(revision, self.settings.token_ttl) || others_ask() {
             return known.valid(now());
         }
-        match timeout(ANSWER_WAIT, self.ask(hash)).await {
+        match timeout(RESPONSE_TIMEOUT, self.ask(hash)).await {
             Ok(Ok(found)) => self.take(hash, found, revision, Some(&known)),
             _ if self.is_revoked(&hash) => Err(Denied::NotFound),
             _ if lasts => known.valid(now()),
@@ -62,37 +62,38 @@ impl Inner {
     }
 
     /// The cached identity of a token, unless the default policy has changed since it was resolved.
-    pub(super) fn cached(&self, secret: &SecretHash) -> Option<Arc<Known>> {
+    pub(super) fn cached(&self, secret: &SecretHash) -> Option<Arc<ResolvedToken>> {
         let policy = self.state().enforced().default_policy();
         self.known.lock().get(secret).filter(|known| known.identity.permissions.is_under(policy))
     }
 
-    /// Whether this agent is a server whose own copy has tokens, and not this one any more: that needs no leader to count.
+    /// Whether this agent is a server whose local token table lacks this token. Such a revocation applies
+    /// even without a leader.
     fn is_revoked(&self, secret: &SecretHash) -> bool {
         let catalog = self.replica.load();
-        // The index of a table that was never changed is 1.
+        // A table that was never modified has index 1.
         catalog.table_index::<AclTokens>() > 1 && catalog.table::<AclTokens>().with_secret(secret).is_none()
     }
 
-    /// Keeps what a server has answered.
+    /// Caches a server's response.
     fn take(
         &self,
         secret: SecretHash,
         found: Option<Identity>,
         revision: u64,
-        before: Option<&Known>,
-    ) -> Result<Arc<Known>, Denied> {
+        before: Option<&ResolvedToken>,
+    ) -> Result<Arc<ResolvedToken>, Denied> {
         let mut cache = self.known.lock();
         let Some(identity) = found else {
             cache.remove(&secret);
             return Err(Denied::NotFound);
         };
-        let known = Arc::new(Known::answered(identity, revision, before));
+        let known = Arc::new(ResolvedToken::answered(identity, revision, before));
         cache.insert(secret, known.clone());
         Ok(known)
     }
 
-    /// Asks a server, which is this agent if it is one.
+    /// Queries a server. If this agent is a server, it queries itself.
     async fn ask(&self, secret: SecretHash) -> Result<Option<Identity>, NoLeader> {
         let question = WhoIs {
             secret,
@@ -100,7 +101,7 @@ impl Inner {
             datacenter: self.datacenter.clone(),
             now: now(),
         };
-        // A server may not have heard yet of a token that was just created, so one that is missing is looked for again.
+        // A stale read can miss a token that was just created, so retry a miss in the default consistency mode.
         for mode in [ReadMode::Stale, ReadMode::Default] {
             let read = ServerRead::new(ServerQuery::WhoIs(question.clone()), mode);
             match self.consensus.read(read).await {
@@ -116,7 +117,8 @@ impl Inner {
         Ok(None)
     }
 
-    /// Rises with every change of a token, policy or role on a server. Other agents do not have them, and it stays the same.
+    /// On a server, increases with every change to a token, policy or role. Constant on clients, which lack
+    /// those tables.
     pub(super) fn revision(&self) -> u64 {
         let catalog = self.replica.load();
         let tokens = catalog.table_index::<AclTokens>();
@@ -138,7 +140,7 @@ impl Inner {
     }
 }
 
-/// Nanoseconds since 1970.
+/// Nanoseconds since the Unix epoch.
 pub(super) fn now() -> u64 {
     HostPlatform.wall_nanoseconds()
 }

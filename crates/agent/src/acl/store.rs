@@ -1,5 +1,5 @@
-//! The file with what an agent keeps about tokens: those that the API gave it, and whose its own are, so that DNS answers after a
-//! restart without servers.
+//! Persists the tokens set through the API and the resolved identities of the agent's own tokens, so that DNS
+//! works after a restart while no server is reachable.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::tokens::TokenKind;
 
-/// The file in the data directory.
+/// The file name in the data directory.
 const FILE: &str = "acl.json";
 const FORMAT: Format = Format::new(1);
 
@@ -25,7 +25,7 @@ pub(super) struct Stored {
     pub(super) identities: Vec<(SecretHash, Identity)>,
 }
 
-/// The file. Without a data directory nothing is kept.
+/// The token file. An agent without a data directory stores nothing.
 pub(super) struct Store {
     path: Option<PathBuf>,
     keeps_tokens: bool,
@@ -33,13 +33,13 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Reads the file. Tokens in it count only if the configuration lets the agent keep them.
+    /// Reads the file. Stored tokens are ignored unless token persistence is enabled.
     pub(super) fn open(data_dir: Option<&Path>, keeps_tokens: bool) -> anyhow::Result<(Self, Stored)> {
         let path = data_dir.map(|data_dir| data_dir.join(FILE));
         let bytes = path.as_deref().map(read_if_there).transpose()?.flatten();
         let mut stored = Stored::default();
         if let (Some(path), Some(bytes)) = (&path, bytes) {
-            let advice = "remove the file; tokens that the API gave to this agent have to be given again";
+            let advice = "remove the file; tokens that were set through the API must then be set again";
             stored = FORMAT.decode(&bytes).map_err(|error| error.about_secrets(path, advice))?;
         }
         if !keeps_tokens {
@@ -48,12 +48,12 @@ impl Store {
         Ok((Self { path, keeps_tokens, stored: Mutex::new(stored.clone()) }, stored))
     }
 
-    /// Keeps a token that the API gave to the agent.
+    /// Persists a token that was set through the API.
     pub(super) fn keep_token(&self, kind: TokenKind, token: Secret) -> anyhow::Result<()> {
         if self.keeps_tokens { self.change(|stored| _ = stored.tokens.insert(kind, token)) } else { Ok(()) }
     }
 
-    /// Keeps whose the agent's tokens are.
+    /// Persists the resolved identities of the agent's tokens.
     pub(super) fn keep_identities(&self, identities: Vec<(SecretHash, Identity)>) -> anyhow::Result<()> {
         self.change(|stored| stored.identities = identities)
     }

@@ -1,4 +1,4 @@
-//! An agent that asks a server, which may be gone.
+//! Tests of token resolution against a fake server that can become unreachable.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,13 +24,13 @@ use crate::testing::poll;
 
 const SECRET: &str = "11111111-1111-4111-8111-111111111111";
 const TTL: Duration = Duration::from_secs(30);
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// A server with one policy, which lets a token read the node `a`, and one token with it.
+/// A fake server with one policy, which grants read on node `a`, and one token linked to that policy.
 struct Server {
     replica: Arc<Replica>,
     is_there: AtomicBool,
-    /// Whether it waits for a leader, and answers only what needs none.
+    /// If set, only stale reads complete, as on a server without a leader.
     waits_for_leader: AtomicBool,
     questions: AtomicUsize,
 }
@@ -109,7 +109,7 @@ impl Consensus for Server {
     }
 
     async fn status(&self) -> ConsensusStatus {
-        unimplemented!("no test asks for it")
+        unimplemented!("not used by these tests")
     }
 }
 
@@ -131,7 +131,7 @@ fn setup(server: &Arc<Server>, replica: Arc<Replica>) -> Setup {
     }
 }
 
-/// An agent that is no server: it has no tokens.
+/// A client agent, whose replica has no tokens.
 fn client(server: &Arc<Server>) -> Setup {
     setup(server, Arc::default())
 }
@@ -142,7 +142,7 @@ async fn may_read(acl: &Acl, secret: &str, node: &str) -> Result<bool, Denied> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_asks_once_in_a_while_and_goes_on_with_what_it_knows_when_all_servers_are_gone() {
+async fn client_caches_tokens_and_uses_the_cache_while_servers_are_down() {
     let server = Server::new();
     let acl = Acl::new(client(&server)).unwrap();
     for _ in 0..3 {
@@ -167,7 +167,7 @@ async fn a_client_asks_once_in_a_while_and_goes_on_with_what_it_knows_when_all_s
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_servers_the_policy_for_that_time_counts() {
+async fn down_policy_applies_while_servers_are_down() {
     for (down_policy, known, unknown) in [
         (DownPolicy::ExtendCache, Ok(false), Err(Denied::NoServer)),
         (DownPolicy::Allow, Ok(false), Ok(true)),
@@ -179,7 +179,7 @@ async fn without_servers_the_policy_for_that_time_counts() {
         let acl = Acl::new(setup).unwrap();
         may_read(&acl, SECRET, "b").await.unwrap();
         server.is_there.store(false, Ordering::Relaxed);
-        assert_eq!(may_read(&acl, SECRET, "b").await, Ok(false), "the answer is still fresh");
+        assert_eq!(may_read(&acl, SECRET, "b").await, Ok(false), "the cache entry is still fresh");
         advance(TTL).await;
         assert_eq!(may_read(&acl, SECRET, "b").await, known, "{down_policy:?}");
         assert_eq!(may_read(&acl, "other", "b").await, unknown, "{down_policy:?}");
@@ -187,7 +187,7 @@ async fn without_servers_the_policy_for_that_time_counts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn on_a_server_a_revoked_token_counts_no_more_at_once() {
+async fn server_rejects_a_revoked_token_immediately() {
     let server = Server::new();
     let acl = Acl::new(setup(&server, server.replica.clone())).unwrap();
     assert_eq!(may_read(&acl, SECRET, "a").await, Ok(true));
@@ -202,19 +202,19 @@ async fn on_a_server_a_revoked_token_counts_no_more_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_without_a_leader_does_not_believe_a_revoked_token() {
+async fn server_without_a_leader_rejects_a_revoked_token() {
     let server = Server::new();
     let acl = Acl::new(setup(&server, server.replica.clone())).unwrap();
     assert_eq!(may_read(&acl, SECRET, "a").await, Ok(true));
     server.waits_for_leader.store(true, Ordering::Relaxed);
     advance(TTL).await;
-    assert_eq!(may_read(&acl, SECRET, "a").await, Ok(true), "its own copy is enough");
+    assert_eq!(may_read(&acl, SECRET, "a").await, Ok(true), "the local replica suffices");
     server.revoke();
     assert_eq!(may_read(&acl, SECRET, "a").await, Err(Denied::NotFound));
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_without_a_token_have_that_of_the_agent() {
+async fn requests_without_a_token_use_the_default_token() {
     let server = Server::new();
     let mut setup = client(&server);
     let recovery = Some(Secret::from("in need"));
@@ -240,10 +240,10 @@ fn with_node() -> Arc<Replica> {
 }
 
 #[tokio::test]
-#[allow(clippy::disallowed_methods, reason = "a test's task of its own")]
-async fn dns_has_its_permissions_after_a_restart_without_servers() {
-    let folder = tempfile::tempdir().unwrap();
-    let data_dir: Option<PathBuf> = Some(folder.path().to_owned());
+#[allow(clippy::disallowed_methods, reason = "the test spawns its own task")]
+async fn dns_keeps_its_permissions_after_a_restart_without_servers() {
+    let dir = tempfile::tempdir().unwrap();
+    let data_dir: Option<PathBuf> = Some(dir.path().to_owned());
     let server = Server::new();
     let start = |dns: &str| {
         let tokens = Tokens { dns: Some(Secret::from(dns)), ..Tokens::default() };
@@ -253,22 +253,22 @@ async fn dns_has_its_permissions_after_a_restart_without_servers() {
     };
     let nodes = |acl: &Acl| acl.dns().unwrap().look().visible.part.node_count();
     let acl = start(SECRET);
-    assert_eq!(nodes(&acl), 0, "nobody has told yet what the token may see");
+    assert_eq!(nodes(&acl), 0, "the token is not resolved yet");
     let stop = CancellationToken::new();
     let upkeep = tokio::spawn(acl.clone().keep_up(|| (), stop.clone()));
-    let is_kept = || nodes(&acl) == 1 && folder.path().join("acl.json").exists();
-    poll(PATIENCE, "a server tells what the token may see", is_kept).await;
+    let is_kept = || nodes(&acl) == 1 && dir.path().join("acl.json").exists();
+    poll(TIMEOUT, "the token is resolved and persisted", is_kept).await;
     stop.cancel();
     upkeep.await.unwrap().unwrap();
     server.is_there.store(false, Ordering::Relaxed);
     assert_eq!((nodes(&start(SECRET)), nodes(&start("another token"))), (1, 0));
-    let written = std::fs::read_to_string(folder.path().join("acl.json")).unwrap();
+    let written = std::fs::read_to_string(dir.path().join("acl.json")).unwrap();
     assert!(!written.contains(SECRET), "{written}");
 }
 
 #[tokio::test]
-#[allow(clippy::disallowed_methods, reason = "a test's task of its own")]
-async fn an_agent_of_release_0_1_is_open_until_its_cluster_has_a_token() {
+#[allow(clippy::disallowed_methods, reason = "the test spawns its own task")]
+async fn agent_from_release_0_1_allows_everything_until_the_cluster_has_tokens() {
     let server = Server::new();
     let empty = Arc::new(Server::empty());
     for (server, begins) in [(&empty, false), (&server, true)] {
@@ -280,7 +280,7 @@ async fn an_agent_of_release_0_1_is_open_until_its_cluster_has_a_token() {
         let upkeep =
             tokio::spawn(acl.clone().keep_up(move || note.store(true, Ordering::Relaxed), stop.clone()));
         let is_decided = || server.questions() > 0 && acl.is_in_force() == begins;
-        poll(PATIENCE, "the agent has asked", is_decided).await;
+        poll(TIMEOUT, "the agent has queried the server", is_decided).await;
         stop.cancel();
         upkeep.await.unwrap().unwrap();
         assert_eq!(begun.load(Ordering::Relaxed), begins);

@@ -1,4 +1,4 @@
-//! The agent's own tokens: those of its configuration, and those that the API gives it.
+//! The agent's own tokens, from its configuration or set through the API.
 
 use std::collections::BTreeMap;
 
@@ -6,26 +6,27 @@ use corediscover_model::acl::{Secret, Tokens};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
-/// What a token of the agent is for.
+/// The purpose of an agent token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TokenKind {
     /// Requests without a token.
     Default,
-    /// What the agent does by itself.
+    /// The agent's internal operations.
     Agent,
-    /// Access to this agent while no server answers.
+    /// Access to this agent while no server is reachable.
     AgentRecovery,
     /// Services and checks from configuration files.
     ConfigFileServiceRegistration,
-    /// Questions over DNS.
+    /// DNS questions.
     Dns,
-    /// Consul copies tokens from another datacenter with it. There is none.
+    /// Consul replicates tokens from another datacenter with this token. Unused, because there is only one
+    /// datacenter.
     Replication,
 }
 
 impl TokenKind {
-    /// The kind that a path of the API names, also as releases of Consul before 1.4.3 did.
+    /// Parses the kind from an API path. Also accepts the names that Consul used before 1.4.3.
     pub fn parse(name: &str) -> Option<Self> {
         Some(match name {
             "default" | "acl_token" => Self::Default,
@@ -39,12 +40,12 @@ impl TokenKind {
     }
 }
 
-/// The tokens that count now.
+/// The tokens currently in effect.
 pub(super) struct OwnTokens(RwLock<BTreeMap<TokenKind, Secret>>);
 
 impl OwnTokens {
-    /// Tokens that the API gave to the agent before its restart take precedence over the configuration, as in Consul. One that
-    /// it took back leaves that of the configuration.
+    /// Persisted tokens that were set through the API take precedence over the configuration, as in Consul.
+    /// If a token was cleared through the API, the configured token applies.
     pub(super) fn new(configured: &Tokens, given: BTreeMap<TokenKind, Secret>) -> Self {
         let configured = [
             (TokenKind::Default, &configured.default),
@@ -58,8 +59,16 @@ impl OwnTokens {
         for (kind, token) in given.into_iter().filter(|(_, token)| !token.is_empty()) {
             let is_other = tokens.get(&kind).is_some_and(|configured| *configured != token);
             if is_other {
+                let name = match kind {
+                    TokenKind::Default => "default",
+                    TokenKind::Agent => "agent",
+                    TokenKind::AgentRecovery => "agent_recovery",
+                    TokenKind::ConfigFileServiceRegistration => "config_file_service_registration",
+                    TokenKind::Dns => "dns",
+                    TokenKind::Replication => "replication",
+                };
                 tracing::warn!(
-                    "the {kind:?} token of the configuration is not used: `acl set-agent-token` has given the agent another one"
+                    "ignoring the configured `{name}` token: `acl set-agent-token` has set a different one"
                 );
             }
             tokens.insert(kind, token);
@@ -67,12 +76,12 @@ impl OwnTokens {
         Self(RwLock::new(tokens))
     }
 
-    /// The token for a purpose; empty if there is none.
+    /// The token of this kind; empty if unset.
     pub(super) fn of(&self, kind: TokenKind) -> Secret {
         self.0.read().get(&kind).cloned().unwrap_or_default()
     }
 
-    /// The first of these that there is; an empty one stands for the anonymous token.
+    /// The first token of these kinds that is set; otherwise an empty token, which is the anonymous token.
     pub(super) fn first_of(&self, kinds: &[TokenKind]) -> Secret {
         let tokens = self.0.read();
         kinds
@@ -87,7 +96,7 @@ impl OwnTokens {
         self.0.write().insert(kind, token);
     }
 
-    /// Whether this is the token for times without servers.
+    /// Whether this is the agent recovery token.
     pub(super) fn is_recovery(&self, token: &Secret) -> bool {
         let recovery = self.of(TokenKind::AgentRecovery);
         !recovery.is_empty() && recovery.hash() == token.hash()
@@ -99,7 +108,7 @@ mod tests {
     use super::{OwnTokens, Secret, TokenKind, Tokens};
 
     #[test]
-    fn a_token_that_the_api_took_back_leaves_that_of_the_configuration() {
+    fn clearing_a_token_through_the_api_restores_the_configured_token() {
         let configured = Tokens { dns: Some("file".into()), ..Tokens::default() };
         for (given, counts) in [("", "file"), ("api", "api")] {
             let tokens = OwnTokens::new(&configured, [(TokenKind::Dns, Secret::from(given))].into());

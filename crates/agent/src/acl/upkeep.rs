@@ -16,33 +16,33 @@ use tokio_util::sync::CancellationToken;
 
 use super::caller::Denied;
 use super::cluster_policy::State;
-use super::dns::{OfTokens, Scope};
-use super::known::{Known, Sights};
-use super::resolve::{ANSWER_WAIT, now};
+use super::dns::{Scope, TokenViews};
+use super::known::{FilteredViews, ResolvedToken};
+use super::resolve::{RESPONSE_TIMEOUT, now};
 use super::tokens::TokenKind;
 use super::{Acl, Inner};
 use crate::handle::{ProposeError, ReadMode, Replica, ServerRead, Topic};
 
-/// The tokens that count for questions over DNS: the first that there is.
+/// The tokens for DNS questions, in order of precedence.
 const FOR_DNS: [TokenKind; 2] = [TokenKind::Dns, TokenKind::Default];
-/// Pause after no server has answered.
+/// Retry delay when no server is reachable.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Completes when the replica of a server has tokens.
 pub async fn begun(replica: &Arc<Replica>) {
     let mut tokens = replica.watch(Topic::Table(AclTokens::NAME));
-    // The index of a table that was never changed is 1.
+    // A table that was never modified has index 1.
     while replica.load().table_index::<AclTokens>() <= 1 {
         tokens.changed().await;
     }
 }
 
 impl Acl {
-    /// Writes the policies and tokens that every cluster with ACLs has, if the cluster has none yet. Called when an
-    /// operator enables ACLs at this agent (`acl bootstrap`).
+    /// Writes the built-in policies and tokens if the cluster has none yet. Called when an operator enables
+    /// ACLs through this agent (`acl bootstrap`).
     ///
     /// # Errors
-    /// If they could not be written.
+    /// If the write fails.
     pub async fn begin(&self) -> Result<(), ProposeError> {
         let Some(acl) = &self.0 else { return Ok(()) };
         // The leader writes them by itself only if it enforces ACLs, which it does not while the servers are being reconfigured.
@@ -58,10 +58,11 @@ impl Acl {
     /// Whether the cluster has tokens; false if no server responds quickly.
     pub async fn cluster_has_tokens(&self) -> bool {
         let Some(acl) = &self.0 else { return false };
-        timeout(ANSWER_WAIT, acl.has_tokens()).await == Ok(Some(true))
+        timeout(RESPONSE_TIMEOUT, acl.has_tokens()).await == Ok(Some(true))
     }
 
-    /// Runs until `stop` is cancelled. `begun` is called when the agent need not wait for its cluster any more.
+    /// Runs until `stop` is cancelled. Calls `begun` when the cluster has tokens and deferred enforcement
+    /// starts.
     ///
     /// # Errors
     /// Never.
@@ -95,7 +96,7 @@ impl Inner {
         }
     }
 
-    /// Runs for as long as `state` lasts.
+    /// Runs until `state` changes.
     async fn follow_in(
         self: &Arc<Self>,
         state: State,
@@ -104,8 +105,8 @@ impl Inner {
         let tables = [AclTokens::NAME, AclPolicies::NAME, AclRoles::NAME, PreparedQueries::NAME];
         let mut tables = tables.map(|table| self.replica.watch(Topic::Table(table)));
         let needs_tokens = state.is_known && state.enforced().is_on();
-        // Resolving the tokens first keeps a change of the policy from hiding, for a moment, the names that they may read.
-        if !(needs_tokens && timeout(ANSWER_WAIT, self.follow_dns()).await == Ok(true)) {
+        // Resolve the tokens first, so that a policy change does not briefly hide names that they may read.
+        if !(needs_tokens && timeout(RESPONSE_TIMEOUT, self.follow_dns()).await == Ok(true)) {
             self.set_dns_without_server(state);
         }
         if !needs_tokens && !state.waits {
@@ -134,10 +135,10 @@ impl Inner {
         self.dns.set(if !state.is_known {
             Scope::Nothing
         } else if policy.is_on() {
-            let by_default = || Arc::new(Sights::new(&Permissions::of([], policy.default_policy())));
+            let by_default = || Arc::new(FilteredViews::new(&Permissions::of([], policy.default_policy())));
             let cached = self.cached(&self.tokens.first_of(&FOR_DNS).hash());
             let own = cached.map_or_else(by_default, |known| known.sights.clone());
-            Scope::Readable(OfTokens { own, queries: BTreeMap::new() })
+            Scope::Readable(TokenViews { own, queries: BTreeMap::new() })
         } else {
             Scope::Everything
         });
@@ -147,11 +148,11 @@ impl Inner {
     async fn has_tokens(&self) -> Option<bool> {
         let query = ServerQuery::Acl(AclQuery::Token { accessor_id: ANONYMOUS.to_owned(), now: 0 });
         let read = self.consensus.read(ServerRead::new(query, ReadMode::Stale)).await;
-        // The index of a table that was never changed is 1.
+        // A table that was never modified has index 1.
         read.ok().map(|(answer, _)| answer.index > 1)
     }
 
-    /// Finds out what the tokens for DNS may see. Returns whether a server could tell.
+    /// Resolves the tokens that DNS uses. Returns false if that failed because no server was reachable.
     async fn follow_dns(self: &Arc<Self>) -> bool {
         let mut is_done = true;
         let own = self.tokens.first_of(&FOR_DNS);
@@ -171,16 +172,16 @@ impl Inner {
                 }
                 Err(denied) => {
                     is_done &= denied != Denied::NoServer;
-                    Arc::new(Known::nobody())
+                    Arc::new(ResolvedToken::nobody())
                 }
             };
             found.insert(secret.to_owned(), known.sights.clone());
         }
-        // Without an answer, what was known before the start goes on to count.
+        // If no server responded, keep the previous permissions, which may have been restored from disk.
         if let (true, Some(sights)) = (is_done, found.get(own.expose())) {
             let own = sights.clone();
             found.retain(|token, _| queries.contains(token));
-            self.dns.set(Scope::Readable(OfTokens { own, queries: found }));
+            self.dns.set(Scope::Readable(TokenViews { own, queries: found }));
             self.keep(identities).await;
         }
         is_done
@@ -190,7 +191,9 @@ impl Inner {
         let acl = self.clone();
         let kept = runtime::spawn_blocking(move || acl.store.keep_identities(identities)).await;
         if let Ok(Err(error)) = kept {
-            tracing::warn!("after a restart without servers, DNS may not know its permissions: {error:#}");
+            tracing::warn!(
+                "cannot save the DNS permissions, which are needed after a restart without servers: {error:#}"
+            );
         }
     }
 }

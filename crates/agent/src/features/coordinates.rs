@@ -13,10 +13,10 @@ use tokio::time::MissedTickBehavior;
 use crate::handle::AgentHandle;
 use crate::rpc::{decode, encode};
 
-/// Shortest time between two writes.
+/// Minimum interval between two writes.
 const WRITE_INTERVAL: Duration = Duration::from_secs(15);
-/// In a larger cluster an agent leaves out some of its turns: every write costs work on every agent, and so all together
-/// write about four times a second at most. They do it at the same moment, see [`until_common_turn`].
+/// Above this cluster size, agents skip some writes to keep the total at about four per second, because every
+/// write costs work on every agent. The writes are also aligned in time; see [`until_common_turn`].
 const NODES_AT_FULL_PACE: usize = 64;
 /// Smaller moves are not written: within a datacenter they are noise, and every write costs work on every server.
 const MOVE_MIN: Duration = Duration::from_micros(500);
@@ -40,7 +40,7 @@ pub(super) async fn run(agent: AgentHandle) -> anyhow::Result<()> {
                     learn(&mut estimator, &round_trip);
                     round_trips.set_note(note(estimator.coordinate()));
                 }
-                // Missed measurements do no harm, because later ones are as good.
+                // Missed measurements are harmless, because later ones are just as useful.
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return Ok(()),
             },
@@ -63,24 +63,24 @@ fn note(coordinate: &Coordinate) -> Note {
 fn learn(estimator: &mut Estimator, round_trip: &RoundTrip) {
     let Ok(other) = decode::<Coordinate>(round_trip.note.as_bytes()) else { return };
     if let Err(error) = estimator.update(&round_trip.name, &other, round_trip.time) {
-        tracing::debug!(node = round_trip.name, %error, "a measured round trip is not used");
+        tracing::debug!(node = round_trip.name, %error, "discarding a round-trip measurement");
     }
 }
 
-/// Whether this agent may write now. By chance, because all agents may have started together.
+/// Whether this agent may write now. The choice is random, because all agents may have started together.
 fn has_turn(nodes: usize) -> bool {
     rand::random_range(0..nodes.div_ceil(NODES_AT_FULL_PACE).max(1)) == 0
 }
 
-/// The time until the next turn that all agents have in common by their clocks, `now` after 1970. Servers send writes of the same
-/// moment to the other agents together.
+/// Returns the time until the next write slot. Slots are aligned to the wall clock (`now` is the time since
+/// the Unix epoch), so that servers can send simultaneous writes to the other agents in one batch.
 fn until_common_turn(now: Duration) -> Duration {
     let passed = Duration::new(now.as_secs() % WRITE_INTERVAL.as_secs(), now.subsec_nanos());
     WRITE_INTERVAL.saturating_sub(passed)
 }
 
-/// Writes the coordinate, unless the catalog has nearly the same one. During an upgrade of the cluster it is not
-/// written, because the write would raise the protocol number, and the upgrade could no longer be undone.
+/// Writes the coordinate, unless the catalog has nearly the same one. Skips the write during a cluster
+/// upgrade, because it would raise the protocol version and prevent a rollback.
 async fn write(agent: &AgentHandle, coordinate: &Coordinate) {
     let node = &agent.identity.node_name;
     {
@@ -96,7 +96,7 @@ async fn write(agent: &AgentHandle, coordinate: &Coordinate) {
     }
     let update = CoordinateUpdate { node: node.clone(), coordinate: coordinate.clone() };
     if let Err(error) = agent.consensus.propose(Command::Table(TableCommand::Coordinates(update))).await {
-        tracing::debug!(%error, "the network coordinate was not written");
+        tracing::debug!(%error, "cannot write the network coordinate");
     }
 }
 
@@ -107,7 +107,7 @@ mod tests {
     use super::until_common_turn;
 
     #[test]
-    fn agents_that_started_at_different_times_have_their_next_turn_together() {
+    fn write_slots_are_aligned_regardless_of_start_time() {
         for (now, wait) in
             [(0, 15_000), (1, 14_999), (14_999, 1), (15_000, 15_000), (1_800_000_007_250, 7_750)]
         {

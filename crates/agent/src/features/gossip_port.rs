@@ -1,8 +1,9 @@
-//! Notices that a firewall keeps this machine out of gossip while it reaches the servers by RPC, and reports that in the
-//! catalog, where every machine can read it.
+//! Detects a firewall that blocks this machine's gossip while RPC to the servers works, and records that in
+//! the catalog, where every machine can read it.
 //!
-//! - Nothing arrives at the port, though another agent answers: incoming packets are dropped.
-//! - No other agent answers on its gossip port, though the leader answers by RPC: outgoing packets are dropped.
+//! - Nothing arrives at the port, although another agent responds: incoming packets are dropped.
+//! - No other agent responds on its gossip port, although the leader responds to RPC: outgoing packets are
+//!   dropped.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,45 +15,46 @@ use futures_util::future::join_all;
 
 use crate::handle::{AgentHandle, Order};
 
-/// Between two looks.
-const LOOK_INTERVAL: Duration = Duration::from_millis(2048);
-/// Equal results in a row that count. A machine that has just started, or whose last other machine has, has one or two.
-const LOOKS_MIN: u32 = 3;
-/// Every member is probed about once a second or more often, and gets an answer to each of its own probes.
+/// Interval between two checks.
+const CHECK_INTERVAL: Duration = Duration::from_millis(2048);
+/// Consecutive equal results required for a report. One or two occur normally right after this machine, or
+/// its only peer, has started.
+const CONFIRMATIONS_MIN: u32 = 3;
+/// Every member is probed at least about once a second, and receives a response to each of its own probes.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// A leader that was heard by RPC within this time is alive.
+/// The leader is considered alive if the last RPC contact is more recent than this.
 const CONTACT_MAX: Duration = Duration::from_secs(5);
-/// Most agents that are asked for an answer.
+/// Maximum number of agents to probe.
 const ASKED_MAX: usize = 8;
 
 /// Runs until the agent stops.
 pub(super) async fn run(agent: AgentHandle) -> anyhow::Result<()> {
-    let mut look = timers::ticks(LOOK_INTERVAL);
+    let mut look = timers::ticks(CHECK_INTERVAL);
     let (mut last, mut looks) = (None, 0);
     loop {
         look.tick().await;
         let found = examine(&agent, last.is_some()).await;
         looks = if found == last { looks + 1 } else { 1 };
         last = found;
-        if last.is_none() || looks >= LOOKS_MIN {
+        if last.is_none() || looks >= CONFIRMATIONS_MIN {
             report(&agent, last.as_ref()).await;
         }
     }
 }
 
-/// What the judgement depends on.
+/// The observations that the diagnosis is based on.
 #[derive(Debug, Clone, Copy)]
 struct Facts {
     /// Nothing arrives at the port.
     silent: bool,
-    /// Another agent answers on its own port.
+    /// Another agent responds on its own gossip port.
     answered: bool,
-    /// By RPC, one of the asked agents is known to be alive.
+    /// RPC shows that one of the probed agents is alive.
     alive: bool,
 }
 
 fn judge(facts: Facts) -> Option<Blocked> {
-    // If nobody is known to be alive, the others may just be off.
+    // If no other agent is known to be alive, they may all be switched off.
     (facts.answered || facts.alive).then(|| Blocked::of(facts.silent, !facts.answered)).flatten()
 }
 
@@ -62,7 +64,7 @@ async fn examine(agent: &AgentHandle, suspected: bool) -> Option<GossipPort> {
     let silent = agent.members.silent_for() > SILENCE_MAX;
     let sees_others =
         members.iter().any(|member| member.name != *own && member.status == MemberStatus::Alive);
-    // The usual case: nobody is asked, and a large cluster costs no more than a small one.
+    // The common case sends no probes, so its cost does not depend on the cluster size.
     if sees_others && !silent && !suspected {
         return None;
     }
@@ -79,9 +81,9 @@ async fn examine(agent: &AgentHandle, suspected: bool) -> Option<GossipPort> {
     }
     let raft = agent.consensus.status().await;
     let leads = raft.leader_name.as_ref() == Some(own);
-    // A leader with other voters has a majority of them.
+    // A leader with other voters is in contact with a majority of them.
     let alive = !leads || raft.peers.iter().any(|peer| peer.voter && peer.name != *own);
-    // Those that RPC has proven alive come first: the leader, then the other servers.
+    // Probe the agents that RPC shows to be alive first: the leader, then the other servers.
     others.sort_by_key(|member| (raft.leader_name.as_ref() != Some(&member.name), !member.is_server()));
     let asked = others.iter().take(ASKED_MAX).map(|member| SocketAddr::new(member.address, member.port));
     let answers = join_all(asked.map(|address| agent.members.answers(address))).await;
@@ -102,7 +104,7 @@ async fn report(agent: &AgentHandle, found: Option<&GossipPort>) {
                 "a firewall drops {blocked} gossip packets for port {port}; see `corediscover doctor`"
             );
         }
-        // The next look tries again.
+        // The next check retries.
         if let Err(error) = agent.consensus.propose(command).await {
             tracing::debug!(%error, "cannot record the state of the gossip port in the catalog");
         }
@@ -112,14 +114,15 @@ async fn report(agent: &AgentHandle, found: Option<&GossipPort>) {
     }
 }
 
-/// A leader that sees nobody in gossip would declare every machine dead, and take all services out of DNS.
+/// Transfers leadership, because a leader cut off from gossip would mark every machine as failed and remove
+/// all services from DNS.
 async fn give_up_lead(agent: &AgentHandle) {
     let raft = agent.consensus.status().await;
     let leads = raft.leader_name.as_ref() == Some(&agent.identity.node_name);
     if leads && raft.peers.iter().filter(|peer| peer.voter).count() > 1 {
         match agent.consensus.order(Order::Transfer(None)).await {
-            Ok(_) => tracing::warn!("this leader is cut off from gossip and hands over to another server"),
-            Err(error) => tracing::debug!(%error, "no other server takes the lead"),
+            Ok(_) => tracing::warn!("this leader is cut off from gossip and is transferring leadership"),
+            Err(error) => tracing::debug!(%error, "cannot transfer leadership"),
         }
     }
 }
@@ -131,13 +134,13 @@ mod tests {
     use super::{Facts, judge};
 
     #[test]
-    fn the_direction_follows_from_what_arrives_and_who_answers() {
+    fn derives_the_blocked_direction_from_traffic_and_probe_responses() {
         for (silent, answered, alive, want) in [
             (false, true, true, None),
             (true, true, true, Some(Blocked::Incoming)),
             (false, false, true, Some(Blocked::Outgoing)),
             (true, false, true, Some(Blocked::Both)),
-            // A server whose only client is off, and one whose only client just answers.
+            // A server whose only client is off, and a server whose only client has just responded.
             (true, false, false, None),
             (true, true, false, Some(Blocked::Incoming)),
         ] {

@@ -1,4 +1,4 @@
-//! Remembers what changes in the cluster: nodes, services, states of checks, servers.
+//! Records the change history of nodes, services, check statuses and servers.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use corediscover_model::history::compare;
 
 use crate::handle::{AgentHandle, ReadMode, Topic};
 
-/// Changes within this time are found together, so that a busy cluster costs an agent no more than this.
+/// Changes within this interval are processed together, which bounds the cost in a busy cluster.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs until the agent stops.

@@ -10,7 +10,7 @@ use corediscover_host::tasks::Spawner;
 
 use super::handle::AgentHandle;
 
-/// Starts all of them; that which runs the commands of `exec` only if `runs_commands`.
+/// Starts all features. Remote execution starts only if `runs_commands` is set.
 pub(super) fn start(agent: &AgentHandle, runs_commands: bool, spawner: &Spawner) {
     let jobs = runs_commands.then(|| remote_exec::start(agent, spawner));
     user_events::start(agent, jobs);

@@ -1,7 +1,7 @@
-//! Runs what `corediscover exec` asks for, on machines whose own configuration allows it (`disable_remote_exec`).
+//! Runs `corediscover exec` jobs on machines whose configuration allows it (`disable_remote_exec`).
 //!
-//! A command runs as the agent's user, without the agent's capabilities. It is ended when its session is: nobody waits for it
-//! then.
+//! A command runs as the agent's user, without the agent's capabilities. It is terminated when its session
+//! ends, because no client is waiting for it then.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -23,29 +23,29 @@ use tokio::time::{sleep, timeout};
 use crate::acl::{Denied, TokenKind};
 use crate::handle::{AgentHandle, ProposeError, ReadMode, ServerRead};
 
-/// Jobs that wait to be started. People ask for one at a time.
+/// Capacity of the queue of jobs to start. Operators normally submit one at a time.
 const WAITING_MAX: usize = 64;
-/// Most bytes of output in one key (Consul's).
+/// Maximum bytes of output in one KV entry, as in Consul.
 const PART_BYTES: usize = 4096;
-/// A smaller part is passed on after such a pause (Consul's).
+/// A partial chunk is flushed after this much idle time, as in Consul.
 const PART_PAUSE: Duration = Duration::from_millis(500);
-/// Shortest time between two signs of life, whatever a job asks for: each is an entry of the log.
+/// Minimum heartbeat interval, whatever the job requests, because each heartbeat is a Raft log entry.
 const SILENCE_MIN: Duration = Duration::from_millis(100);
-/// How long output is read after the command's end: something in the background may go on with it for ever.
+/// How long output is read after the command exits. A background process may keep the pipe open forever.
 const REST_MAX: Duration = Duration::from_secs(5);
-/// Pause before an answer is written again.
+/// Delay before retrying a failed write.
 const RETRY: Duration = Duration::from_millis(500);
-/// Exit code of a command that could not be started (Consul's).
+/// Exit code of a command that could not be started, as in Consul.
 const EXIT_NOT_STARTED: i32 = 255;
-/// Exit code of a command that a signal ended (Go's).
+/// Exit code of a command that was killed by a signal, as in Go.
 const EXIT_SIGNAL: i32 = -1;
 /// Only the agent's user may read and run a script.
 const MODE_SCRIPT: u32 = 0o700;
 
-/// Takes the announcements of jobs.
+/// The channel for submitting announced jobs.
 pub(super) type Jobs = mpsc::Sender<Announcement>;
 
-/// From now on, announced jobs are run.
+/// Starts the task that runs announced jobs.
 pub(super) fn start(agent: &AgentHandle, spawner: &Spawner) -> Jobs {
     let (jobs, announced) = mpsc::channel(WAITING_MAX);
     spawner.start("remote exec", run(agent.clone(), announced, spawner.clone()));
@@ -66,26 +66,26 @@ async fn run(
         };
         let agent = agent.clone();
         spawner.start_short("remote command", async move {
-            if let Err(error) = (Node { agent: &agent, announced: &job }).carry_out().await {
-                tracing::warn!("a command that `exec` asked for was given up: {error:#}");
+            if let Err(error) = (Node { agent: &agent, announced: &job }).execute().await {
+                tracing::warn!("aborted an `exec` job: {error:#}");
             }
         });
     }
 }
 
-/// This node and a job for it.
+/// One job on this node.
 struct Node<'a> {
     agent: &'a AgentHandle,
     announced: &'a Announcement,
 }
 
 impl Node<'_> {
-    async fn carry_out(&self) -> anyhow::Result<()> {
+    async fn execute(&self) -> anyhow::Result<()> {
         let name = &self.agent.identity.node_name;
         self.check().await?;
         let job = self.job().await?;
         self.write(self.announced.acknowledgement(name), Bytes::new()).await?;
-        tracing::info!(session = self.announced.session, "running a command that `exec` asks for");
+        tracing::info!(session = self.announced.session, "running an `exec` job");
         let code = match Running::start(&job).await {
             Ok(running) => self.follow(running, job.silence().max(SILENCE_MIN)).await?,
             Err(error) => {
@@ -97,7 +97,8 @@ impl Node<'_> {
         self.write(self.announced.exit_code(name), code.to_string()).await
     }
 
-    /// As in Consul, the agent's own token has to allow the answers: else an event could have the agent write any keys.
+    /// Checks that the agent's own token may write the results, as in Consul. Otherwise an event could make
+    /// the agent write arbitrary KV entries.
     async fn check(&self) -> Result<(), Denied> {
         self.agent.acl.await_cluster_policy().await?;
         let own = self.agent.acl.own(TokenKind::Agent).await?;
@@ -108,12 +109,12 @@ impl Node<'_> {
         let query = ServerQuery::Keys(KvQuery::Get { key: self.announced.job() });
         let read = ServerRead::new(query, ReadMode::Default);
         let (answer, _) = self.agent.consensus.read(read).await?;
-        let KvRows::Entries(found) = answer.rows.into_keys() else { bail!("the job was not read") };
-        let job = found.first().context("the job was taken back")?;
-        serde_json::from_slice(&job.value).context("the job is not understood")
+        let KvRows::Entries(found) = answer.rows.into_keys() else { bail!("cannot read the job") };
+        let job = found.first().context("the job was withdrawn")?;
+        serde_json::from_slice(&job.value).context("cannot parse the job")
     }
 
-    /// Passes on what the command writes until it has ended; returns its exit code.
+    /// Forwards the command's output until it exits, and returns its exit code.
     async fn follow(&self, mut running: Running, silence: Duration) -> anyhow::Result<i32> {
         let mut number = 0;
         let status = loop {
@@ -141,7 +142,7 @@ impl Node<'_> {
         self.write(key, part).await
     }
 
-    /// Writes a key of the job's session. Waits for a leader; fails if the session has ended.
+    /// Writes a KV entry locked by the job's session. Waits for a leader; fails if the session has ended.
     async fn write(&self, key: String, value: impl Into<Bytes>) -> anyhow::Result<()> {
         let condition = Condition::Acquire(self.announced.session.clone());
         let write = KvWrite { key, value: value.into(), flags: 0, condition };
@@ -151,7 +152,7 @@ impl Node<'_> {
                 Ok(_) => return Ok(()),
                 Err(ProposeError::Rejected(error)) => return Err(error.into()),
                 Err(error) => {
-                    tracing::debug!("an answer to `exec` is written again: {error}");
+                    tracing::debug!("retrying the write of an `exec` result: {error}");
                     sleep(RETRY).await;
                 }
             }
@@ -159,11 +160,11 @@ impl Node<'_> {
     }
 }
 
-/// A command that runs.
+/// A running command.
 struct Running {
     handler: Handler,
     output: Output,
-    /// Removed with it.
+    /// The script file is removed on drop.
     _script: Option<ScriptFile>,
 }
 
@@ -175,8 +176,8 @@ impl Running {
             let script = ScriptFile::write(&job.script)?;
             (script.line(), Some(script))
         };
-        let (reader, writer) = std::io::pipe().context("cannot make a pipe")?;
-        let again = writer.try_clone().context("cannot make a pipe")?;
+        let (reader, writer) = std::io::pipe().context("cannot create a pipe")?;
+        let again = writer.try_clone().context("cannot create a pipe")?;
         let mut command = line.command();
         command.stdin(Stdio::null()).stdout(writer).stderr(again);
         let program = command.get_program().to_string_lossy().into_owned();
@@ -194,18 +195,18 @@ fn line(job: &Job) -> Line {
     }
 }
 
-/// A script on the disk, where its first line can name the program that reads it.
+/// A script written to disk, so that its shebang line can select the interpreter.
 struct ScriptFile(PathBuf);
 
 impl ScriptFile {
     fn write(script: &[u8]) -> anyhow::Result<Self> {
-        // Nobody can guess the name and be there first.
+        // A random name prevents another user from creating the file first.
         let path = std::env::temp_dir().join(format!("corediscover-exec-{}", uuid::Uuid::new_v4()));
         write_atomic(&path, script, MODE_SCRIPT)?;
         Ok(Self(path))
     }
 
-    /// Through a shell, which also runs files whose first line names no program.
+    /// Runs the script through a shell, which also handles files without a shebang line.
     fn line(&self) -> Line {
         let path = self.0.display().to_string();
         Line::Program(["/bin/sh", "-c", "\"$0\"", &path].map(str::to_owned).to_vec())
@@ -220,7 +221,7 @@ impl Drop for ScriptFile {
     }
 }
 
-/// What a command writes to its output and its errors, in parts.
+/// A command's combined stdout and stderr, read in chunks.
 struct Output {
     pipe: pipe::Receiver,
     part: Vec<u8>,
@@ -232,7 +233,7 @@ impl Output {
         Self { pipe, part: Vec::with_capacity(PART_BYTES), is_open: true }
     }
 
-    /// The next part; an empty one after so much silence. A call that is dropped loses nothing.
+    /// Returns the next chunk, or an empty chunk after `silence` without output. Cancel safe.
     async fn next(&mut self, silence: Duration) -> std::io::Result<Vec<u8>> {
         while self.is_open && self.part.len() < PART_BYTES {
             let pause = if self.part.is_empty() { silence } else { PART_PAUSE };
@@ -247,7 +248,7 @@ impl Output {
         Ok(self.take())
     }
 
-    /// What is left after the command's end, part by part.
+    /// Returns the next chunk of the output that remains after the command has exited.
     async fn rest(&mut self) -> std::io::Result<Option<Vec<u8>>> {
         if !self.is_open && self.part.is_empty() {
             return Ok(None);
@@ -269,7 +270,7 @@ mod tests {
 
     use super::{PART_BYTES, Running};
 
-    /// Everything that a job writes, and its exit code.
+    /// Runs a job and returns its output and exit code.
     async fn run(job: Job) -> (String, Option<i32>) {
         let mut running = Running::start(&job).await.unwrap();
         let status = running.handler.wait().await.unwrap();
@@ -282,7 +283,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn commands_programs_and_scripts_run_with_their_output_and_exit_code() {
+    async fn captures_output_and_exit_code_of_commands_programs_and_scripts() {
         let command = |text: &str| Job { command: text.to_owned(), ..Job::default() };
         assert_eq!(run(command("echo out; echo error >&2; exit 3")).await, ("out\nerror\n".into(), Some(3)));
         let args = ["printf", "%s", "a b;c"].map(str::to_owned).to_vec();
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_goes_on_in_the_background_does_not_hold_up_the_answer() {
+    async fn background_process_does_not_delay_the_result() {
         let directory = tempfile::tempdir().unwrap();
         // The background job keeps the output open until the test removes the directory.
         let background = "while test -d \"$0\"; do sleep 0.1; done";

@@ -1,4 +1,4 @@
-//! Decides which user events concern this agent: those whose filters match its name, its services and their tags.
+//! Filters user events: an event applies to this agent if its filters match the node name, services and tags.
 
 use std::sync::Arc;
 
@@ -9,46 +9,47 @@ use corediscover_model::{regexp, remote_exec};
 use super::remote_exec::Jobs;
 use crate::handle::AgentHandle;
 
-/// From now on the agent keeps the events that concern it. `jobs` takes those by which `exec` announces a command; without it,
-/// this agent runs none.
+/// Installs the filter that selects the events for this agent. `exec` announcements go to `jobs`; if that is
+/// `None`, they are ignored.
 pub(super) fn start(agent: &AgentHandle, jobs: Option<Jobs>) {
     let node = agent.identity.node_name.clone();
-    // Weak, because the local services hold gossip, and gossip this function.
+    // A weak reference avoids a cycle: the local state holds gossip, which holds this closure.
     let local = Arc::downgrade(&agent.local);
     agent.members.user_events().judge_with(move |event| {
         let services =
             || local.upgrade().map_or_else(Vec::new, |local| local.services().into_values().collect());
         let concerns = concerns(event, &node, services);
-        tracing::debug!(name = event.name, id = %event.id, concerns, "a user event was heard");
+        tracing::debug!(name = event.name, id = %event.id, concerns, "received a user event");
         if event.name != remote_exec::EVENT {
             return concerns;
         }
         if concerns {
-            hand_on(event, jobs.as_ref());
+            submit_job(event, jobs.as_ref());
         }
-        // As in Consul, the list of events does not show it.
+        // As in Consul, `exec` events do not appear in the event list.
         false
     });
 }
 
-fn hand_on(event: &UserEvent, jobs: Option<&Jobs>) {
+fn submit_job(event: &UserEvent, jobs: Option<&Jobs>) {
     let Some(jobs) = jobs else {
         tracing::info!(
-            "a command of `exec` is not run: this agent's configuration has no `disable_remote_exec = false`"
+            "ignoring an `exec` job: this agent's configuration does not set `disable_remote_exec = false`"
         );
         return;
     };
     match serde_json::from_slice(&event.payload) {
         Ok(job) => {
             if jobs.try_send(job).is_err() {
-                tracing::warn!("too many commands of `exec` wait, so one is not run");
+                tracing::warn!("dropping an `exec` job: the queue is full");
             }
         }
-        Err(error) => tracing::warn!("a command of `exec` is not understood: {error}"),
+        Err(error) => tracing::warn!("cannot parse an `exec` job: {error}"),
     }
 }
 
-/// An expression that this release cannot compile matches nothing. Each is compiled once, however many services there are.
+/// Whether the event's filters match. A pattern that this release cannot compile matches nothing. Each
+/// pattern is compiled once, regardless of the number of services.
 fn concerns(event: &UserEvent, node: &str, services: impl FnOnce() -> Vec<Arc<Service>>) -> bool {
     let matches_node = || regexp::compile(&event.node_filter).is_ok_and(|filter| filter.is_match(node));
     if !event.node_filter.is_empty() && !matches_node() {

@@ -1,4 +1,4 @@
-//! Which requests this agent refuses, whoever sends them: `http_config` of its configuration.
+//! Request restrictions from `http_config`, which apply regardless of the caller's token.
 
 use std::net::IpAddr;
 
@@ -8,19 +8,20 @@ use hyper::Method;
 use super::error::HttpError;
 use super::request::decode;
 
-/// The rules. By default everything is allowed.
+/// The restrictions. The default allows everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Access {
-    /// Beginnings of paths that are refused (`block_endpoints`).
+    /// Blocked path prefixes (`block_endpoints`).
     pub blocked: Vec<String>,
-    /// From where requests may change anything (`allow_write_http_from`); empty for everywhere.
+    /// Networks that may send write requests (`allow_write_http_from`). If empty, all may.
     pub writers: Vec<Network>,
 }
 
 impl Access {
-    /// Refuses a request that the rules forbid. Clients at a unix socket have no address: the file's permissions decide about them.
+    /// Rejects a request that the restrictions forbid. Unix socket clients have no address; the socket's file
+    /// permissions control their access.
     pub(super) fn check(&self, method: &Method, path: &str, client: Option<IpAddr>) -> Result<(), HttpError> {
-        // An escaped letter is the same letter to the routes' parameters.
+        // Route parameters are percent-decoded, so compare the decoded path.
         let decoded = decode(path, false).unwrap_or_default();
         if self.blocked.iter().any(|beginning| decoded.starts_with(beginning.as_str())) {
             return Err(HttpError::Forbidden("Endpoint is blocked by agent configuration"));
@@ -41,7 +42,7 @@ mod tests {
     use super::Access;
 
     #[test]
-    fn blocked_paths_and_foreign_writers_are_refused() {
+    fn rejects_blocked_paths_and_writes_from_other_networks() {
         let access = Access {
             blocked: vec!["/v1/agent/force-leave".to_owned(), "/v1/kv/secret".to_owned()],
             writers: vec!["10.0.0.0/8".parse().unwrap()],

@@ -25,8 +25,9 @@ use super::response::Answer;
 use crate::handle::{JoinReport, MEETS_IN_ETCD, Topic};
 use crate::telemetry::BLOCKING_QUERIES;
 
-/// How often a service is looked at for which a client waits. Without a leader, the catalog does not tell of its changes.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Poll interval for a blocking query on a local service. Without a leader, the catalog does not signal its
+/// changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn services(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let filter = request.filter(filter::SERVICE)?;
@@ -60,7 +61,7 @@ pub(super) fn reads_service(request: &Request, name: &str) -> bool {
     request.caller.allows(Resource::Service(name), Access::Read)
 }
 
-/// Whether the caller may read a check of this agent: it belongs to a service or to the node.
+/// Whether the caller may read a local check, based on the check's service or node.
 pub(super) fn reads_check(api: &Api, request: &Request, check: &Check) -> bool {
     if check.is_node_level() {
         request.caller.allows(Resource::Node(&api.agent.identity.node_name), Access::Read)
@@ -69,7 +70,7 @@ pub(super) fn reads_check(api: &Api, request: &Request, check: &Check) -> bool {
     }
 }
 
-/// One service with the hash of its content. `?hash=` waits until the hash changes.
+/// Returns one service with its content hash. `?hash=` blocks until the hash changes.
 pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let id = &*request.rest;
     let identity = &api.agent.identity;
@@ -95,8 +96,8 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, Http
             return Ok(Answer::json(out).content_hash(&hash));
         }
         let _waiting = BLOCKING_QUERIES.enter();
-        // A changed registration soon changes this node in the catalog.
-        drop(tokio::time::timeout_at(deadline.min(now + LOOK_INTERVAL), watch.changed()).await);
+        // A registration change normally updates this node in the catalog soon afterwards.
+        drop(tokio::time::timeout_at(deadline.min(now + POLL_INTERVAL), watch.changed()).await);
     }
 }
 
@@ -160,7 +161,7 @@ fn wants_text(request: &Request) -> bool {
     request.query.text("format") == "text"
 }
 
-/// The checks of this agent by service id. Those of the node have the empty id.
+/// This agent's checks by service id. Node checks are under the empty id.
 struct ChecksByService(BTreeMap<String, Vec<Arc<Check>>>);
 
 impl ChecksByService {
@@ -227,12 +228,13 @@ pub(super) fn members(api: &Api, request: &Request) -> Result<Answer, HttpError>
     Ok(Answer::json(out))
 }
 
-/// Addresses that this agent is configured to join, where it found another cluster. Consul has no such endpoint.
+/// Lists the configured join addresses at which this agent found a different cluster. Consul has no such
+/// endpoint.
 pub(super) async fn other_clusters(api: &Api, _: &Request) -> Result<Answer, HttpError> {
     Answer::value(&api.agent.members.other_clusters().await)
 }
 
-/// What this agent has seen change in the cluster, the latest last. Consul has no such endpoint.
+/// Returns the change history that this agent has recorded, oldest first. Consul has no such endpoint.
 pub(super) async fn history(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let mut recent = api.agent.history.recent();
@@ -245,7 +247,7 @@ pub(super) async fn history(api: &Api, request: &Request) -> Result<Answer, Http
         let changes = recent.borrow_and_update().clone();
         let visible: Vec<&Change> = changes.iter().map(|change| &**change).filter(is_visible).collect();
         let index = visible.last().map_or(0, |last| last.index) + 1;
-        // An agent that was restarted counts anew, so every other index is answered.
+        // The index starts over when the agent restarts, so block only on an exact match.
         let waits = options.index == index;
         let _waiting = waits.then(|| BLOCKING_QUERIES.enter());
         if !waits || !matches!(tokio::time::timeout_at(deadline, recent.changed()).await, Ok(Ok(()))) {
@@ -257,7 +259,9 @@ pub(super) async fn history(api: &Api, request: &Request) -> Result<Answer, Http
 pub(super) async fn join(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let address = request.name("Missing address to join")?.to_owned();
     if !request.query.text("wan").is_empty() {
-        let text = format!("Cannot join {address}: this agent has no WAN pool, it knows one datacenter only");
+        let text = format!(
+            "Cannot join {address}: this agent has no WAN pool because only one datacenter is supported"
+        );
         return Err(HttpError::Internal(text));
     }
     let report = api.agent.members.join(&[address]).await;
@@ -276,7 +280,7 @@ pub(super) async fn join(api: &Api, request: &Request) -> Result<Answer, HttpErr
     Err(HttpError::Internal(hint::answer(&fault(failure, advice))))
 }
 
-/// How this agent runs: the advice contains a command that moves it to the other cluster.
+/// Describes how this agent runs, for the hint with the command that moves it to the other cluster.
 fn place(api: &Api) -> Place {
     let config = &api.agent.identity.debug_config;
     let data_dir = config.get("DataDir").and_then(serde_json::Value::as_str);
@@ -306,17 +310,18 @@ pub(super) async fn force_leave(api: &Api, request: &Request) -> Result<Answer, 
     Ok(Answer::empty())
 }
 
-/// Answers when the agent has left the cluster. Then the process ends; open requests such as this one are still answered.
+/// Responds once the agent has left the cluster. The process then exits, after completing open requests such
+/// as this one.
 pub(super) async fn leave(api: &Api, _: &Request) -> Result<Answer, HttpError> {
     tokio::select! {
         biased;
         () = api.agent.leaving.leave() => Ok(Answer::empty()),
-        // It was already stopping, without leaving.
+        // The agent was already stopping without leaving.
         () = api.stop.cancelled() => Err(HttpError::Stopping),
     }
 }
 
-/// Answers when the new configuration is in effect, or with the reason why none of it is.
+/// Responds once the new configuration is in effect. On error, none of it is applied.
 pub(super) async fn reload(api: &Api, _: &Request) -> Result<Answer, HttpError> {
     let (request, done) = oneshot::channel();
     let Some(requests) = &api.settings.reload else {

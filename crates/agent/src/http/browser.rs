@@ -1,4 +1,5 @@
-//! Keeps web pages from using the API through the browser of somebody who can reach it.
+//! Protects the API against requests that a foreign web page sends through a user's browser (CSRF, DNS
+//! rebinding).
 //!
 //! A foreign page can send a `POST` without a CORS preflight. It cannot read the response, but the write takes effect. With DNS
 //! rebinding, the page's own host name resolves to 127.0.0.1, so that the browser treats the API as the page's origin and lets it
@@ -17,12 +18,13 @@ const FETCH_MODE: &str = "sec-fetch-mode";
 /// A foreign page can send these, like any custom header, only after a CORS preflight has allowed its origin.
 const FORWARDED_HOST: &str = "x-forwarded-host";
 const REQUESTED_WITH: &str = "x-requested-with";
-/// The web interface's value of `X-Requested-With`. Android's web views add that header to every request, with the app's name.
+/// The web UI's value of `X-Requested-With`. Android web views add that header to every request, with the
+/// app's name.
 const OWN_PAGE: &str = "corediscover";
-/// The port of a `Host` header that names none.
+/// The port implied by a `Host` header without one.
 const DEFAULT_PORT: u16 = 80;
 
-/// Why a browser's request is refused.
+/// The reason a browser's request is rejected.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
     /// A write from a page of this origin.
@@ -40,8 +42,8 @@ pub(super) enum Refusal {
     UnknownHost(String),
 }
 
-/// Refuses a request that a foreign page may have caused. `loopback_port` is the listener's port if it serves plain HTTP on a
-/// loopback address.
+/// Rejects a request that a foreign page may have caused. `loopback_port` is the listener's port if it serves
+/// plain HTTP on a loopback address.
 pub(super) fn check(
     method: &Method,
     headers: &HeaderMap,
@@ -87,7 +89,8 @@ fn is_from_foreign_page(headers: &HeaderMap) -> bool {
     ![header(headers, HOST.as_str()), forwarded].iter().any(|host| host.eq_ignore_ascii_case(origin))
 }
 
-/// A same-origin `GET` to a plain HTTP name has neither `Origin` nor `Sec-Fetch-Site`, so other headers have to tell.
+/// Detects a browser. A same-origin `GET` over plain HTTP has neither `Origin` nor `Sec-Fetch-Site`, so other
+/// headers are checked too.
 fn is_from_browser(headers: &HeaderMap) -> bool {
     let agent = header(headers, USER_AGENT.as_str());
     // In Firefox a page can replace `User-Agent`, but cannot remove `Accept-Language`. Node's `fetch` sends that header too,
@@ -103,7 +106,8 @@ fn name_and_port(host: &str) -> (&str, u16) {
     with_port.unwrap_or((host, DEFAULT_PORT))
 }
 
-/// Whether no stranger's DNS server decides where this name leads. Browsers resolve `localhost` and its subdomains themselves.
+/// Whether this name cannot be controlled by an attacker's DNS server. Browsers resolve `localhost` and its
+/// subdomains themselves.
 fn is_known(name: &str, allowed: &[String]) -> bool {
     let name = name.trim_end_matches('.');
     let is_address = name.starts_with('[') || name.parse::<Ipv4Addr>().is_ok();
@@ -132,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_from_foreign_pages_are_refused() {
+    fn rejects_writes_from_foreign_pages() {
         for (request, is_allowed) in [
             ("POST|Host: a:8500", true),
             ("POST|Host: a:8500|Sec-Fetch-Mode: cors", true),
@@ -172,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loopback_listener_refuses_unknown_names_with_its_port_from_browsers_only() {
+    fn loopback_listener_rejects_unknown_host_names_only_from_browsers() {
         const BROWSER: &str = "User-Agent: Mozilla/5.0";
         let settings = Settings { allowed_hosts: vec!["UI.example".to_owned()], ..Settings::default() };
         for (host, client, is_allowed) in [

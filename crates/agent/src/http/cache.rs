@@ -15,7 +15,7 @@ pub(super) enum Listing {
     Checks = 2,
 }
 
-/// How many listings there are.
+/// The number of [`Listing`] variants.
 const LISTINGS: usize = 3;
 
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl Listings {
         body.as_ref().filter(|body| body.index == index).map(|body| body.bytes.clone())
     }
 
-    /// The body of a listing at `index`; it is encoded if the cached one has another index.
+    /// Returns the body of a listing at `index`, encoding it on a cache miss.
     pub(super) fn get(&self, listing: Listing, index: u64, encode: impl FnOnce(&mut Vec<u8>)) -> Bytes {
         if let Some(bytes) = self.kept(listing, index) {
             return bytes;

@@ -1,21 +1,21 @@
-//! `?cached` and the header field `Cache-Control`: how old an answer from this agent's own copy may be.
+//! `?cached` and the `Cache-Control` header, which limit the age of a response served from the local replica.
 
 use std::time::Duration;
 
 use super::error::HttpError;
 use super::request::Request;
 
-/// Which cached answers a client takes.
+/// The client's limits on the age of a cached response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct CacheControl {
     /// `None` for any age.
     max_age: Option<Duration>,
-    /// Greater age that will do when the leader cannot be asked.
+    /// The maximum age that is acceptable when the leader is unreachable.
     stale_if_error: Duration,
 }
 
 impl CacheControl {
-    /// Parses the header field as Consul does; `None` if a number of seconds is none.
+    /// Parses the header as Consul does. Returns `None` if a duration is not a valid number of seconds.
     fn parse(text: &str) -> Option<Self> {
         let mut control = Self { max_age: None, stale_if_error: Duration::ZERO };
         for directive in text.split(',') {
@@ -33,31 +33,31 @@ impl CacheControl {
         Some(control)
     }
 
-    /// Whether what is this old will do. Without any contact to a leader there is nothing to answer with.
+    /// Whether data of this age is acceptable. A replica that has never been in contact with a leader never is.
     pub(super) fn takes(&self, age: Duration) -> bool {
         age < NEVER && self.max_age.is_none_or(|max| age < max)
     }
 
-    /// As [`CacheControl::takes`], after the leader did not answer.
+    /// Like [`CacheControl::takes`], for use after the request to the leader failed.
     pub(super) fn takes_after_error(&self, age: Duration) -> bool {
         age < NEVER && age <= self.stale_if_error
     }
 }
 
-/// Longer than any agent runs; the age of a copy that was never filled is greater.
+/// Longer than any agent's uptime. A replica that was never filled reports a greater age.
 const NEVER: Duration = Duration::from_hours(100 * 365 * 24);
 
-/// Where an answer came from.
+/// The source of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
-    /// From this agent's copy, which was in agreement with the leader so long ago.
+    /// The local replica, with the time since it was last in sync with the leader.
     Copy(Duration),
-    /// The leader was asked, or a change was waited for.
+    /// The leader was queried, or the request blocked for a change.
     Fetched,
 }
 
 impl Request {
-    /// What the client allows with `?cached`; `None` if it does not ask for a cached answer.
+    /// The cache limits of a `?cached` request; `None` without `?cached`.
     pub(super) fn cached(&self) -> Result<Option<CacheControl>, HttpError> {
         if !self.query.has("cached") {
             return Ok(None);
@@ -78,7 +78,7 @@ mod tests {
     use super::CacheControl;
 
     #[test]
-    fn an_answer_may_be_as_old_as_the_client_says() {
+    fn applies_max_age_must_revalidate_and_stale_if_error() {
         let seconds = Duration::from_secs;
         for (text, taken, refused, after_error) in [
             ("", 1_000_000, None, 0),

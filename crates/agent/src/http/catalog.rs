@@ -1,4 +1,4 @@
-//! `/v1/catalog`: nodes and services as the cluster knows them, and registrations without an agent.
+//! `/v1/catalog`: the cluster's nodes and services, and registrations that bypass the agent.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use super::vet::{Vet, has};
 use crate::handle::Topic;
 use crate::telemetry::CATALOG_SERVICE;
 
-/// Shortest prefix of a node's ID that finds the node. A shorter text is more likely a name, such as `cafe`.
+/// Minimum length of a node ID prefix for lookups. A shorter string is more likely a name, such as `cafe`.
 const NODE_ID_PREFIX_MIN: usize = 8;
 
 pub(super) async fn nodes(api: &Api, request: &Request) -> Result<Answer, HttpError> {
@@ -109,7 +109,7 @@ fn find_node<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a NodeRow> {
     if name.len() < NODE_ID_PREFIX_MIN || !name.bytes().all(is_id) {
         return None;
     }
-    // Some tools, such as `uuidgen` of macOS, write capitals.
+    // Some tools, such as `uuidgen` on macOS, write upper case.
     let has_id =
         |row: &&NodeRow| row.node.id.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name));
     let mut found = catalog.nodes().filter(has_id);
@@ -126,7 +126,7 @@ fn node_index(catalog: &Catalog, name: &str) -> u64 {
     catalog.node_index(find_node(catalog, name).map_or(name, |row| &row.node.node))
 }
 
-/// Instances that a service mesh reaches: none.
+/// Lists service mesh instances. The list is always empty.
 pub(super) async fn connect(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let name = request.name("Missing service name")?;
     let topic = Topic::Service(key_of(name));
@@ -134,7 +134,7 @@ pub(super) async fn connect(api: &Api, request: &Request) -> Result<Answer, Http
     Ok(read.json(|out, _| json::raw(out, "[]")))
 }
 
-/// Services behind a gateway, of which there is none: the answer never changes.
+/// Lists the services behind a gateway. Gateways are not supported, so the response never changes.
 pub(super) async fn gateway(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.name("Missing service name")?;
     let read = api.read_cached(request, Topic::Services, |_| 1).await?;
@@ -163,7 +163,8 @@ pub(super) async fn register(api: &Api, request: &Request) -> Result<Answer, Htt
     let vet = Vet { caller: &request.caller, catalog: &catalog };
     vet.registration(&registration)?;
     if vet.only_repeats_node(&registration) {
-        // Consul accepts this without a token. It changes nothing, and must not make every server write to its disk.
+        // Consul accepts this without a token. It is a no-op, so it must not cause a disk write on every
+        // server.
         return Ok(Answer::boolean(true));
     }
     limits::check_registration(&catalog, &registration)?;

@@ -41,7 +41,7 @@ pub(super) async fn put(api: &Api, request: &Request) -> Result<Answer, HttpErro
     propose(api, command).await.map(Answer::boolean)
 }
 
-/// `KIND/NAME` is one entry; a kind, or nothing, is a list.
+/// Returns one entry for `KIND/NAME`, and a list for `KIND` or an empty path.
 pub(super) async fn get(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let (kind, name) = place(request);
     if !kind.is_empty() {

@@ -1,8 +1,9 @@
-//! One connection: its requests one after the other, until it is closed or the agent stops.
+//! Serves the requests of one HTTP connection in order, until it is closed or the agent stops.
 //!
-//! Hyper has two buffers of 8 KiB for a connection, and most connections of an agent wait in a blocking query. So a connection is
-//! parked meanwhile: hyper gives the socket back, and only the query's handler is kept. When that has its answer, hyper gets the
-//! socket again, with a stand-in for the request in front of what the client has sent since.
+//! Hyper allocates two 8 KiB buffers per connection, and most of an agent's connections wait in a blocking
+//! query. To save that memory, a waiting connection is *parked*: hyper returns the socket, and only the
+//! query's handler is kept. When the handler completes, hyper gets the socket again, with a stand-in request
+//! prepended to any data that the client has sent since.
 
 use std::convert::Infallible;
 use std::io::IoSlice;
@@ -30,30 +31,31 @@ use super::response::Body;
 use super::sending::Sending;
 use crate::connection_limits::Slot;
 
-/// Largest request header in bytes, with the request line: a key of 60 KiB in the URL fits.
+/// Maximum size of the request line and headers in bytes. A 60 KiB key in the URL fits.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
-/// Most header fields of a request; clients send about ten.
+/// Maximum number of request headers. Clients send about ten.
 const HEADERS_MAX: usize = 100;
 
-/// What the requests of one connection share. Each takes a reference to it; those to `api` are counted by all threads.
+/// State shared by the requests of one connection. Requests clone this `Arc` instead of `api`, whose
+/// reference count is contended by all threads.
 struct Shared {
     api: Arc<Api>,
     slot: Arc<Slot>,
     /// See [`Api::handle`].
     loopback_port: Option<u16>,
-    /// The query for which the connection is to be parked.
+    /// The blocking query that the connection is about to be parked for.
     waiting: Mutex<Option<Waiting>>,
-    /// The answer to the stand-in.
+    /// The response to the stand-in request.
     answer: Mutex<Option<Response<Body>>>,
 }
 
-/// A blocking query without an answer so far.
+/// A pending blocking query.
 struct Waiting {
     handler: BoxFuture<'static, Response<Body>>,
     stand_in: Vec<u8>,
 }
 
-/// Answers the requests of a connection.
+/// Serves the requests of a connection.
 pub(super) async fn serve(
     api: Arc<Api>,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -65,7 +67,7 @@ pub(super) async fn serve(
     let mut stream = Prefixed { prefix: Vec::new(), stream };
     let shared =
         Arc::new(Shared { api, slot, loopback_port, waiting: Mutex::default(), answer: Mutex::default() });
-    // In a box, so that a parked connection has no memory for it.
+    // Boxed, so that a parked connection does not reserve memory for this future.
     while let Some((parked, mut waiting)) = Box::pin(exchange(stream, &shared, &stop)).await {
         stream = parked;
         let answer = tokio::select! {
@@ -78,7 +80,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Lets hyper have the connection until it ends, or is to be parked.
+/// Runs hyper on the connection until the connection ends or must be parked.
 async fn exchange<S>(
     stream: Prefixed<S>,
     shared: &Arc<Shared>,
@@ -89,7 +91,8 @@ where
 {
     let ours = Arc::clone(shared);
     let service = service_fn(move |request| {
-        // Otherwise hyper may still hold a part of the answer before, to a client that sends requests without waiting.
+        // With a pipelining client, hyper may still be buffering part of the previous response. Parking would
+        // lose it.
         let is_all_sent = !ours.slot.is_busy();
         ours.slot.begin();
         Arc::clone(&ours).respond(request, is_all_sent)
@@ -107,7 +110,8 @@ where
             () = stop.cancelled() => true,
         }
     };
-    // A set polls only what has woken it. Otherwise each request would look at both tokens, behind four locks.
+    // `FuturesUnordered` polls the future only when it was woken. Otherwise each request would check both
+    // cancellation tokens, which takes four locks.
     let mut closing = FuturesUnordered::from_iter([closing]);
     let waiting = std::future::poll_fn(|context| {
         loop {
@@ -149,7 +153,7 @@ impl Shared {
         Ok(response.map(|body| Sending::new(body, Arc::clone(&self.slot))))
     }
 
-    /// Returns only if the query is answered at once.
+    /// Returns only if the query completes immediately. Otherwise parks the connection.
     async fn answer_or_park(&self, request: Request<Incoming>) -> Response<Body> {
         let stand_in = stand_in(&request);
         let (api, client, port) = (Arc::clone(&self.api), self.slot.client(), self.loopback_port);
@@ -162,7 +166,7 @@ impl Shared {
     }
 }
 
-/// Whether a request may wait for a change. A mistake here costs memory or a little time, and changes no answer.
+/// Whether a request may block. A wrong guess costs memory or a little time, but does not affect the response.
 fn is_blocking_query(request: &Request<Incoming>) -> bool {
     let waits = |pair: &str| pair.starts_with("index=") || pair.starts_with("hash=");
     request.method() == Method::GET
@@ -170,7 +174,8 @@ fn is_blocking_query(request: &Request<Incoming>) -> bool {
         && request.body().is_end_stream()
 }
 
-/// A request whose answer hyper sends in the same form, and after which it keeps or closes the connection alike.
+/// Builds a request with the same HTTP version and `Connection` headers, so that hyper frames the response
+/// and handles keep-alive as it would for the original.
 fn stand_in(request: &Request<Incoming>) -> Vec<u8> {
     let mut head = format!("GET / {:?}\r\n", request.version()).into_bytes();
     for value in request.headers().get_all(CONNECTION) {
@@ -180,14 +185,15 @@ fn stand_in(request: &Request<Incoming>) -> Vec<u8> {
     head
 }
 
-/// A stream with bytes that are read before its own.
+/// A stream that yields `prefix` before its own data.
 struct Prefixed<S> {
     prefix: Vec<u8>,
     stream: S,
 }
 
 impl<S: AsyncRead + Unpin> Prefixed<S> {
-    /// Returns when the client has gone. As in hyper, that is not noticed behind a further request.
+    /// Completes when the client disconnects. As in hyper, a disconnect after a pipelined request is not
+    /// detected.
     async fn closed(&mut self) {
         if self.prefix.is_empty() {
             let Ok(byte) = self.stream.read_u8().await else { return };

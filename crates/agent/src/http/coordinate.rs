@@ -66,7 +66,8 @@ pub(super) async fn node(api: &Api, request: &Request) -> Result<Answer, HttpErr
     }
 }
 
-/// There is one datacenter. This agent is in the list from its start, at the origin until the catalog has its coordinate.
+/// Lists the servers of the only datacenter. This agent is always listed, at the origin until the catalog has
+/// its coordinate.
 pub(super) fn datacenters(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let Identity { datacenter, node_name, .. } = &*api.agent.identity;
     request.write_options(&api.agent.identity)?;
@@ -97,7 +98,7 @@ pub(super) async fn update(api: &Api, request: &Request) -> Result<Answer, HttpE
 
 async fn read(api: &Api, request: &Request) -> Result<Read, HttpError> {
     let topic = Topic::Table(Coordinates::NAME);
-    // Whoever may read no node does not notice that there are coordinates.
+    // A caller who may read no node must not learn that coordinates exist.
     let index = |catalog: &Catalog| {
         if catalog.node_count() == 0 { 0 } else { catalog.table_index::<Coordinates>() }
     };
@@ -110,7 +111,7 @@ fn of<'a>(catalog: &'a Catalog, node: &str) -> Option<Row<'a>> {
     Some(Row { node: catalog.node(node)?.node.node.clone(), segment: "", coord })
 }
 
-/// `None` when the vector has another number of dimensions.
+/// Returns `None` if the vector has the wrong number of dimensions.
 fn decode(value: &Value) -> Result<Option<Coordinate>, ApiError> {
     let fields = COORDINATE.take(value)?;
     let number = |field: &'static str, value: &Value| {

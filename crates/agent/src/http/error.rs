@@ -1,4 +1,4 @@
-//! Errors of requests, with their status codes and Consul's texts.
+//! Request errors, with their status codes and Consul's messages.
 
 use corediscover_model::api::filter::{self, FilterError};
 use corediscover_model::api::{ApiError, DecodeError};
@@ -10,7 +10,7 @@ use super::response::Answer;
 use crate::acl::Denied;
 use crate::handle::{LocalError, NoLeader, NoSuchMember, ProposeError, ReadError};
 
-/// Part of Consul's error text, which scripts may search for.
+/// Part of Consul's error message, which scripts may search for.
 const LIMIT_DOCUMENTATION: &str =
     "https://developer.hashicorp.com/docs/agent/config/config-files#kv_max_value_size";
 
@@ -20,10 +20,10 @@ pub(super) enum HttpError {
     /// An invalid body.
     #[error(transparent)]
     Api(#[from] ApiError),
-    /// Refused by the agent's local services and checks.
+    /// Rejected by the agent's local state.
     #[error(transparent)]
     Local(#[from] LocalError),
-    /// A write was refused, or its result is not known.
+    /// A write was rejected, or its outcome is unknown.
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// The read needs a leader.
@@ -41,7 +41,7 @@ pub(super) enum HttpError {
     /// 403 for a request from a web page.
     #[error(transparent)]
     Browser(#[from] browser::Refusal),
-    /// 403 for a body larger than this, from a caller who could not be allowed anything in it.
+    /// 403 for a body larger than this limit from a caller who has no permission that the endpoint could use.
     #[error(
         "Permission denied: the request's token lacks permission for anything that this endpoint does, so a body of more \
          than {0} bytes is not read. Send a token that has the permission."
@@ -56,7 +56,7 @@ pub(super) enum HttpError {
     /// 403.
     #[error("{0}")]
     Forbidden(&'static str),
-    /// 403: the token of the request is not enough.
+    /// 403: the request's token lacks permission.
     #[error(transparent)]
     Denied(#[from] Denied),
     /// 401.
@@ -88,7 +88,7 @@ pub(super) enum HttpError {
     /// 413 for a transaction or snapshot that expands to more than its limit.
     #[error("{0}")]
     ResultTooLarge(String),
-    /// 503 for requests that still wait when the agent stops.
+    /// 503 for requests that are still blocking when the agent stops.
     #[error("The agent is shutting down")]
     Stopping,
     /// 408; the connection is closed.
@@ -169,7 +169,7 @@ impl HttpError {
         }
     }
 
-    /// The answer that a client sees.
+    /// Converts the error to a response.
     pub(super) fn answer(&self) -> Answer {
         Answer::text(self.status(), self.to_string())
     }

@@ -1,4 +1,4 @@
-//! `/v1/event`: user events, which go to all agents by gossip.
+//! `/v1/event`: user events, which gossip delivers to all agents.
 
 use corediscover_host::runtime::compute;
 use corediscover_model::acl::{Access, Resource};
@@ -53,7 +53,7 @@ pub(super) async fn fire(api: &Api, request: &Request) -> Result<Answer, HttpErr
     let text = |name| request.query.text(name).to_owned();
     let event = UserEvent {
         id: UserEventId(uuid::Uuid::new_v4().into_bytes()),
-        // Gossip sets it.
+        // Set by the gossip layer.
         time: 0,
         name: request.name("Missing name")?.to_owned(),
         payload: request.body.to_vec(),
@@ -67,7 +67,7 @@ pub(super) async fn fire(api: &Api, request: &Request) -> Result<Answer, HttpErr
     Ok(answer)
 }
 
-/// Refuses an event as Consul's agents do, and one whose filters are too expensive: every agent compiles them.
+/// Validates an event as Consul does. Also rejects expensive filters, because every agent compiles them.
 async fn check(event: &UserEvent) -> Result<(), HttpError> {
     if !event.tag_filter.is_empty() && event.service_filter.is_empty() {
         return Err(HttpError::Internal("Cannot provide tag filter without service filter".to_owned()));
@@ -91,7 +91,8 @@ async fn check(event: &UserEvent) -> Result<(), HttpError> {
     Ok(())
 }
 
-/// The index belongs to the latest event of the list. It does not grow, so a blocking query waits until it differs.
+/// Lists events. The index is derived from the latest event and is not monotonic, so a blocking query waits
+/// until it differs.
 pub(super) async fn list(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let name = request.query.text("name");

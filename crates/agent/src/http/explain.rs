@@ -1,4 +1,4 @@
-//! `/v1/agent/explain`: why a name resolves, or does not. Consul has no such endpoint.
+//! `/v1/agent/explain`: explains why a name does or does not resolve. Consul has no such endpoint.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -16,10 +16,11 @@ use super::request::Request;
 use super::response::Answer;
 use crate::handle::{Identity, ReadMode};
 
-/// Longest name in bytes. It is compared with every name in the catalog, to suggest similar ones.
+/// Maximum name length in bytes. The name is compared with every name in the catalog, to suggest similar ones.
 const NAME_BYTES_MAX: usize = 1024;
 
-/// Explains the name in the path; without one, all that is not in DNS. `?type=SRV` asks for records of that type.
+/// Explains the name in the path, or without a name, everything that is missing from DNS. `?type=SRV` selects
+/// the record type.
 pub(super) async fn explain(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let agent = &api.agent;
     let identity = &*agent.identity;
@@ -29,7 +30,7 @@ pub(super) async fn explain(api: &Api, request: &Request) -> Result<Answer, Http
         let text = format!("The name to explain is limited to {NAME_BYTES_MAX} bytes; use a shorter name");
         return Err(HttpError::Invalid(text));
     }
-    // An explanation is most wanted when there is no leader, so that is a fact here and no error.
+    // Explanations are most needed when there is no leader, so report that as a finding instead of failing.
     let confirmed = match options.mode {
         ReadMode::Stale => None,
         mode => agent.consensus.barrier(mode).await.ok(),
@@ -37,14 +38,14 @@ pub(super) async fn explain(api: &Api, request: &Request) -> Result<Answer, Http
     let freshness = confirmed.unwrap_or_else(|| agent.consensus.freshness());
     let primary = identity.domain.parse::<Name>();
     let zones = Zones {
-        primary: primary.map_err(|error| HttpError::Internal(format!("the agent's domain: {error}")))?,
+        primary: primary.map_err(|error| HttpError::Internal(format!("invalid agent domain: {error}")))?,
         alternative: api.settings.alternative_zone.clone(),
         datacenter: identity.datacenter.clone(),
     };
     let seen = request.caller.look(&agent.replica, Extent::ReadableNodes);
     request.hide(|| seen.hides_discovery());
     let catalog = seen.part;
-    // The explanation of each instance goes through the checks of its node.
+    // Explaining an instance iterates over the checks of its node.
     let instances =
         catalog.nodes().flat_map(|row| row.services.values().map(move |service| Instance { row, service }));
     Repeats::default().instances_with_node_checks(instances)?;
@@ -69,7 +70,7 @@ pub(super) async fn explain(api: &Api, request: &Request) -> Result<Answer, Http
             agent: &identity.node_name,
             client: request.client,
             seed: rand::random(),
-            // Only the serial number of the zone depends on it, which is not shown.
+            // Affects only the zone's serial number, which is not shown.
             time: 0,
             queries,
         },
@@ -89,11 +90,11 @@ fn record_type(text: &str) -> Result<Option<RecordType>, HttpError> {
         return Ok(None);
     }
     let wrong =
-        || HttpError::Invalid(format!("Invalid ?type: {text:?} is no type of DNS records, such as SRV"));
+        || HttpError::Invalid(format!("Invalid ?type: {text:?} is not a DNS record type, such as SRV"));
     RecordType::parse(text).map(Some).ok_or_else(wrong)
 }
 
-/// Where programs on this machine reach the API.
+/// The URL at which local programs reach the API.
 fn own_url(identity: &Identity) -> String {
     let url = |scheme: &str| {
         let address = identity.listeners.get(scheme)?;

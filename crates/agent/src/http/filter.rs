@@ -1,4 +1,4 @@
-//! `?filter=` of a request: parsed only for a caller who can see rows, and applied within a limit on the work.
+//! The `?filter=` parameter. It is parsed only for callers who can see rows, and evaluated within a work limit.
 
 use corediscover_model::acl::{Access, Kind};
 use corediscover_model::api::filter::{Filter, Shape, Work};
@@ -10,21 +10,22 @@ use super::request::Request;
 /// A filter without regular expressions and up to this many bytes costs about as much as encoding the rows.
 const CHEAP_BYTES_MAX: usize = 256;
 
-/// The filter of a request, which counts its work there.
+/// A request's filter, with the request's work counter.
 pub(super) struct RowFilter<'a> {
     filter: Filter,
     work: &'a Mutex<Work>,
 }
 
 impl RowFilter<'_> {
-    /// Whether a row, given as JSON, matches. Past the limit on work none does, and the response is replaced by an error.
+    /// Whether a JSON row matches. Once the work limit is exceeded, no row matches and the response is
+    /// replaced by an error.
     pub(super) fn matches(&self, row: &[u8]) -> bool {
         self.filter.matches_within(row, &mut self.work.lock())
     }
 }
 
 impl Request {
-    /// `?filter=` for rows with these fields.
+    /// Parses `?filter=` for rows with these fields.
     pub(super) fn filter(
         &self,
         fields: &'static [(&'static str, Shape)],
@@ -43,8 +44,9 @@ impl Request {
         Ok(self.filter_work.lock().check()?)
     }
 
-    /// `None` without a filter, and for a caller who may read no node and no service: all rows that can be filtered belong
-    /// to one of these, so the result is empty whatever the filter is.
+    /// Returns `None` if there is no filter, or if the caller may read no node and no service. Every
+    /// filterable row belongs to a node or service, so that caller's result is empty regardless of the
+    /// filter.
     fn filter_text(&self) -> Option<&str> {
         let text = self.query.first("filter").filter(|text| !text.is_empty())?;
         let has_rows = |kind| matches!(kind, Kind::Node | Kind::Service);

@@ -1,4 +1,4 @@
-//! For `corediscover::fuzz`: arbitrary bytes as the query string of a request.
+//! Fuzz target for `corediscover::fuzz`: parses arbitrary bytes as a query string.
 
 use corediscover_model::testing::filter_text;
 
@@ -30,7 +30,7 @@ pub fn query(bytes: &[u8]) {
     let cache_control = text.to_owned();
     let request = Request { query, cache_control, ..Request::default() };
     if let Ok(options) = request.read_options(&identity) {
-        assert!(options.wait.as_secs() <= 640, "the maximum of ten minutes and a sixteenth of it at random");
+        assert!(options.wait.as_secs() <= 640, "the wait is at most ten minutes plus 1/16 jitter");
     }
     drop(request.write_options(&identity));
     drop(request.truth("cas"));

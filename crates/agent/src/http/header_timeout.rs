@@ -1,4 +1,5 @@
-//! Request-header timeout. The same stream tells the connection's slot when an answer is sent.
+//! Request header timeout. The stream wrapper also notifies the connection's slot when a response has been
+//! flushed.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,15 +11,15 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::connection_limits::Slot;
 
-/// A connection that fails when a request header, once begun, is not complete in time. Otherwise a client could hold a
-/// connection forever by sending its header byte by byte ("slow loris").
+/// A stream that fails if a request header is started but not completed in time. Otherwise a client could
+/// hold a connection forever by sending its header byte by byte (Slowloris).
 pub(super) struct HeaderTimeout<S> {
     stream: S,
     slot: Arc<Slot>,
     timeout: Duration,
     /// The number of requests before the header that is being read, and its deadline.
     deadline: Option<(u64, Instant)>,
-    /// Wakes the connection at that deadline. Most headers arrive whole and need none.
+    /// Wakes the connection at that deadline. Most headers arrive in one read and need no timer.
     alarm: Option<Pin<Box<Sleep>>>,
 }
 
@@ -27,7 +28,8 @@ impl<S> HeaderTimeout<S> {
         Self { stream, slot, timeout, deadline: None, alarm: None }
     }
 
-    /// Whether the deadline of the header has passed while no data comes; `received` says whether some has arrived.
+    /// Whether the header deadline has passed with no new data. `received` is true if the last read returned
+    /// data.
     fn is_late(&mut self, context: &mut Context<'_>, received: bool) -> bool {
         let requests = self.slot.requests();
         if self.slot.is_busy() || self.deadline.is_some_and(|(before, _)| before != requests) {
@@ -74,7 +76,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for HeaderTimeout<S> {
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
         let this = self.get_mut();
         ready!(Pin::new(&mut this.stream).poll_flush(context))?;
-        // Hyper flushes only after it has written all that is in its buffer.
+        // Hyper flushes only after it has written its whole buffer.
         this.slot.flushed();
         Poll::Ready(Ok(()))
     }

@@ -1,22 +1,23 @@
-//! Header fields that an operator adds to every answer (`http_config.response_headers`).
+//! Headers that an operator adds to every response (`http_config.response_headers`).
 
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
 use hyper::header::{ACCESS_CONTROL_ALLOW_ORIGIN, HeaderMap, HeaderName, HeaderValue};
 
-/// The fields, which replace those of an answer.
+/// The configured headers. They replace response headers of the same name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResponseHeaders(Vec<(HeaderName, HeaderValue)>);
 
 impl ResponseHeaders {
-    /// Takes names and values from the configuration.
+    /// Parses the names and values from the configuration.
     ///
     /// # Errors
-    /// If one of them cannot be sent; names the field.
+    /// If a name or value is invalid. The error names the header.
     pub fn new(fields: &BTreeMap<String, String>) -> anyhow::Result<Self> {
         let field = |(name, value): (&String, &String)| {
-            let wrong = || format!("http_config.response_headers: `{name}: {value}` is not a header field");
+            let wrong =
+                || format!("http_config.response_headers: `{name}: {value}` is not a valid HTTP header");
             let key = HeaderName::from_bytes(name.as_bytes()).with_context(wrong)?;
             anyhow::Ok((key, HeaderValue::from_str(value).with_context(wrong)?))
         };
@@ -44,13 +45,13 @@ mod tests {
     use super::ResponseHeaders;
 
     #[test]
-    fn a_field_that_cannot_be_sent_is_named() {
+    fn error_names_the_invalid_header() {
         let fields =
             |name: &str, value: &str| ResponseHeaders::new(&[(name.to_owned(), value.to_owned())].into());
         assert!(fields("Access-Control-Allow-Origin", "*").is_ok());
         for (name, value) in [("a b", "x"), ("A", "x\ny")] {
             let error = fields(name, value).unwrap_err().to_string();
-            assert!(error.contains(&format!("`{name}: {value}` is not a header field")), "{error}");
+            assert!(error.contains(&format!("`{name}: {value}` is not a valid HTTP header")), "{error}");
         }
     }
 }

@@ -69,7 +69,7 @@ pub(super) async fn state(api: &Api, request: &Request) -> Result<Answer, HttpEr
     read.note_hidden(request, |catalog| catalog.checks().filter(in_state).count());
     let selects = ["node-meta", "near", "peer"].iter().any(|name| request.query.has(name));
     let whole = state == "any" && filter.is_none() && !selects;
-    // A cached body has passed the limit before.
+    // A cached body has already passed the limit check.
     if !whole || request.caller.is_restricted() || api.cache.kept(Listing::Checks, read.meta.index).is_none()
     {
         let nodes = read.catalog.nodes().filter(|row| request.wants_node(&row.node));

@@ -1,4 +1,4 @@
-//! The beginning of an HTTPS connection.
+//! The TLS handshake of an HTTPS connection.
 
 use std::time::Duration;
 
@@ -9,15 +9,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connection_limits::Slot;
 
-/// Go's answer to a plain request on a port for HTTPS, which people search for.
+/// Go's response to a plain HTTP request on an HTTPS port. Users search for this message.
 const PLAIN_REQUEST: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
-/// The encrypted connection; `None` if there is none in time, or the connection has to close before.
+/// Performs the handshake. Returns `None` if it fails or times out, or if the connection must close first.
 pub(super) async fn handshake(
     stream: TcpStream,
     tls: &tls::Served,
-    patience: Duration,
+    time_limit: Duration,
     slot: &Slot,
     stop: &CancellationToken,
 ) -> Option<TlsStream<TcpStream>> {
@@ -29,23 +29,23 @@ pub(super) async fn handshake(
         tls.accept(stream).await.map(Some)
     };
     let shaken = tokio::select! {
-        shaken = tokio::time::timeout(patience, shaken) => shaken,
+        shaken = tokio::time::timeout(time_limit, shaken) => shaken,
         () = slot.closed_for_another() => return None,
         () = stop.cancelled() => return None,
     };
     match shaken {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
-            tracing::debug!(%error, "no TLS with a client");
+            tracing::debug!(%error, "TLS handshake with an HTTP client failed");
             None
         }
         Err(_) => None,
     }
 }
 
-/// Answers a client that speaks plain HTTP.
+/// Responds to a client that sent plain HTTP.
 fn answer_plain(stream: &TcpStream) -> std::io::Result<()> {
-    // Unread data would make the kernel reset the connection, and the client would lose the answer.
+    // Unread data would make the kernel reset the connection, and the client would lose the response.
     stream.try_read(&mut [0; 4096])?;
     stream.try_write(PLAIN_REQUEST).map(drop)
 }

@@ -1,4 +1,4 @@
-//! The timer of the idle timeout.
+//! A reusable timer for hyper's idle timeout.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,12 +9,12 @@ use hyper::rt::{Sleep, Timer};
 use parking_lot::Mutex;
 use tokio::time::sleep_until;
 
-/// The timer of one connection. Hyper waits with a new one before each request. But all threads share the list of timers, so
-/// this one stays in it and is only moved, which takes no lock.
+/// The idle timer of one connection. Hyper creates a new sleep before each request, but all threads share the
+/// runtime's timer list. This timer stays registered and is only reset, which takes no lock.
 #[derive(Clone, Default)]
 pub(super) struct IdleTimer(Arc<Mutex<Option<Pin<Box<tokio::time::Sleep>>>>>);
 
-/// One wait with that timer; another one may begin when this one is dropped.
+/// One sleep on the shared timer. The next sleep may start only after this one is dropped.
 struct Wait {
     timer: IdleTimer,
     deadline: Instant,

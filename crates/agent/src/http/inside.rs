@@ -1,5 +1,5 @@
-//! Reads of the API by parts of the agent itself. They need no socket, so they work whatever listens, and they get the answers
-//! that clients get.
+//! In-process API reads for other parts of the agent. They need no socket, so they work regardless of the
+//! listeners, and they return the same responses that clients get.
 
 use bytes::Bytes;
 use corediscover_model::acl::Secret;
@@ -17,7 +17,7 @@ pub struct Inside {
     api: Api,
 }
 
-/// An answer.
+/// A response.
 #[derive(Debug, Clone)]
 pub struct InsideReply {
     /// The HTTP status.
@@ -34,7 +34,8 @@ impl Inside {
         Self { api: Api { agent, settings: Settings::default(), cache: cache::Listings::default(), stop } }
     }
 
-    /// Answers a `GET` request to this datacenter, or to the one with this name. An empty token stands for the agent's.
+    /// Handles a `GET` request for the local or the named datacenter. An empty token selects the agent's
+    /// default token.
     pub async fn get(
         &self,
         question: &Question<'_>,

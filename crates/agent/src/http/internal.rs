@@ -1,4 +1,4 @@
-//! `/v1/internal/ui`: nodes and services with all their checks in one answer, for web interfaces.
+//! `/v1/internal/ui`: nodes and services with all their checks in one response, for web UIs.
 
 use corediscover_host::runtime::compute;
 use corediscover_model::api::summary::ServiceSummary;
@@ -38,7 +38,7 @@ pub(super) async fn services(api: &Api, request: &Request) -> Result<Answer, Htt
 
 fn node_with_all(out: &mut Vec<u8>, row: &NodeRow) {
     rows::node(out, &row.node);
-    // The lists belong into the same object.
+    // Remove the closing brace to append the lists to the same object.
     out.pop();
     json::raw(out, ",\"Services\":");
     json::list(out, row.services.values(), |out, service| rows::node_service(out, service));

@@ -1,7 +1,7 @@
-//! `/v1/operator/keyring`: the keys of the cluster, and their change on all members.
+//! `/v1/operator/keyring`: lists the cluster's encryption keys and changes them on all members.
 //!
-//! Whoever has a key is a full member of the cluster. So where no rule of an ACL has to allow it, the keys are told to this
-//! machine alone, and only it may change them.
+//! An encryption key grants full membership of the cluster. So unless ACLs deny by default, only requests
+//! from the agent's own machine may read or change the keys.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,9 +20,9 @@ use super::request::{Request, parse_truth};
 use super::response::Answer;
 
 const KEY: Table = Table { type_name: "agent.keyringArgs", names: &["Key", "Token"], aliases: &[] };
-/// Through how many members Consul may send an answer.
+/// Consul's maximum for `relay-factor`, the number of members that relay a response.
 const RELAY_FACTOR_MAX: i64 = 5;
-/// Longest wait until all members have a change. It reaches a thousand within seconds.
+/// How long to wait for all members to apply a change. It reaches a thousand members within seconds.
 const FOLLOW_WAIT: Duration = Duration::from_secs(10);
 
 /// The keys of one pool of members, as Consul shows them.
@@ -95,14 +95,15 @@ pub(super) async fn remove(api: &Api, request: &Request) -> Result<Answer, HttpE
     let names: Vec<&str> = lacking.map(|server| server.name.as_str()).collect();
     if !names.is_empty() && !request.query.has("force") {
         return Err(HttpError::Internal(format!(
-            "{} has none of the keys that stay, and could not come back: start it first, or remove the key with -force",
+            "{} has none of the remaining keys and could not rejoin: start it first, or remove the key with -force",
             names.join(", ")
         )));
     }
     spread(api, ring).await
 }
 
-/// Gives this agent the first key of a cluster that has none. It goes on with the agents that do not have it yet.
+/// Installs the first encryption key of a cluster on this agent. The agent keeps communicating with agents
+/// that do not have the key yet.
 pub(super) async fn begin(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let key = given(request)?;
     check(api, request)?;
@@ -111,7 +112,7 @@ pub(super) async fn begin(api: &Api, request: &Request) -> Result<Answer, HttpEr
         Some(ring) if ring.get(key.id()).is_some() => return Ok(Answer::empty()),
         Some(_) => {
             return Err(HttpError::invalid(
-                "this agent has another key of its cluster: install the new one, then use it (`keyring -install`, `-use`)",
+                "this agent already has a different encryption key: install the new one, then use it (`keyring -install`, `-use`)",
             ));
         }
         None => {}
@@ -120,11 +121,14 @@ pub(super) async fn begin(api: &Api, request: &Request) -> Result<Answer, HttpEr
     api.agent.keys.offer(KeyRing::for_moving(key));
     match timeout(FOLLOW_WAIT, changes.wait_for(|keys| keys.ring.is_some())).await {
         Ok(Ok(_)) => Ok(Answer::empty()),
-        _ => Err(HttpError::Internal("the agent has not taken the key; its log says why".to_owned())),
+        _ => Err(HttpError::Internal(
+            "the agent did not install the key; see its log for the reason".to_owned(),
+        )),
     }
 }
 
-/// Says whether machines without the key are served: while a cluster moves to a key, or gives it up.
+/// Sets whether unencrypted traffic is accepted, which is needed while a cluster enables or disables
+/// encryption.
 pub(super) async fn plain_text(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     check_origin(api, request)?;
@@ -133,7 +137,7 @@ pub(super) async fn plain_text(api: &Api, request: &Request) -> Result<Answer, H
         "allow" => ring.set_plain(PlainText::Allowed),
         "refuse" if ring.is_settled() => ring.set_plain(PlainText::Refused),
         "refuse" => ring.settle(),
-        _ => return Err(HttpError::invalid("plain text is something to `allow` or to `refuse`")),
+        _ => return Err(HttpError::invalid("the plain text mode must be `allow` or `refuse`")),
     }
     spread(api, ring).await
 }
@@ -145,7 +149,7 @@ fn current(api: &Api) -> Result<KeyRing, HttpError> {
         .ok_or_else(|| refused(api, "No keyring to modify (encryption not enabled)", false))
 }
 
-/// The ring after a change with the key in the body.
+/// Applies `change` with the key from the request body to a copy of the keyring.
 fn changed(
     api: &Api,
     request: &Request,
@@ -173,7 +177,7 @@ fn given(request: &Request) -> Result<String, HttpError> {
     Ok(KEY.take(&body).and_then(|fields| fields.text("Key")).map_err(ApiError::from)?)
 }
 
-/// Lets all members take this ring, and waits for them.
+/// Distributes the keyring to all members and waits until they have applied it.
 async fn spread(api: &Api, ring: KeyRing) -> Result<Answer, HttpError> {
     let wanted = ring.state();
     api.agent.keys.offer(ring);
@@ -189,50 +193,52 @@ async fn spread(api: &Api, ring: KeyRing) -> Result<Answer, HttpError> {
     let mut lines =
         vec![format!("{datacenter} (LAN) error: {}/{all} nodes reported success", all - behind.len())];
     lines.extend(
-        behind.iter().map(|name| format!("{name}: has not taken the change yet; it will when it can")),
+        behind
+            .iter()
+            .map(|name| format!("{name}: has not applied the change yet, but will as soon as it can")),
     );
     Err(several(&lines))
 }
 
-/// Living members that have a key, but not yet this ring.
+/// The alive members that have an older keyring.
 fn behind(members: &MemberList, wanted: &RingState) -> Vec<String> {
     let members = members.iter().filter(|member| is_in(member, false));
     let behind = members.filter(|member| state(member).is_some_and(|state| state < *wanted));
     behind.map(|member| member.name.clone()).collect()
 }
 
-/// What the tags of a member say about its ring.
+/// The keyring state that a member announces in its tags.
 fn state(member: &Member) -> Option<RingState> {
     member.tags.get(TAG_KEYS)?.parse().ok()
 }
 
-/// Whether a member is alive and in the pool of this datacenter, or in that of all, which has servers only.
+/// Whether a member is alive and in the LAN pool, or with `wan` in the WAN pool, which contains only servers.
 fn is_in(member: &Member, wan: bool) -> bool {
     member.status == MemberStatus::Alive && (!wan || member.is_server())
 }
 
-/// The key as Consul shows it. Members may have one that this agent does not know.
+/// Formats a key as Consul does. Other members may have keys that this agent lacks.
 fn name_of(id: KeyId, ring: &KeyRing) -> String {
     ring.get(id).map_or_else(|| format!("unknown key {id}"), ClusterKey::to_base64)
 }
 
-/// Refuses other machines, unless a rule had to allow them the route.
+/// Rejects requests from other machines, unless ACLs deny by default and so a rule has granted access.
 fn check_origin(api: &Api, request: &Request) -> Result<(), HttpError> {
     let is_ruled = request.caller.is_restricted() && api.agent.acl.denies_by_default();
-    if is_ruled || is_here(request.client, api.agent.identity.advertise) {
+    if is_ruled || is_local_client(request.client, api.agent.identity.advertise) {
         return Ok(());
     }
     Err(HttpError::Forbidden(
-        "Permission denied: without ACLs that deny by default, the cluster's keys are only told on the agent's own machine",
+        "Permission denied: without ACLs that deny by default, the keyring is only accessible from the agent's own machine",
     ))
 }
 
-/// Whether a client is on the agent's machine, whose address is `own`. One at a unix socket has no address.
-fn is_here(client: Option<IpAddr>, own: IpAddr) -> bool {
+/// Whether a client is on the agent's machine, whose address is `own`. A Unix socket client has no address.
+fn is_local_client(client: Option<IpAddr>, own: IpAddr) -> bool {
     client.map(|client| client.to_canonical()).is_none_or(|client| client.is_loopback() || client == own)
 }
 
-/// Checks the parameters; returns whether only this datacenter is asked for.
+/// Validates the parameters and returns the value of `local-only`.
 fn check(api: &Api, request: &Request) -> Result<bool, HttpError> {
     request.write_options(&api.agent.identity)?;
     check_origin(api, request)?;
@@ -255,7 +261,8 @@ fn check(api: &Api, request: &Request) -> Result<bool, HttpError> {
     parse_truth(local_only).ok_or_else(|| HttpError::Invalid(wrong()))
 }
 
-/// Every member says the same: servers in the pool of all datacenters too, which Consul has beside that of this one.
+/// Builds Consul's error for an operation that failed on every member for the same reason. Servers are also
+/// listed under the WAN pool.
 fn refused(api: &Api, reason: &str, local_only: bool) -> HttpError {
     let datacenter = &api.agent.identity.datacenter;
     let members = api.agent.members.members();
@@ -280,12 +287,12 @@ fn several(lines: &[String]) -> HttpError {
 
 #[cfg(test)]
 mod tests {
-    use super::is_here;
+    use super::is_local_client;
 
     #[test]
-    fn only_clients_on_the_agents_machine_are_here() {
+    fn detects_clients_on_the_local_machine() {
         let own = "10.0.0.1".parse().unwrap();
-        assert!(is_here(None, own));
+        assert!(is_local_client(None, own));
         for (client, wanted) in [
             ("127.0.0.1", true),
             ("::1", true),
@@ -293,7 +300,7 @@ mod tests {
             ("10.0.0.2", false),
             ("::2", false),
         ] {
-            assert_eq!(is_here(Some(client.parse().unwrap()), own), wanted, "{client}");
+            assert_eq!(is_local_client(Some(client.parse().unwrap()), own), wanted, "{client}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `/v1/kv`, with the locks that sessions hold.
+//! `/v1/kv`: the KV store, including session locks.
 
 use corediscover_host::hint::{self, fault};
 use corediscover_host::runtime::compute;
@@ -16,9 +16,9 @@ use super::request::{Request, parse_number};
 use super::response::{Answer, ReadMeta};
 use crate::handle::{Blocking, ProposeError, ReadError, ReadMode, ServerRead};
 
-/// What to do about a list that does not fit into one message from a server to this agent.
+/// The hint for a list that exceeds the size of one message from a server to this agent.
 const TOO_LONG_ADVICE: &str =
-    "read fewer keys with a longer prefix, or only their names with ?keys, or ask a server";
+    "read fewer keys with a longer prefix, or only their names with ?keys, or query a server directly";
 
 pub(super) async fn get(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
@@ -73,7 +73,7 @@ pub(super) async fn get(api: &Api, request: &Request) -> Result<Answer, HttpErro
     Ok(Answer::json(out).meta(meta))
 }
 
-/// Whether it takes long to encode them.
+/// Whether encoding the rows takes long enough to delay other tasks.
 fn is_long(found: &KvRows) -> bool {
     match found {
         KvRows::Keys(keys) => keys.len() >= ROWS_MANY,
@@ -84,7 +84,8 @@ fn is_long(found: &KvRows) -> bool {
     }
 }
 
-/// The read as if there were only the keys that the caller may read. So it does not wait for a change of others either.
+/// Restricts a query to the KV entries that the caller may read. Changes to other entries do not wake a
+/// blocking query.
 pub(super) fn readable(request: &Request, query: ServerQuery) -> ServerQuery {
     match request.caller.permissions() {
         Some(may) => ServerQuery::Readable { query: Box::new(query), may: may.clone() },

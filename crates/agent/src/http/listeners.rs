@@ -1,4 +1,4 @@
-//! Where the API listens: IP addresses with or without TLS, and unix sockets.
+//! The API's listeners: TCP with or without TLS, and Unix sockets.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -23,9 +23,9 @@ pub enum Address {
     Unix(PathBuf),
 }
 
-/// The text is not an address to listen on.
+/// The string is not a valid listen address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not an address to listen on: use IP:PORT, [IPv6]:PORT or unix:///PATH")]
+#[error("`{0}` is not a valid listen address: use IP:PORT, [IPv6]:PORT or unix:///PATH")]
 pub struct AddressError(String);
 
 impl FromStr for Address {
@@ -49,7 +49,7 @@ impl fmt::Display for Address {
 }
 
 enum Listener {
-    /// With TLS or without.
+    /// With or without TLS.
     Tcp(TcpListener, Option<tls::Served>),
     Unix(UnixListener, PathBuf),
 }
@@ -69,12 +69,12 @@ pub(super) enum Stream {
 pub struct Listeners(Vec<Listener>);
 
 impl Listeners {
-    /// The TCP addresses of plain HTTP as bound, in the order given.
+    /// The bound TCP addresses for plain HTTP, in the configured order.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.tcp_addresses(false)
     }
 
-    /// The same for HTTPS.
+    /// The bound TCP addresses for HTTPS.
     pub fn https_addresses(&self) -> Vec<SocketAddr> {
         self.tcp_addresses(true)
     }
@@ -87,10 +87,10 @@ impl Listeners {
         self.0.iter().filter_map(address).collect()
     }
 
-    /// Binds addresses for HTTPS too.
+    /// Adds HTTPS listeners.
     ///
     /// # Errors
-    /// Names the address.
+    /// If an address cannot be bound. The error names it.
     pub async fn add_https(&mut self, addresses: &[SocketAddr], tls: &tls::Served) -> anyhow::Result<()> {
         for address in addresses {
             let advice = "`ss -lntp` shows which program listens there; use another -https-port";
@@ -103,10 +103,10 @@ impl Listeners {
         Ok(())
     }
 
-    /// Gives the files of unix sockets their owner and permissions.
+    /// Sets the owner and permissions of the Unix socket files.
     ///
     /// # Errors
-    /// Names the file, or the user that does not exist.
+    /// If a file cannot be changed or the user does not exist. The error names the file or user.
     pub fn give(&self, rights: &unix_socket::Rights) -> anyhow::Result<()> {
         self.0.iter().try_for_each(|listener| match listener {
             Listener::Unix(_, path) => {
@@ -151,7 +151,7 @@ impl Drop for Listeners {
 /// Binds all addresses. A socket file without a listening process is replaced.
 ///
 /// # Errors
-/// Names the address.
+/// If an address cannot be bound. The error names it.
 pub async fn bind(addresses: &[Address]) -> anyhow::Result<Listeners> {
     let mut listeners = Listeners(Vec::new());
     for address in addresses {
@@ -175,7 +175,7 @@ async fn bind_unix(path: &Path) -> anyhow::Result<Listener> {
     if is_socket {
         let is_used = match UnixStream::connect(path).await {
             Ok(_) => true,
-            // Its process lives, but has more connections to accept than the kernel keeps for it.
+            // The listening process is alive, but its accept backlog is full.
             Err(error) => error.kind() == ErrorKind::WouldBlock,
         };
         anyhow::ensure!(!is_used, "another process listens on this socket");

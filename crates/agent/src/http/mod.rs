@@ -1,7 +1,8 @@
-//! The HTTP API (port 8500), as Consul's clients know it.
+//! The Consul-compatible HTTP API (port 8500).
 //!
-//! A request comes in through `connection.rs` and `server.rs` (sockets, limits), which asks `router.rs` for the route and calls its handler.
-//! Handlers use only what [`AgentHandle`] offers. `model::api` writes their JSON, `error.rs` chooses the status codes.
+//! `connection.rs` and `server.rs` handle sockets and limits, look up the route in `router.rs` and call its
+//! handler. Handlers use only [`AgentHandle`]. `model::api` encodes their JSON, and `error.rs` maps errors to
+//! status codes.
 //!
 //! A new endpoint needs a file with its handler, the line `mod …;` here and a line in the table of `router.rs`. The
 //! handler is `fn(&Api, &Request)`, `async` or not, and returns an `Answer` or `Result<Answer, HttpError>`.
@@ -83,28 +84,28 @@ pub use self::ui::UiAccess;
 use crate::handle::{AgentHandle, Freshness, ReloadRequest};
 use crate::telemetry;
 
-/// What the HTTP API needs besides the handle.
+/// The HTTP API's configuration.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     /// Limits on connections, bodies and time.
     pub limits: Limits,
-    /// Which requests are refused.
+    /// Restrictions on paths and on the source of writes.
     pub access: Access,
     /// Host names, besides `localhost`, under which browsers may use a loopback listener (`http_config.allowed_hosts`).
     pub allowed_hosts: Vec<String>,
-    /// What every answer has.
+    /// Headers added to every response.
     pub headers: ResponseHeaders,
-    /// The names of metrics.
+    /// Metric naming and export settings.
     pub telemetry: telemetry::Settings,
-    /// Receives the requests of `PUT /v1/agent/reload`; with `None` they are refused.
+    /// Receives `PUT /v1/agent/reload` requests. If `None`, they are rejected.
     pub reload: Option<mpsc::Sender<ReloadRequest>>,
-    /// By which DNS answers; needed to explain its answers.
+    /// The DNS server's policy, needed to explain its answers.
     pub dns_policy: Policy,
-    /// A second name for the zone of DNS.
+    /// The alternative DNS domain.
     pub alternative_zone: Option<Name>,
-    /// Who gets the web interface.
+    /// Controls who may access the web UI.
     pub ui: UiAccess,
-    /// Where an operator confirms that there is to be another first management token.
+    /// The data directory, which holds the ACL bootstrap reset file.
     pub data_dir: Option<PathBuf>,
 }
 
@@ -117,7 +118,7 @@ struct Api {
 }
 
 impl Api {
-    /// Answers a request after its route was found and its body was read.
+    /// Handles a request whose route is resolved and whose body has been read.
     async fn answer(&self, route: &Route, request: &Request) -> Answer {
         let dispatched = if request.has_costly_filter() {
             Box::pin(compute_each_poll(self.dispatch(route, request))).await
@@ -148,8 +149,8 @@ impl Api {
     }
 }
 
-/// The answer to a failed request. As in Consul, reads that failed at a server, or were forbidden there, have the header fields of
-/// one that has read nothing, and requests that the agent itself refuses have none.
+/// Builds the response to a failed request. As in Consul, a read that failed or was denied on a server has
+/// the headers of an empty read, and a request that the agent itself rejects has none.
 fn refusal(route: &Route, error: &HttpError) -> Answer {
     let answer = error.answer();
     let was_forbidden = matches!(error, HttpError::Denied(_)) && !route.takes_value();

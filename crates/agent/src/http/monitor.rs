@@ -1,4 +1,4 @@
-//! `/v1/agent/monitor`: the log as it is written.
+//! `/v1/agent/monitor`: streams the agent's log.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -15,7 +15,7 @@ use super::error::HttpError;
 use super::request::Request;
 use super::response::Answer;
 
-/// Lines of the log until the client leaves or the agent stops.
+/// Streams log lines until the client disconnects or the agent stops.
 pub(super) struct Lines {
     log: Monitor,
     stop: Pin<Box<WaitForCancellationFutureOwned>>,

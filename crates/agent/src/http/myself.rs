@@ -58,7 +58,7 @@ pub(super) async fn myself(api: &Api, _: &Request) -> Answer {
     Answer::json(out)
 }
 
-/// Adds the facts from which `status` and `doctor` find members that may be open.
+/// Adds the ACL state that `status` and `doctor` use to find members that may not enforce ACLs.
 async fn add_acl_state(api: &Api, members: &MemberList, debug_config: &mut BTreeMap<String, Value>) {
     let acl = &api.agent.acl;
     if let Some(policy) = acl.cluster_policy().filter(|policy| policy.is_on()) {
@@ -75,7 +75,7 @@ async fn add_acl_state(api: &Api, members: &MemberList, debug_config: &mut BTree
     }
 }
 
-/// This agent's network coordinate as it tells the other members; the origin until it has told them one.
+/// The network coordinate that this agent announces to other members; the origin until it has announced one.
 fn coordinate(members: &dyn Members) -> Coordinate {
     let notes = members.round_trips().notes();
     decode(notes.borrow().as_bytes()).unwrap_or_default()
@@ -187,7 +187,7 @@ pub(super) fn host(_: &Api, _: &Request) -> Answer {
     let system = rustix::system::sysinfo();
     let name = rustix::system::uname();
     let unit = u64::from(system.mem_unit.max(1));
-    #[allow(clippy::useless_conversion, reason = "the width of these numbers depends on the machine")]
+    #[allow(clippy::useless_conversion, reason = "the width of these integers depends on the target")]
     let (total, free) = (u64::from(system.totalram) * unit, u64::from(system.freeram) * unit);
     let mut out = Vec::new();
     json::number_field(&mut out, "{\"Memory\":{\"total\":", total);
@@ -201,7 +201,7 @@ pub(super) fn host(_: &Api, _: &Request) -> Answer {
     Answer::json(out)
 }
 
-/// The counters of the last ten seconds as JSON; Prometheus gets those since the start.
+/// Returns the metrics of the last ten seconds as JSON, or the totals since startup in Prometheus format.
 pub(super) async fn metrics(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let settings = &api.settings.telemetry;
     let for_prometheus = request.query.text("format") == "prometheus";

@@ -1,4 +1,4 @@
-//! `?near=NODE`: the rows of that node first, then the others by their distance from it.
+//! `?near=NODE`: sorts that node's rows first, then the others by their distance from it.
 
 use corediscover_model::catalog::tables::coordinates::Coordinates;
 use corediscover_model::catalog::tables::prepared_queries::NEAR_AGENT;
@@ -7,8 +7,8 @@ use super::Api;
 use super::request::Request;
 
 impl Api {
-    /// Sorts rows by `?near=`, where `_agent` is this agent's node. They keep their order without `?near=`, and where
-    /// distances are equal or unknown.
+    /// Sorts rows by `?near=`, where `_agent` is this agent's node. Rows keep their order without `?near=`,
+    /// and when distances are equal or unknown.
     pub(super) fn nearest_first<T>(
         &self,
         request: &Request,

@@ -8,9 +8,9 @@ use super::request::Query;
 use super::{Api, Route};
 use crate::acl::{Caller, Denied};
 
-/// Routes with their own permissions that read only the replica.
+/// Routes that check permissions in the handler and read only the replica.
 const OF_THE_REPLICA: [&str; 3] = ["/v1/agent/explain", "/v1/agent/history", "/v1/operator/reboot-lock"];
-/// Routes below `/v1/agent/` whose effect reaches the cluster without a later check of the token.
+/// Routes below `/v1/agent/` that affect the cluster without a later check of the token.
 const CHANGE_THE_CLUSTER: [&str; 3] = ["force-leave/", "maintenance", "service/maintenance/"];
 
 /// Whether a route concerns only this agent. Such routes follow the agent's own configuration, so that an operator can examine a new
@@ -27,7 +27,8 @@ fn reads_replica(route: &Route) -> bool {
 }
 
 impl Api {
-    /// As [`Api::admitted`], but a request that needs the cluster first waits for the cluster's ACL policy.
+    /// Like [`Api::admitted`], but a request that involves the cluster first waits for the cluster's ACL
+    /// policy.
     pub(super) async fn admitted_by_cluster(
         &self,
         route: &Route,

@@ -1,4 +1,5 @@
-//! `/v1/operator`: Raft and autopilot as in Consul, and `servers` and `recover`, which Consul does not have.
+//! `/v1/operator`: Consul's Raft and autopilot endpoints, plus `servers` and `recover`, which Consul does not
+//! have.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +23,8 @@ use crate::handle::{Order, OrderError, OrderReply, Which};
 const RAFT_PROTOCOL: &str = "3";
 /// How long a request waits for the removal of a server.
 const REMOVAL_WAIT: Duration = Duration::from_secs(5);
-/// Interval between two checks whether the server is removed.
-const REMOVAL_LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// Poll interval while waiting for the removal.
+const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const AUTOPILOT: Table = Table {
     type_name: "api.AutopilotConfiguration",
@@ -55,18 +56,18 @@ impl From<OrderError> for HttpError {
 pub(super) async fn report(api: &Api) -> Result<Report, HttpError> {
     match api.agent.consensus.order(Order::Report).await? {
         OrderReply::Report(report) => Ok(*report),
-        other => Err(HttpError::Internal(format!("the leader answered {other:?}"))),
+        _ => Err(HttpError::Internal("the leader's response is not a server report".to_owned())),
     }
 }
 
-/// The id of a server's node, as `/v1/catalog/nodes` shows it. Before the node is there, the id of its disk, which is the same
-/// unless the configuration gives the node another one.
+/// A server's node id, as `/v1/catalog/nodes` shows it. Until the node is registered, falls back to the
+/// incarnation, which is the same unless the configuration sets a node id.
 fn node_id(catalog: &Catalog, name: &str, incarnation: &str) -> String {
     let node = catalog.node(name).map(|row| row.node.id.as_str()).filter(|id| !id.is_empty());
     node.unwrap_or(incarnation).to_owned()
 }
 
-/// The server with this id. The leader knows servers by the id of their disk or by name.
+/// Finds the server with this node id. The leader identifies servers by incarnation or by name.
 fn server_of(api: &Api, report: &Report, id: &str) -> Which {
     let catalog = api.agent.replica.load();
     let found =
@@ -74,7 +75,7 @@ fn server_of(api: &Api, report: &Report, id: &str) -> Which {
     Which::Id(found.map_or(id, |server| &server.incarnation).to_owned())
 }
 
-/// With `?stale` this agent answers without the leader.
+/// With `?stale`, this agent responds without contacting the leader.
 pub(super) async fn raft_configuration(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let id = |name: &str, incarnation: &str| node_id(&api.agent.replica.load(), name, incarnation);
@@ -127,11 +128,14 @@ pub(super) async fn remove_peer(api: &Api, request: &Request) -> Result<Answer, 
             if !report(api).await?.servers.iter().any(|server| Some(server.id) == raft_id) {
                 return Ok::<_, HttpError>(());
             }
-            tokio::time::sleep(REMOVAL_LOOK_INTERVAL).await;
+            tokio::time::sleep(REMOVAL_POLL_INTERVAL).await;
         }
     };
     tokio::time::timeout(REMOVAL_WAIT, removed).await.map_err(|_| {
-        HttpError::Internal(format!("the server is still being removed after {REMOVAL_WAIT:?}"))
+        HttpError::Internal(format!(
+            "the server is still being removed after {}",
+            duration::format(REMOVAL_WAIT)
+        ))
     })??;
     Ok(Answer::empty())
 }
@@ -146,7 +150,7 @@ pub(super) async fn transfer_leader(api: &Api, request: &Request) -> Result<Answ
     Answer::value(&json!({ "Success": true }))
 }
 
-/// The servers, their pending and last replacement, and the reason if none is possible.
+/// Lists the servers, the pending and the last replacement, and the reason if no replacement is possible.
 pub(super) async fn servers(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let report = report(api).await?;
@@ -188,26 +192,28 @@ fn last(swap: &Swap) -> Value {
     json!({ "New": swap.node, "Old": old, "Purpose": swap.purpose.to_string(), "At": time(swap.at) })
 }
 
-/// Seconds since 1970 as RFC 3339 text.
+/// Formats a Unix timestamp in seconds as RFC 3339.
 pub(super) fn time(seconds: u64) -> String {
     let stamp = i64::try_from(seconds).ok().and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
     stamp.unwrap_or_default().to_string()
 }
 
-/// `?count=N` sets the wanted number of servers.
+/// `?count=N` sets the desired number of servers.
 pub(super) async fn set_servers(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let count = parse_number(request.query.text("count"))
-        .map_err(|_| HttpError::invalid("Missing or invalid ?count: the number of servers is expected"))?;
+        .map_err(|_| HttpError::invalid("Missing or invalid ?count: expected the number of servers"))?;
     if !(1..=u64::from(SERVERS_MAX)).contains(&count) {
-        return Err(HttpError::invalid(format!("{count} servers are not between 1 and {SERVERS_MAX}")));
+        return Err(HttpError::invalid(format!(
+            "the server count must be between 1 and {SERVERS_MAX}, not {count}"
+        )));
     }
     let servers = u32::try_from(count).unwrap_or(1);
     api.agent.consensus.order(Order::Want(servers)).await?;
     Ok(Answer::boolean(true))
 }
 
-/// `?old=NAME&new=NAME` replaces a server; without names, the proposed replacement is carried out.
+/// `?old=NAME&new=NAME` replaces a server. Without names, applies the proposed replacement.
 pub(super) async fn replace_server(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let name = |key: &str| Some(request.query.text(key)).filter(|text| !text.is_empty()).map(str::to_owned);
@@ -215,12 +221,12 @@ pub(super) async fn replace_server(api: &Api, request: &Request) -> Result<Answe
     Ok(Answer::boolean(true))
 }
 
-/// `?cluster=ID` starts a successor of a cluster that has lost its quorum, and answers the successor's ID.
+/// `?cluster=ID` starts a successor of a cluster that has lost its quorum, and returns the successor's ID.
 pub(super) async fn recover(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let cluster = request.query.text("cluster").parse();
-    let cluster = cluster
-        .map_err(|_| HttpError::invalid("Missing or invalid ?cluster: the cluster's id is expected"))?;
+    let cluster =
+        cluster.map_err(|_| HttpError::invalid("Missing or invalid ?cluster: expected the cluster's id"))?;
     let successor = api.agent.consensus.recover(cluster, request.truth("force")?).await?;
     Answer::value(&json!(successor.as_str()))
 }
@@ -264,7 +270,7 @@ pub(super) async fn set_autopilot(api: &Api, request: &Request) -> Result<Answer
     Ok(Answer::boolean(reply != Reply::Bool(false)))
 }
 
-/// Missing keys get Consul's defaults, and so does `null`, which Go's client sends for durations that are not set.
+/// Missing fields get Consul's defaults, and so does `null`, which the Go client sends for unset durations.
 fn parse_autopilot(body: &Value) -> Result<Autopilot, DecodeError> {
     let fields = AUTOPILOT.take(body)?;
     let default = Autopilot::default();
@@ -298,13 +304,13 @@ fn parse_autopilot(body: &Value) -> Result<Autopilot, DecodeError> {
 }
 
 /// The servers and their health.
-struct Judged {
+struct ServerHealth {
     catalog: Arc<Catalog>,
     report: Report,
     term: u64,
 }
 
-impl Judged {
+impl ServerHealth {
     async fn read(api: &Api) -> Result<Self, HttpError> {
         let report = report(api).await?;
         let term = api.agent.consensus.status().await.term;
@@ -342,10 +348,10 @@ fn serf(server: &ServerReport) -> &'static str {
     if server.up { "alive" } else { "failed" }
 }
 
-/// 429 when a server is unhealthy.
+/// Returns 429 if a server is unhealthy.
 pub(super) async fn autopilot_health(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
-    let judged = Judged::read(api).await?;
+    let judged = ServerHealth::read(api).await?;
     let health = judged.health();
     let servers: Vec<Value> = judged
         .report
@@ -367,7 +373,7 @@ pub(super) async fn autopilot_health(api: &Api, request: &Request) -> Result<Ans
 
 pub(super) async fn autopilot_state(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
-    let judged = Judged::read(api).await?;
+    let judged = ServerHealth::read(api).await?;
     let health = judged.health();
     let mut servers = Map::new();
     for server in &judged.report.servers {

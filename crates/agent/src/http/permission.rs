@@ -1,4 +1,4 @@
-//! What a route needs before its handler does anything, and who sends a request.
+//! Per-route permissions, and authentication of requests.
 
 use std::sync::atomic::Ordering;
 
@@ -13,23 +13,25 @@ use super::router::dispatch;
 use super::{Api, Route};
 use crate::acl::{Caller, Denied};
 
-/// Consul's header field for the token.
+/// Consul's token header.
 const TOKEN: &str = "x-consul-token";
-/// What stands before a token in the header field `Authorization` (RFC 6750), in upper or lower case.
+/// The `Authorization` scheme for tokens (RFC 6750). Case-insensitive.
 const BEARER: &str = "Bearer";
-/// Creates the first management token, also where ACLs have to wait for that.
+/// The ACL bootstrap route. It also works while enforcement is deferred until the cluster has tokens.
 const BOOTSTRAP: &str = "/v1/acl/bootstrap";
-/// Paths that are only there with ACLs.
+/// Path prefixes that require ACLs to be enabled.
 const OF_ACLS: [&str; 3] = ["/v1/acl/", "/v1/agent/token/", "/v1/internal/acl/"];
 
 /// The permission that a route needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Permission {
-    /// No permission is needed: no rule protects anything in the request or its answer. The token is not looked up.
+    /// No permission is needed, because no rule protects anything in the request or response. The token is
+    /// not resolved.
     Anyone,
-    /// Every caller may use the route. The answer is made from the part of the catalog that the caller may read.
+    /// Any caller may use the route. The response is built from the part of the catalog that the caller may
+    /// read.
     Visible,
-    /// The handler asks for each item of the request and of the answer.
+    /// The handler checks the permission for each item in the request and the response.
     PerItem,
     /// `acl = "read"`
     AclRead,
@@ -56,7 +58,8 @@ pub enum Permission {
 }
 
 impl Permission {
-    /// Refuses a caller who lacks it. `node` is that of this agent, `parameter` that in the path.
+    /// Rejects a caller who lacks this permission. `node` is this agent's node, and `parameter` is the path
+    /// parameter.
     fn check(self, caller: &Caller, node: &str, parameter: &str) -> Result<(), Denied> {
         let (resource, access) = match self {
             Self::Anyone | Self::Visible | Self::PerItem => return Ok(()),
@@ -85,7 +88,7 @@ pub(super) fn may_send_large_body(route: &Route, caller: &Caller) -> bool {
         || caller.permissions().is_none_or(|permissions| permissions.allows_any(needed, |_| true))
 }
 
-/// The token of a request; empty without one. As in Consul, that in the URL counts before those in header fields.
+/// The token of a request; empty if there is none. As in Consul, `?token=` takes precedence over the headers.
 pub(super) fn token_of(query: &Query, headers: &HeaderMap) -> Secret {
     let field = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let bearer = field(AUTHORIZATION.as_str()).split_once(' ');
@@ -96,7 +99,7 @@ pub(super) fn token_of(query: &Query, headers: &HeaderMap) -> Secret {
 }
 
 impl Api {
-    /// Who sends a request with the token that `token` finds, if he may use the route at all.
+    /// Resolves the token that `token` returns, and checks that the caller may use the route.
     pub(super) async fn admitted(
         &self,
         route: &Route,
@@ -122,8 +125,9 @@ impl Api {
         Ok(caller)
     }
 
-    /// Calls the handler of a request that may wait. The token may have lost permissions meanwhile, perhaps by the very change that
-    /// ended the wait: then the answer is made again, for what the token may do now.
+    /// Calls the handler of a blocking query. The token may lose permissions during the wait, possibly
+    /// through the change that ends the wait. In that case the response is rebuilt with the current
+    /// permissions.
     pub(super) async fn dispatch_blocking(
         &self,
         route: &Route,
@@ -153,14 +157,14 @@ mod tests {
     use crate::http::request::Query;
 
     #[test]
-    fn the_token_in_the_url_counts_before_that_in_a_header_field() {
+    fn token_in_the_url_takes_precedence_over_headers() {
         let mut headers = HeaderMap::new();
         let token = |query: &str, headers: &HeaderMap| {
             token_of(&Query::parse(query).unwrap(), headers).expose().to_owned()
         };
         assert_eq!(token("", &headers), "");
         headers.insert(AUTHORIZATION, HeaderValue::from_static("Basic dXNlcjpwdw=="));
-        assert_eq!(token("", &headers), "", "that is for a proxy before the agent");
+        assert_eq!(token("", &headers), "", "basic auth is meant for a proxy in front of the agent");
         headers.insert(AUTHORIZATION, HeaderValue::from_static("bearer c"));
         assert_eq!(token("token=", &headers), "c");
         headers.insert(TOKEN, HeaderValue::from_static("b"));

@@ -26,7 +26,7 @@ use super::{Api, cache_control};
 use crate::handle::{ProposeError, ReadMode, Topic};
 
 const NOT_FOUND: &str = "Query not found";
-/// What Consul says of a text that is no UUID where it needs one.
+/// Consul's error message for a string that is not a valid UUID.
 const NO_UUID: &str = "index error: UUID must be 36 characters";
 
 #[derive(Serialize)]
@@ -57,7 +57,7 @@ struct Explained<'a> {
     meta: Meta,
 }
 
-/// What other reads tell in header fields only.
+/// Query metadata, which other reads return only in headers.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Meta {
@@ -86,7 +86,7 @@ impl Meta {
 
 pub(super) async fn list(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let read = table(api, request).await?;
-    // Those without a name are in nobody's list but a manager's, so they do not count as hidden.
+    // Only management tokens can list unnamed queries, so those do not count as filtered.
     read.note_hidden(request, |catalog| {
         let all = catalog.table::<PreparedQueries>().all();
         all.filter(|query| query.ruled_name().is_some()).count()
@@ -104,7 +104,8 @@ pub(super) async fn get(api: &Api, request: &Request) -> Result<Answer, HttpErro
     }
 }
 
-/// A query as the caller may see it. As in Consul, whoever knows the id of one without a name may read it.
+/// Returns a query as the caller may see it. As in Consul, anyone who knows the id of an unnamed query may
+/// read it.
 fn shown(request: &Request, query: PreparedQuery) -> Result<PreparedQuery, HttpError> {
     may_read(request, &query)?;
     Ok(if manages_acls(request) { query } else { query.without_token() })
@@ -118,13 +119,13 @@ fn manages_acls(request: &Request) -> bool {
     request.caller.allows(Resource::Acl, Access::Write)
 }
 
-/// Refuses a caller who lacks an access to a query. One without a name needs none.
+/// Rejects a caller who lacks this access to a query. An unnamed query needs no permission.
 fn may(request: &Request, query: &PreparedQuery, access: Access) -> Result<(), HttpError> {
     let Some(name) = query.ruled_name() else { return Ok(()) };
     Ok(request.caller.check(Resource::Query(name), access)?)
 }
 
-/// As [`may`], to write the query that has this id now. Returns whether there is one.
+/// Checks write access to the existing query with this id. Returns whether it exists.
 async fn may_change(api: &Api, request: &Request, id: &str) -> Result<bool, HttpError> {
     let catalog =
         api.knowing(request, |catalog| catalog.table::<PreparedQueries>().get(id).is_some()).await?;
@@ -132,8 +133,9 @@ async fn may_change(api: &Api, request: &Request, id: &str) -> Result<bool, Http
     present.map_or(Ok(false), |query| may(request, query, Access::Write).map(|()| true))
 }
 
-/// With ACLs, refuses a write that names something unknown, with the error that the leader would return. No rule covers such a
-/// write, so proposing it would let anybody append to the Raft log. [`Api::knowing`] has caught up with the leader before.
+/// With ACLs, rejects a write that refers to an unknown object, with the error that the leader would return.
+/// No rule covers such a write, so proposing it would let anyone append to the Raft log. [`Api::knowing`] has
+/// already caught up with the leader.
 fn refuse_unknown(request: &Request, exists: bool, error: PreparedQueryError) -> Result<(), HttpError> {
     if exists || !request.caller.is_restricted() {
         return Ok(());
@@ -186,8 +188,8 @@ async fn propose(api: &Api, command: PreparedQueryCommand) -> Result<Answer, Htt
     Ok(Answer::empty())
 }
 
-/// Checks a definition and the limits on it. This compiles and interpolates a template, so the permission is checked before.
-/// Returns whether the query's session, if it names one, exists.
+/// Validates a definition and its limits. This compiles and interpolates a template, so check permissions
+/// first. Returns whether the query's session, if it names one, exists.
 async fn check(api: &Api, request: &Request, query: &PreparedQuery) -> Result<bool, HttpError> {
     definition::validate(query).map_err(HttpError::Internal)?;
     if !query.session.is_empty() && !is_uuid(&query.session) {
@@ -208,19 +210,19 @@ async fn check(api: &Api, request: &Request, query: &PreparedQuery) -> Result<bo
     Ok(has_session(&catalog))
 }
 
-/// The id in the path; `failed` begins the error text.
+/// The id in the path. `failed` is the prefix of the error message.
 fn id_of<'a>(request: &'a Request, failed: &str) -> Result<&'a str, HttpError> {
     let id = request.name("Missing Query ID")?;
     if is_uuid(id) { Ok(id) } else { Err(HttpError::Internal(format!("{failed}: {NO_UUID}"))) }
 }
 
-/// As in Consul, without the header fields of a read.
+/// As in Consul, this response has no query metadata headers.
 fn not_found() -> Answer {
     Answer::text(StatusCode::NOT_FOUND, NOT_FOUND)
 }
 
 pub(super) async fn execute(api: &Api, request: &Request) -> Result<Answer, HttpError> {
-    // The leader was asked, whatever the client would have taken.
+    // Always report a cache miss, regardless of the age that the client accepts.
     let fetched = request.cached()?.map(|_| cache_control::Source::Fetched);
     let read = api.read_now(request).await?;
     let options = limit(request.query.text("limit")).and_then(|limit| {
@@ -236,7 +238,7 @@ pub(super) async fn execute(api: &Api, request: &Request) -> Result<Answer, Http
     let catalog = if query.token.is_empty() {
         read.catalog.clone()
     } else {
-        // It finds what its own token may read, whoever runs it.
+        // A query with its own token runs with that token's permissions, not the caller's.
         let caller = api.agent.acl.caller(Secret::from(query.token.as_str())).await?;
         caller.look(&api.agent.replica, Extent::ReadableNodes).part
     };
@@ -279,7 +281,7 @@ pub(super) async fn explain(api: &Api, request: &Request) -> Result<Answer, Http
     Ok(Answer::value(&Explained { query: &query, meta: Meta::of(&read) })?.meta(read.meta))
 }
 
-/// The query that the path names, with its texts filled in.
+/// Finds the query that the path names, and interpolates it if it is a template.
 fn resolve(catalog: &Catalog, request: &Request) -> Result<Option<PreparedQuery>, HttpError> {
     let found = catalog.table::<PreparedQueries>().resolve(request.name("Missing Query ID")?);
     let found = found.map_err(|error| match error {

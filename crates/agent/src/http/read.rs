@@ -1,5 +1,5 @@
-//! Reads of the catalog: first the consistency mode, then the wait of a blocking query, then one snapshot for index and
-//! body.
+//! Catalog reads: apply the consistency mode, wait if it is a blocking query, then take one snapshot for both
+//! index and body.
 
 use std::sync::Arc;
 
@@ -17,31 +17,31 @@ use super::request::{ReadOptions, Request};
 use super::response::{Answer, ReadMeta};
 use crate::handle::{Freshness, ReadMode, Topic, blocking};
 
-/// So many rows take milliseconds to encode, and ten times as long to filter.
+/// The row count at which encoding takes milliseconds, and filtering ten times as long.
 pub(super) const ROWS_MANY: usize = 1000;
-/// The same for bytes.
+/// The corresponding threshold in bytes.
 pub(super) const BYTES_MANY: usize = 1 << 20;
 
-/// A catalog as fresh as the request demands, with the values of the header fields.
+/// A catalog snapshot that meets the request's consistency mode, with the metadata for the response headers.
 pub(super) struct Read {
-    /// What the caller may read.
+    /// The part that the caller may read.
     pub(super) catalog: Arc<Catalog>,
-    /// All of it, for those who ask for each item.
+    /// The unfiltered catalog, for handlers that check permissions per item.
     pub(super) whole: Arc<Catalog>,
     pub(super) meta: ReadMeta,
-    /// For `?cached`: where it came from.
+    /// For `?cached`: the source of the data.
     pub(super) source: Option<Source>,
 }
 
 impl Read {
-    /// The answer with a body made from this catalog.
+    /// Builds a response whose body is encoded from this catalog.
     pub(super) fn json(&self, encode: impl FnOnce(&mut Vec<u8>, &Catalog)) -> Answer {
         let mut out = Vec::with_capacity(1024);
         encode(&mut out, &self.catalog);
         self.answer(out)
     }
 
-    /// The same for a body that is made from the instances of a service, which may be many.
+    /// Like [`Read::json`], for a body built from the possibly many instances of a service.
     pub(super) async fn json_of_service(
         &self,
         name: &str,
@@ -51,12 +51,12 @@ impl Read {
         compute(is_long, || self.json(encode)).await
     }
 
-    /// The same for a body that is made from all nodes, services or checks.
+    /// Like [`Read::json`], for a body built from all nodes, services or checks.
     pub(super) async fn json_of_all(&self, encode: impl FnOnce(&mut Vec<u8>, &Catalog)) -> Answer {
         compute(self.is_large(), || self.json(encode)).await
     }
 
-    /// Whether it takes long to go through the whole catalog.
+    /// Whether iterating over the whole catalog takes long enough to delay other tasks.
     pub(super) fn is_large(&self) -> bool {
         let mut rows = 0;
         self.catalog.nodes().any(|node| {
@@ -65,23 +65,23 @@ impl Read {
         })
     }
 
-    /// Notes in the request whether ACLs hide any of the rows that are counted.
+    /// Marks the response as filtered if ACLs hide any of the rows that `count` counts.
     pub(super) fn note_hidden(&self, request: &Request, count: impl Fn(&Catalog) -> usize) {
         request.hide(|| !request.is_for_peer() && count(&self.whole) > count(&self.catalog));
     }
 
-    /// The answer with a body that was made before.
+    /// Builds a response with an already encoded body.
     pub(super) fn answer(&self, body: impl Into<Bytes>) -> Answer {
         Answer::json(body).meta(self.meta).source(self.source)
     }
 }
 
-/// Which nodes count for a read.
+/// Selects the nodes that a read of this topic considers.
 fn extent(topic: &Topic) -> Extent {
     if *topic == Topic::Services { Extent::AllNodes } else { Extent::ReadableNodes }
 }
 
-/// Whether ACLs hide anything of a topic.
+/// Whether ACLs hide any row of a topic.
 fn hides(seen: &Visible, topic: &Topic) -> bool {
     match topic {
         Topic::Nodes => seen.hides_nodes(),
@@ -89,14 +89,14 @@ fn hides(seen: &Visible, topic: &Topic) -> bool {
         Topic::Discovery => seen.hides_discovery(),
         Topic::Node(node) => seen.hides_of_node(node),
         Topic::Service(service) => seen.hides_of_service(service),
-        // Their handlers know which rows are asked for: see `Read::note_hidden`.
+        // Only the handlers know which rows were requested: see `Read::note_hidden`.
         Topic::Checks | Topic::Table(_) | Topic::Key(_) | Topic::KeyPrefix(_) | Topic::Servers => false,
     }
 }
 
 impl Api {
-    /// Reads the catalog with the options of the request. A blocking query waits until `index` rises; changes of `topic`
-    /// wake it.
+    /// Reads the catalog with the request's options. A blocking query is woken by changes to `topic` and
+    /// waits until `index` increases.
     pub(super) async fn read(
         &self,
         request: &Request,
@@ -108,7 +108,7 @@ impl Api {
         if options.index > 0 {
             self.wait(request, &topic, &options, &index).await;
             freshness = self.agent.consensus.freshness();
-            // The leader may have been lost during the wait, and with it the freshness from before.
+            // The leader may have been lost during the wait, which invalidates the earlier barrier.
             if options.mode == ReadMode::Consistent
                 || (options.mode == ReadMode::Default && !freshness.known_leader)
             {
@@ -118,8 +118,8 @@ impl Api {
         self.snapshot(request, &topic, index, &options, freshness).await
     }
 
-    /// As [`Api::read`]; with `?cached` from this agent's own copy, without asking the leader. That copy follows the leader all
-    /// the time, so its age is the time since the last contact.
+    /// Like [`Api::read`], but with `?cached` reads the local replica without contacting the leader. The
+    /// replica follows the leader continuously, so its age is the time since the last contact.
     pub(super) async fn read_cached(
         &self,
         request: &Request,
@@ -146,7 +146,7 @@ impl Api {
         Ok(Read { source: Some(source), ..read })
     }
 
-    /// The index now, of what the caller may read.
+    /// The current index of the data that the caller may read.
     fn index_for(&self, request: &Request, topic: &Topic, index: impl Fn(&Catalog) -> u64) -> u64 {
         let replica = &self.agent.replica;
         if request.caller.is_restricted() {
@@ -156,7 +156,8 @@ impl Api {
         }
     }
 
-    /// Waits until the index of what the caller may read rises. Changes that he may not see do not end the wait.
+    /// Waits until the index of the data that the caller may read increases. Changes hidden from the caller
+    /// do not end the wait.
     async fn wait(
         &self,
         request: &Request,
@@ -171,7 +172,7 @@ impl Api {
         blocking(&self.agent.replica, topic.clone(), options.index, options.wait, look).await;
     }
 
-    /// One state of the catalog for the index and the body.
+    /// Takes one catalog snapshot for both the index and the body.
     async fn snapshot(
         &self,
         request: &Request,
@@ -195,7 +196,7 @@ impl Api {
         Ok(Read { catalog, whole, meta, source: None })
     }
 
-    /// The answer with a whole listing. Its body is kept for the next request, unless callers get different ones.
+    /// Builds the response for a full listing. The body is cached, unless ACLs make it differ between callers.
     pub(super) async fn listing(
         &self,
         request: &Request,
@@ -244,7 +245,7 @@ pub(super) fn fits(filter: Option<&RowFilter<'_>>, write: impl FnOnce(&mut Vec<u
     filter.matches(&row)
 }
 
-/// Writes a list of the rows that match.
+/// Writes a JSON list of the matching rows.
 pub(super) fn list<T>(
     out: &mut Vec<u8>,
     filter: Option<&RowFilter<'_>>,

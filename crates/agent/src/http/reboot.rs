@@ -1,5 +1,6 @@
-//! The FleetLock protocol, by which machines that update themselves ask before they reboot: `/v1/pre-reboot` takes the cluster's
-//! reboot lock, `/v1/steady-state` gives it back after the reboot. `/v1/operator/reboot-lock` shows and frees it.
+//! The FleetLock protocol, which auto-updating machines use to coordinate reboots. `/v1/pre-reboot` acquires
+//! the cluster's reboot lock, and `/v1/steady-state` releases it after the reboot. `/v1/operator/reboot-lock`
+//! shows or force-releases it.
 
 use std::net::IpAddr;
 
@@ -18,9 +19,9 @@ use super::{Api, operator};
 use crate::acl::TokenKind;
 use crate::handle::ReadMode;
 
-/// How often a request is judged again because another machine had the lock meanwhile.
+/// Maximum number of attempts to acquire the lock when another machine changes it concurrently.
 const ATTEMPTS: usize = 3;
-/// Longest id of a client. It is kept in the log.
+/// Maximum length of a client id, which is stored in the Raft log.
 const ID_BYTES_MAX: usize = 256;
 
 #[derive(Deserialize)]
@@ -28,7 +29,7 @@ struct Body {
     client_params: ClientParams,
 }
 
-/// There is one lock for all groups, because a machine of any group may be the one that a service or the majority needs.
+/// All groups share one lock, because a service or the Raft quorum may depend on a machine in any group.
 #[derive(Deserialize)]
 struct ClientParams {
     group: String,
@@ -45,7 +46,7 @@ pub(super) async fn steady_state(api: &Api, request: &Request) -> Result<Answer,
     answer(give_back(api, request).await)
 }
 
-/// Errors have the form that clients of the protocol log: a kind and a text.
+/// Encodes errors in the form that FleetLock clients log: a kind and a message.
 fn answer(outcome: Result<Result<(), Denial>, HttpError>) -> Result<Answer, HttpError> {
     let (status, kind, value) = match outcome {
         Ok(Ok(())) => return Ok(Answer::empty()),
@@ -63,7 +64,7 @@ async fn take(api: &Api, request: &Request) -> Result<Result<(), Denial>, HttpEr
     for _ in 0..ATTEMPTS {
         api.agent.consensus.barrier(ReadMode::Default).await?;
         let catalog = api.agent.replica.snapshot();
-        // Before anything is said about other machines.
+        // Check the permission before revealing anything about other machines.
         let node = machine(api, &catalog, request.client, &id)?;
         check(api, request, &node).await?;
         let held = catalog.table::<RebootLock>().grant.as_ref();
@@ -75,7 +76,8 @@ async fn take(api: &Api, request: &Request) -> Result<Result<(), Denial>, HttpEr
             Ok(services) => services,
             Err(denial) => return Ok(Err(denial)),
         };
-        // It may ask long after it was granted the lock, when the others can spare it no more.
+        // The holder may ask again much later, when the cluster cannot spare it any more, so this comes after
+        // the decision.
         if held.is_some() {
             return Ok(Ok(()));
         }
@@ -85,7 +87,7 @@ async fn take(api: &Api, request: &Request) -> Result<Result<(), Denial>, HttpEr
             return Ok(Ok(()));
         }
     }
-    Err(HttpError::Internal("several machines ask for the lock at the same time; ask again".to_owned()))
+    Err(HttpError::Internal("several machines requested the lock at the same time; try again".to_owned()))
 }
 
 async fn give_back(api: &Api, request: &Request) -> Result<Result<(), Denial>, HttpError> {
@@ -103,8 +105,8 @@ async fn give_back(api: &Api, request: &Request) -> Result<Result<(), Denial>, H
     Ok(over)
 }
 
-/// Refuses a caller who may not write the node that is to reboot. Clients of the protocol cannot send a token: a machine that asks
-/// the agent on it counts as that agent.
+/// Rejects a caller who may not write the node that is to reboot. FleetLock clients cannot send a token, so a
+/// machine's request to its own agent uses the agent's token.
 async fn check(api: &Api, request: &Request, node: &str) -> Result<(), HttpError> {
     let is_here = request.client.is_none_or(|client| client.to_canonical().is_loopback());
     let is_itself = is_here && node == api.agent.identity.node_name && request.caller.secret().is_empty();
@@ -113,7 +115,8 @@ async fn check(api: &Api, request: &Request, node: &str) -> Result<(), HttpError
     Ok(caller.check(Resource::Node(node), Access::Write)?)
 }
 
-/// Who has the lock, or `null`; with an alarm if the machine does not come back. With `?stale`, this agent answers alone.
+/// Returns the lock holder or `null`, with an alarm if the machine has not come back. With `?stale`, does not
+/// contact the leader.
 pub(super) async fn show(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     api.agent.consensus.barrier(options.mode).await?;
@@ -129,12 +132,14 @@ pub(super) async fn show(api: &Api, request: &Request) -> Result<Answer, HttpErr
     Answer::value(&shown)
 }
 
-/// `?id=ID` takes the lock from a client that does not give it back; false if that client does not have it.
+/// `?id=ID` force-releases the lock of that client. Returns false if the client does not hold it.
 pub(super) async fn free(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = request.query.text("id");
     if id.is_empty() {
-        return Err(HttpError::invalid("Missing ?id: the ID in the answer to GET /v1/operator/reboot-lock"));
+        return Err(HttpError::invalid(
+            "Missing ?id: expected the ID returned by GET /v1/operator/reboot-lock",
+        ));
     }
     Ok(Answer::boolean(propose(api, RebootLockCommand::Free { id: id.to_owned() }).await?))
 }
@@ -150,23 +155,23 @@ fn now() -> u64 {
 
 fn client_id(request: &Request) -> Result<String, HttpError> {
     if !request.is_fleet_lock {
-        return Err(HttpError::invalid("the header field `fleet-lock-protocol: true` is missing"));
+        return Err(HttpError::invalid("the header `fleet-lock-protocol: true` is missing"));
     }
     let body: Body = serde_json::from_slice(&request.body)
-        .map_err(|error| HttpError::Invalid(format!("the body is no FleetLock request: {error}")))?;
+        .map_err(|error| HttpError::Invalid(format!("the body is not a valid FleetLock request: {error}")))?;
     let ClientParams { group, id } = body.client_params;
     let is_label = |byte: u8| byte.is_ascii_alphanumeric() || b".-".contains(&byte);
     if group.is_empty() || !group.bytes().all(is_label) {
         return Err(HttpError::invalid("`group` must consist of letters, digits, dots and hyphens"));
     }
     if !(1..=ID_BYTES_MAX).contains(&id.len()) {
-        return Err(HttpError::Invalid(format!("`id` must have 1 to {ID_BYTES_MAX} bytes")));
+        return Err(HttpError::Invalid(format!("`id` must be 1 to {ID_BYTES_MAX} bytes long")));
     }
     Ok(id)
 }
 
-/// The node that wants to reboot: the one that the client names, else the one from which the request comes. Zincati names itself
-/// by an id that nobody else knows, and asks the agent of its own machine.
+/// Finds the node that wants to reboot: by the client's id, or else by the request's source address. Zincati
+/// uses an id that the cluster does not know, and sends its request to the local agent.
 fn machine(api: &Api, catalog: &Catalog, peer: Option<IpAddr>, id: &str) -> Result<String, HttpError> {
     if let Some(row) = catalog.node(id) {
         return Ok(row.node.node.clone());
@@ -180,8 +185,8 @@ fn machine(api: &Api, catalog: &Catalog, peer: Option<IpAddr>, id: &str) -> Resu
     let found = catalog.nodes().find(|row| is_there(&row.node.address));
     found.map(|row| row.node.node.clone()).ok_or_else(|| {
         HttpError::Invalid(format!(
-            "no machine of the cluster has the address {peer}: ask the agent of the machine that is to reboot at \
-             127.0.0.1, or give its node name as `id`"
+            "no machine of the cluster has the address {peer}: send the request to 127.0.0.1 on the machine \
+                 that is to reboot, or pass its node name as `id`"
         ))
     })
 }

@@ -14,13 +14,13 @@ use super::vet::Vet;
 use crate::acl::Denied;
 use crate::handle::Maintenance;
 
-/// What is registered at this agent, for a caller who wants to change it.
-struct Own<'a> {
+/// Permission checks for changes to this agent's local registrations.
+struct LocalAuthorizer<'a> {
     api: &'a Api,
     request: &'a Request,
 }
 
-impl Own<'_> {
+impl LocalAuthorizer<'_> {
     fn node(&self) -> Result<(), Denied> {
         self.request.caller.check(Resource::Node(&self.api.agent.identity.node_name), Access::Write)
     }
@@ -29,7 +29,7 @@ impl Own<'_> {
         self.request.caller.check(Resource::Service(name), Access::Write)
     }
 
-    /// Refuses a caller who may not write the service with this id, if there is one.
+    /// Rejects a caller who may not write the service with this id, if it exists.
     fn present_service(&self, service_id: &str) -> Result<(), Denied> {
         if !self.request.caller.is_restricted() {
             return Ok(());
@@ -38,7 +38,7 @@ impl Own<'_> {
         services.get(service_id).map_or(Ok(()), |service| self.service(&service.name))
     }
 
-    /// As [`Own::present_service`], for what the check with this id belongs to.
+    /// Like [`LocalAuthorizer::present_service`], for the service or node that owns the check with this id.
     fn present_check(&self, check_id: &str) -> Result<(), Denied> {
         self.present_checks([check_id])
     }
@@ -53,7 +53,8 @@ impl Own<'_> {
         })
     }
 
-    /// Refuses a registration that would take over a reserved id or another owner's check, or that exceeds a limit.
+    /// Rejects a registration that would take over a reserved id or another owner's check, or that exceeds a
+    /// limit.
     fn admit(&self, service: Option<&Service>, checks: &[CheckRegistration]) -> Result<(), HttpError> {
         let catalog = self.api.agent.replica.snapshot();
         let vet = Vet { caller: &self.request.caller, catalog: &catalog };
@@ -84,7 +85,7 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, Http
         None => false,
         Some(text) => text.is_empty() || parse_truth(text).unwrap_or(false),
     };
-    let own = Own { api, request };
+    let own = LocalAuthorizer { api, request };
     own.service(&registration.service.name)?;
     own.present_service(&registration.service.id)?;
     own.admit(Some(&registration.service), &registration.checks)?;
@@ -97,7 +98,7 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, Http
 
 pub(super) async fn remove_service(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let service_id = request.name("Missing service ID")?;
-    Own { api, request }.present_service(service_id)?;
+    LocalAuthorizer { api, request }.present_service(service_id)?;
     api.agent.local.deregister_service(service_id).await?;
     Ok(Answer::empty())
 }
@@ -105,7 +106,7 @@ pub(super) async fn remove_service(api: &Api, request: &Request) -> Result<Answe
 pub(super) async fn check(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.refuse_enterprise()?;
     let mut registration = decode_check(&request.json()?)?;
-    let own = Own { api, request };
+    let own = LocalAuthorizer { api, request };
     if registration.service_id.is_empty() {
         own.node()?;
     } else {
@@ -121,7 +122,7 @@ pub(super) async fn check(api: &Api, request: &Request) -> Result<Answer, HttpEr
 
 pub(super) async fn remove_check(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let check_id = request.name("Missing check ID")?;
-    Own { api, request }.present_check(check_id)?;
+    LocalAuthorizer { api, request }.present_check(check_id)?;
     api.agent.local.deregister_check(check_id).await?;
     Ok(Answer::empty())
 }
@@ -140,7 +141,7 @@ pub(super) async fn fail(api: &Api, request: &Request) -> Result<Answer, HttpErr
 
 async fn note(api: &Api, request: &Request, status: Status) -> Result<Answer, HttpError> {
     let check_id = request.name("Missing check ID")?;
-    Own { api, request }.present_check(check_id)?;
+    LocalAuthorizer { api, request }.present_check(check_id)?;
     api.agent.local.update_ttl(check_id, status, request.query.text("note")).await?;
     Ok(Answer::empty())
 }
@@ -148,14 +149,14 @@ async fn note(api: &Api, request: &Request, status: Status) -> Result<Answer, Ht
 pub(super) async fn update(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let (status, output) = rows::decode_check_update(&request.json()?)?;
     let check_id = request.name("Missing check ID")?;
-    Own { api, request }.present_check(check_id)?;
+    LocalAuthorizer { api, request }.present_check(check_id)?;
     api.agent.local.update_ttl(check_id, status, &output).await?;
     Ok(Answer::empty())
 }
 
 pub(super) async fn service_maintenance(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let service_id = request.name("Missing service ID")?.to_owned();
-    Own { api, request }.present_service(&service_id)?;
+    LocalAuthorizer { api, request }.present_service(&service_id)?;
     maintain(api, request, Some(service_id)).await
 }
 

@@ -1,4 +1,5 @@
-//! A request: path parameter, query options, body. Invalid options are refused with Consul's error texts.
+//! The parsed request: path parameter, query options and body. Invalid options are rejected with Consul's
+//! error messages.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -18,28 +19,29 @@ use super::error::HttpError;
 use crate::acl::Caller;
 use crate::handle::{Identity, ReadMode};
 
-/// Up to this part of the wait is added at random, so that clients do not return all at once.
+/// The wait is extended by a random jitter of up to `wait / WAIT_JITTER_PART`, so that clients do not all
+/// return at once.
 const WAIT_JITTER_PART: u32 = 16;
-/// Most query parameters of one request; Go's clients send fewer than ten.
+/// Maximum number of query parameters. Go clients send fewer than ten.
 const PARAMETERS_MAX: usize = 256;
 
 /// How long blocking queries wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Waits {
-    /// When the client does not say (`default_query_time`).
+    /// The wait if the client specifies none (`default_query_time`).
     pub usual: Duration,
-    /// Whatever the client asks for (`max_query_time`).
+    /// The upper limit on the requested wait (`max_query_time`).
     pub longest: Duration,
 }
 
 impl Default for Waits {
-    /// Consul's.
+    /// Consul's defaults.
     fn default() -> Self {
         Self { usual: Duration::from_mins(5), longest: Duration::from_mins(10) }
     }
 }
 
-/// The parameters of a URL, in their order.
+/// The query parameters of a URL, in order.
 #[derive(Debug, Default)]
 pub(super) struct Query {
     pairs: Vec<(String, String)>,
@@ -65,22 +67,22 @@ impl Query {
         Some(Self { pairs })
     }
 
-    /// Whether the parameter is there, with any value.
+    /// Whether the parameter is present, with any value.
     pub(super) fn has(&self, name: &str) -> bool {
         self.pairs.iter().any(|(known, _)| known == name)
     }
 
-    /// Its first value; `None` when absent.
+    /// The parameter's first value; `None` if absent.
     pub(super) fn first(&self, name: &str) -> Option<&str> {
         self.pairs.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    /// Its first value; empty when absent.
+    /// The parameter's first value; empty if absent.
     pub(super) fn text(&self, name: &str) -> &str {
         self.first(name).unwrap_or("")
     }
 
-    /// All its values.
+    /// All values of the parameter.
     pub(super) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.pairs.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
     }
@@ -96,8 +98,8 @@ impl Query {
     }
 }
 
-/// Decodes percent encoding; with `plus`, `+` is a blank, as in queries. `None` for invalid escapes and for bytes that
-/// are not UTF-8.
+/// Decodes percent encoding. With `plus`, `+` is a space, as in query strings. Returns `None` for invalid
+/// escapes and invalid UTF-8.
 pub(super) fn decode(text: &str, plus: bool) -> Option<Cow<'_, str>> {
     if plus && text.contains('+') {
         let spaced = text.replace('+', " ");
@@ -115,15 +117,15 @@ pub(super) struct Request {
     pub(super) body: Bytes,
     /// The client's address; `None` through a Unix socket.
     pub(super) client: Option<IpAddr>,
-    /// The client before the first proxy, as `X-Forwarded-For` names it. Anybody can write that, so it gives no rights.
+    /// The original client according to `X-Forwarded-For`. It can be forged, so it grants no permissions.
     pub(super) forwarded_for: Option<IpAddr>,
-    /// Whether it has the header field by which clients of the FleetLock protocol say that they mean it.
+    /// Whether the request has the `fleet-lock-protocol: true` header.
     pub(super) is_fleet_lock: bool,
-    /// The header field `Cache-Control`; empty without it.
+    /// The `Cache-Control` header; empty if absent.
     pub(super) cache_control: String,
-    /// Who sends it; by default somebody who may do nothing.
+    /// The authenticated caller. The default has no permissions.
     pub(super) caller: Caller,
-    /// Whether ACLs have hidden something from the answer.
+    /// Whether ACLs filtered anything out of the response.
     pub(super) hides: AtomicBool,
     /// The work that `?filter=` has done for the response.
     pub(super) filter_work: Mutex<Work>,
@@ -134,28 +136,28 @@ pub(super) struct Request {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReadOptions {
     pub(super) mode: ReadMode,
-    /// For stale reads: the leader is asked if the data of this agent is older.
+    /// For stale reads: the leader is queried if the local data is older than this.
     pub(super) max_stale: Option<Duration>,
-    /// Waits until the resource has a higher index; 0 answers at once.
+    /// Blocks until the resource has a higher index. 0 returns immediately.
     pub(super) index: u64,
-    /// Longest wait, with its random part.
+    /// The maximum wait, including jitter.
     pub(super) wait: Duration,
 }
 
 impl Request {
-    /// Notes whether ACLs hide something from the answer. As in Consul, only those hear of it who have a token.
+    /// Records whether ACLs filtered the response. As in Consul, this is reported only to callers with a token.
     pub(super) fn hide(&self, hides: impl FnOnce() -> bool) {
         if !self.caller.secret().is_empty() && hides() {
             self.hides.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Whether ACLs have hidden something from the answer.
+    /// Whether ACLs filtered anything out of the response.
     pub(super) fn has_hidden(&self) -> bool {
         self.hides.load(Ordering::Relaxed)
     }
 
-    /// The path parameter, refused with `missing` when empty.
+    /// The path parameter. If it is empty, fails with the message `missing`.
     pub(super) fn name(&self, missing: &str) -> Result<&str, HttpError> {
         if self.rest.is_empty() { Err(HttpError::invalid(missing)) } else { Ok(&self.rest) }
     }
@@ -165,7 +167,7 @@ impl Request {
         self.query.has("index") || self.query.has("hash")
     }
 
-    /// The same request without a wait, from a caller whose permissions have changed.
+    /// Copies the request without its blocking parameters, for a caller whose permissions have changed.
     pub(super) fn at_once(&self, caller: Caller) -> Self {
         let pairs = self.query.pairs.iter().filter(|(name, _)| name != "index" && name != "hash");
         Self {
@@ -183,7 +185,7 @@ impl Request {
         }
     }
 
-    /// The body as JSON: its first value.
+    /// Parses the first JSON value in the body.
     pub(super) fn json(&self) -> Result<Value, HttpError> {
         Ok(syntax::parse_first(&self.body)?)
     }
@@ -240,7 +242,7 @@ impl Request {
         self.own_datacenter(identity)
     }
 
-    /// Refuses parameters of Consul Enterprise.
+    /// Rejects Consul Enterprise parameters.
     pub(super) fn refuse_enterprise(&self) -> Result<(), HttpError> {
         for (name, what) in [("ns", "Namespaces are"), ("partition", "Partitions are")] {
             if self.query.first(name).is_some_and(|value| !value.is_empty()) {
@@ -256,7 +258,7 @@ impl Request {
         same_datacenter(other.unwrap_or_else(|| self.query.text("dc")), identity)
     }
 
-    /// Whether it asks for what another cluster exports (`?peer=`). There are no peers, so nothing is found.
+    /// Whether the request is for data from a cluster peer (`?peer=`). There are no peers, so nothing is found.
     pub(super) fn is_for_peer(&self) -> bool {
         !self.query.text("peer").is_empty()
     }
@@ -269,12 +271,12 @@ impl Request {
         })
     }
 
-    /// Whether an instance has every `?tag=`, in any case, and its node every pair of `?node-meta=`.
+    /// Whether an instance has every `?tag=`, ignoring case, and its node has every `?node-meta=` pair.
     pub(super) fn wants_instance(&self, instance: &Instance<'_>) -> bool {
         self.query.all("tag").all(|tag| instance.has_tag(tag)) && self.wants_node(instance.node())
     }
 
-    /// A flag that may have a boolean value; without one it is true.
+    /// Parses a boolean parameter. A parameter without a value is true.
     pub(super) fn truth(&self, name: &str) -> Result<bool, HttpError> {
         match self.query.first(name) {
             None => Ok(false),
@@ -295,12 +297,12 @@ pub(super) fn parse_truth(text: &str) -> Option<bool> {
     }
 }
 
-/// Refuses the name of another datacenter; the empty name is this one's.
+/// Rejects the name of another datacenter. An empty name means the local datacenter.
 pub(super) fn same_datacenter(name: &str, identity: &Identity) -> Result<(), HttpError> {
     if name.is_empty() || name == identity.datacenter { Ok(()) } else { Err(HttpError::NoPathToDatacenter) }
 }
 
-/// Parses an unsigned number as Go does, with Go's error text.
+/// Parses an unsigned number as Go does, with Go's error message.
 pub(super) fn parse_number(text: &str) -> Result<u64, HttpError> {
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let reason = if is_number { "value out of range" } else { "invalid syntax" };
@@ -330,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_numbers_get_gos_error_texts() {
+    fn invalid_numbers_get_the_go_error_messages() {
         assert_eq!(parse_number("18446744073709551615").unwrap(), u64::MAX);
         for (text, want) in [
             ("abc", "strconv.ParseUint: parsing \"abc\": invalid syntax"),

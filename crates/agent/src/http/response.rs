@@ -1,4 +1,4 @@
-//! Answers as bytes on the wire: body, content type and Consul's header fields.
+//! Builds HTTP responses: body, content type and Consul's headers.
 
 use bytes::Bytes;
 use corediscover_model::api::go;
@@ -36,19 +36,21 @@ const ACCEPT_ENCODING: HeaderValue = HeaderValue::from_static("Accept-Encoding")
 /// Largest indented response in bytes. A larger one is sent without indentation.
 const INDENTED_BYTES_MAX: usize = 64 << 20;
 
-/// Room for the header fields of an answer: reads have seven or eight, and an empty map would grow with the seventh.
+/// Initial capacity of the header map. Reads have seven or eight headers, and a default map would grow at the
+/// seventh.
 const FIELDS_USUAL: usize = 12;
 
-/// Values of the header fields of a read that supports blocking queries.
+/// The header values of a read that supports blocking queries.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReadMeta {
     pub(super) index: u64,
     pub(super) freshness: Freshness,
-    /// Sent for the catalog, health and prepared queries, not for keys, sessions and coordinates.
+    /// Sent for the catalog, health and prepared queries, but not for KV entries, sessions and coordinates.
     pub(super) consistency: Option<ReadMode>,
 }
 
-/// What the web interface may do: load its own files, and talk to this agent. Nothing in it can parse texts as HTML or run them.
+/// The web UI's Content Security Policy: it may load its own files and call this agent, but not parse strings
+/// as HTML or run them.
 const PAGE_POLICY: HeaderValue = HeaderValue::from_static(
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
      form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
@@ -61,22 +63,22 @@ enum Kind {
     Word,
     Raw,
     Archive,
-    /// A file of the web interface, with its content type.
+    /// A file of the web UI, with its content type.
     Page(&'static str),
     Empty,
 }
 
-/// Tells clients that requests need a rule that allows them, where they would hear the opposite.
+/// Sets `X-Consul-Default-ACL-Policy` to `deny` if the response has that header.
 pub(super) fn deny_by_default(headers: &mut HeaderMap) {
     if let Some(policy) = headers.get_mut(DEFAULT_POLICY) {
         *policy = HeaderValue::from_static("deny");
     }
 }
 
-/// A whole body, or one that goes on.
+/// A complete or a streaming body.
 pub(super) type Body = Either<Full<Bytes>, Lines>;
 
-/// A handler's answer.
+/// A handler's response.
 #[derive(Debug)]
 pub(super) struct Answer {
     status: StatusCode,
@@ -113,7 +115,7 @@ impl Answer {
         Self::new(StatusCode::OK, Kind::Json, body.into())
     }
 
-    /// 200 with a value as Go writes it; how new endpoints answer.
+    /// 200 with a value serialized as Go would. New endpoints should use this.
     pub(super) fn value(value: &(impl Serialize + ?Sized)) -> Result<Self, HttpError> {
         go::compact(value).map(Self::json).map_err(|error| HttpError::Internal(error.to_string()))
     }
@@ -123,7 +125,7 @@ impl Answer {
         Self::json(Bytes::from_static(if value { b"true" } else { b"false" }))
     }
 
-    /// 200 without a body: Consul's answer to `PUT /v1/agent/…`.
+    /// 200 without a body, which is Consul's response to `PUT /v1/agent/…`.
     pub(super) fn empty() -> Self {
         Self::empty_with(StatusCode::OK)
     }
@@ -138,12 +140,12 @@ impl Answer {
         Self::new(status, Kind::Text, text.into())
     }
 
-    /// The health of a service in a word, for `?format=text`.
+    /// A service's health as a single word, for `?format=text`.
     pub(super) fn word(status: StatusCode, text: impl Into<Bytes>) -> Self {
         Self::new(status, Kind::Word, text.into())
     }
 
-    /// 200 with the value of a key, and header fields that keep browsers from rendering it as a page.
+    /// 200 with a raw KV value, and headers that keep browsers from rendering it as a page.
     pub(super) fn raw(body: Bytes) -> Self {
         Self::new(StatusCode::OK, Kind::Raw, body)
     }
@@ -153,12 +155,12 @@ impl Answer {
         Self::new(StatusCode::OK, Kind::Archive, body.into())
     }
 
-    /// 200 with lines as they come.
+    /// 200 with a stream of log lines.
     pub(super) fn lines(lines: Lines) -> Self {
         Self { lines: Some(lines), ..Self::new(StatusCode::OK, Kind::Text, Bytes::new()) }
     }
 
-    /// 200 with a file of the web interface.
+    /// 200 with a file of the web UI.
     pub(super) fn page(content_type: &'static str, bytes: &'static [u8]) -> Self {
         Self::new(StatusCode::OK, Kind::Page(content_type), Bytes::from_static(bytes))
     }
@@ -190,7 +192,7 @@ impl Answer {
         self
     }
 
-    /// The index alone, without the other header fields of a read.
+    /// Sets only the index header, without the other query metadata.
     pub(super) fn index(mut self, index: u64) -> Self {
         self.extra = Some((INDEX, HeaderValue::from(index)));
         self
@@ -206,48 +208,48 @@ impl Answer {
         self
     }
 
-    /// Leaves out the index: clients cannot wait for a change of this answer.
+    /// Omits the index, because this response does not support blocking queries.
     pub(super) fn without_index(mut self) -> Self {
         self.hides_index = true;
         self
     }
 
-    /// Leaves out the header field that all routes have, because the path belongs to none.
+    /// Omits `X-Consul-Default-ACL-Policy`, for a path that matches no route.
     pub(super) fn of_no_route(mut self) -> Self {
         self.is_of_no_route = true;
         self
     }
 
-    /// Where the answer to `?cached` came from.
+    /// Sets the source of a `?cached` response.
     pub(super) fn source(mut self, source: Option<Source>) -> Self {
         self.source = source;
         self
     }
 
-    /// Tells whether ACLs have hidden something from it.
+    /// Sets whether ACLs filtered the results.
     pub(super) fn filtered(mut self, is_filtered: bool) -> Self {
         self.is_filtered = is_filtered;
         self
     }
 
-    /// Whether the body is JSON, so that `?pretty` concerns it.
+    /// Whether the body is JSON, so that `?pretty` applies.
     pub(super) fn is_json(&self) -> bool {
         self.kind == Kind::Json
     }
 
-    /// The length of its body.
+    /// The length of the body in bytes.
     pub(super) fn body_bytes(&self) -> usize {
         self.body.len()
     }
 
-    /// Indents JSON, and ends it with a newline as Consul does only then.
+    /// Indents the JSON and appends a newline. Consul also appends the newline only when it indents.
     pub(super) fn indent(&mut self) {
         let Some(mut body) = go::indent_within(&self.body, INDENTED_BYTES_MAX) else { return };
         body.push(b'\n');
         self.body = body.into();
     }
 
-    /// The response with all its header fields.
+    /// Converts to a hyper response with all headers.
     pub(super) fn into_response(self) -> Response<Body> {
         let mut response = Response::new(match self.lines {
             Some(lines) => Either::Right(lines),
@@ -283,13 +285,13 @@ impl Answer {
                 headers.insert(CONTENT_SECURITY_POLICY, PAGE_POLICY);
                 headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
                 headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
-                // After an upgrade of the agent its page is the new one at once.
+                // Makes browsers load the new page immediately after an agent upgrade.
                 headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
             }
             Kind::Empty => {}
         }
         if let Some(meta) = self.meta {
-            // Clients that get 0 ask again at once, without waiting; Consul reports 1.
+            // A client that receives index 0 would poll without blocking, so report at least 1, as Consul does.
             if !self.hides_index {
                 headers.insert(INDEX, HeaderValue::from(meta.index.max(1)));
                 headers.insert(BACKEND, HeaderValue::from_static("blocking-query"));

@@ -1,4 +1,4 @@
-//! The table of all routes, and the search in it. An endpoint is one line here and a handler in a file of its own.
+//! The route table and route lookup. Each endpoint has one line here and a handler in another file.
 
 use std::borrow::Cow;
 use std::sync::OnceLock;
@@ -10,18 +10,18 @@ use super::request::{Request, decode};
 use super::response::Answer;
 use crate::telemetry::{Timer, http_timer};
 
-/// What a route has in common with others, beyond its handler.
+/// Determines a route's index headers and body size limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// Answers have no index header fields.
+    /// Responses have no index headers.
     Plain,
-    /// Reads of it have the index header fields, with errors of servers too, as Go's client expects.
+    /// Reads have index headers, even on server errors, as the Go client expects.
     Indexed,
-    /// As `Indexed`, and the limit of a body is that of a key's value.
+    /// Like `Indexed`, with the body limited to the maximum KV value size.
     Value,
-    /// As `Plain`, with the same limit of a body.
+    /// Like `Plain`, with the body limited to the maximum KV value size.
     Values,
-    /// As `Plain`, and the body is a snapshot.
+    /// Like `Plain`, with a snapshot as the body.
     Snapshot,
 }
 
@@ -32,14 +32,14 @@ pub struct Route {
     pub method: &'static str,
     /// The path; `*` stands for the parameter, which may contain slashes.
     pub path: &'static str,
-    /// What a caller needs before the handler does anything.
+    /// The permission that is checked before the handler runs.
     pub permission: Permission,
     kind: Kind,
     /// The path between `/v1/` and the parameter.
     before: &'static str,
     /// The path after the parameter; `None` for a path without one.
     after: Option<&'static str>,
-    /// Its place in the table.
+    /// The route's position in the table.
     number: usize,
 }
 
@@ -55,7 +55,8 @@ impl Route {
         Self { method, path, permission, kind, before, after, number: 0 }
     }
 
-    /// The parameter in a path without its `/v1/`, empty for a route without one; `None` if the path is another one.
+    /// Matches a path without its `/v1/` prefix. Returns the parameter, which is empty if the route has none,
+    /// or `None` if the path does not match.
     fn parameter<'a>(&self, rest: &'a str) -> Option<&'a str> {
         let parameter = rest.strip_prefix(self.before)?;
         match self.after {
@@ -64,7 +65,8 @@ impl Route {
         }
     }
 
-    /// Measures its requests, under Consul's name for the path: that before the parameter, with underscores.
+    /// The route's request timer. As in Consul, it is named after the path up to the parameter, with
+    /// underscores for slashes.
     pub(super) fn timer(&self) -> &'static Timer {
         TIMERS[self.number].get_or_init(|| {
             let path = format!("v1/{}", self.before).replace('/', "_");
@@ -72,12 +74,12 @@ impl Route {
         })
     }
 
-    /// Whether errors of servers carry the index header fields.
+    /// Whether server errors carry the index headers.
     pub(super) fn is_indexed(&self) -> bool {
         self.method == GET && matches!(self.kind, Kind::Indexed | Kind::Value)
     }
 
-    /// Whether the body is as large as the value of a key may be.
+    /// Whether the body limit is the maximum KV value size.
     pub(super) fn takes_value(&self) -> bool {
         matches!(self.kind, Kind::Value | Kind::Values)
     }
@@ -88,7 +90,7 @@ impl Route {
     }
 }
 
-/// Every path begins with it.
+/// The prefix of every path.
 const VERSION: &str = "/v1/";
 
 const GET: &str = "GET";
@@ -96,7 +98,7 @@ const PUT: &str = "PUT";
 const POST: &str = "POST";
 const DELETE: &str = "DELETE";
 
-/// Gives each route its place in the table.
+/// Sets each route's position in the table.
 const fn numbered<const COUNT: usize>(mut routes: [Route; COUNT]) -> [Route; COUNT] {
     let mut number = 0;
     while number < COUNT {
@@ -106,10 +108,10 @@ const fn numbered<const COUNT: usize>(mut routes: [Route; COUNT]) -> [Route; COU
     routes
 }
 
-/// The timers of all routes that were ever asked for.
+/// The timer of each route, created on first use.
 static TIMERS: [OnceLock<&'static Timer>; ROUTES.len()] = [const { OnceLock::new() }; ROUTES.len()];
 
-/// Makes the table, and `dispatch` with a call of each handler. Handlers that are not `async` go without `.await`.
+/// Generates the table and the `dispatch` function. Omit `.await` for handlers that are not `async`.
 macro_rules! routes {
     ($($method:ident $path:literal $kind:ident $permission:ident $module:ident::$handler:ident$(.$await:tt)?;)*) => {
         const ROUTES: &[Route] =
@@ -129,9 +131,9 @@ macro_rules! routes {
     };
 }
 
-// The first line that fits the path decides, so `/v1/a/*/b` stands before `/v1/a/*`. Busy routes come first.
-// The fourth column is checked before the handler is called. What `Visible` and `PerItem` leave to handlers, a test asks of every
-// route without a token.
+// The first matching line is used, so `/v1/a/*/b` must precede `/v1/a/*`. Frequently used routes come first.
+// The permission in the fourth column is checked before the handler is called. `Visible` and `PerItem` leave
+// the check to the handler; a test verifies that by calling every route without a token.
 routes! {
     GET    "/v1/kv/*"                           Value   PerItem       kv::get.await;
     PUT    "/v1/kv/*"                           Value   KeyWrite      kv::put.await;
@@ -282,29 +284,29 @@ pub fn routes() -> impl Iterator<Item = Route> {
     ROUTES.iter().copied()
 }
 
-/// Where a request goes.
+/// The result of a route lookup.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Target<'a> {
-    /// To a route, with its decoded parameter.
+    /// A route, with its decoded parameter.
     Route(&'static Route, Cow<'a, str>),
     /// `OPTIONS`: the methods of the path, for `Allow`.
     Options(String),
-    /// The path has no such method, but these.
+    /// The path does not support the method. Holds the supported methods.
     MethodNotAllowed(String),
-    /// The path with a final slash, or without what does not belong into it.
+    /// A redirect to the path with a trailing slash, or to the normalized path.
     Moved(String),
     /// `/`.
     Root,
-    /// `/ui`, with what follows it.
+    /// `/ui`, with the rest of the path.
     Ui(&'a str),
-    /// Broken escapes, or bytes that are not UTF-8.
+    /// Invalid escapes or invalid UTF-8.
     BadPath,
     /// No route has this path.
     NotFound,
 }
 
-/// Finds the target of a request. Consul refuses paths with characters that cannot be printed. Here they are names as any
-/// other: a registration may contain them, and whatever can be registered can be read and removed.
+/// Finds the target of a request. Unlike Consul, this accepts paths with unprintable characters: a
+/// registration may contain them, and anything that can be registered must be readable and removable.
 pub(super) fn find<'a>(method: &str, path: &'a str) -> Target<'a> {
     let Some(decoded) = decode(path, false) else { return Target::BadPath };
     if decoded == "/" {
@@ -326,7 +328,7 @@ pub(super) fn find<'a>(method: &str, path: &'a str) -> Target<'a> {
         let allow = format!("OPTIONS,{methods}");
         return match first.after {
             _ if method == "OPTIONS" => Target::Options(allow),
-            // Consul sees late which path this is, and names only what it does there.
+            // Consul dispatches these paths inside the handler, and omits `OPTIONS` from `Allow`.
             Some("/execute" | "/explain") => Target::MethodNotAllowed(methods),
             _ => Target::MethodNotAllowed(allow),
         };
@@ -335,8 +337,9 @@ pub(super) fn find<'a>(method: &str, path: &'a str) -> Target<'a> {
     if ROUTES.iter().any(lacks_slash) { Target::Moved(format!("{path}/")) } else { tidied(method, path) }
 }
 
-/// Where a path of no route leads without empty parts and dots: an address that ends in a slash makes clients ask for `//v1/…`.
-/// Only for `GET`, because clients follow with that whatever they sent.
+/// Redirects an unmatched path to its normalized form, without empty and dot segments. A base address with a
+/// trailing slash makes clients request `//v1/…`. Only `GET` is redirected, because clients follow a redirect
+/// with `GET` whatever the original method.
 fn tidied(method: &str, path: &str) -> Target<'static> {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
@@ -385,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_parameter_may_stand_inside_a_path() {
+    fn parameter_may_be_in_the_middle_of_a_path() {
         let route = Route::new("GET", "/v1/a/*/run", Kind::Plain, Permission::Anyone);
         assert_eq!(route.parameter("a/x/y/run"), Some("x/y"));
         assert_eq!(route.parameter("a/x/y"), None);

@@ -1,4 +1,4 @@
-//! The body of an answer. It tells the connection's slot when all of it is ready to be sent.
+//! A response body that notifies the connection's slot once it has been fully buffered.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Sockets: bind, accept within limits, read requests with timeouts, stop gracefully.
+//! The HTTP server: accepts connections within limits, reads requests with timeouts, and shuts down gracefully.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -30,34 +30,36 @@ use crate::acl::Caller;
 use crate::connection_limits::{self, Connections};
 use crate::handle::AgentHandle;
 
-/// Header field of the FleetLock protocol.
+/// The header of the FleetLock protocol.
 const FLEET_LOCK: &str = "fleet-lock-protocol";
-/// The clients for whom proxies have passed the request on, the first one first.
+/// The header in which proxies list the client addresses, starting with the original client.
 const FORWARDED_FOR: &str = "x-forwarded-for";
-/// Bytes of a refused body that are read and discarded: clients read the error only after they have sent the body.
+/// Maximum bytes of a rejected body to read and discard. Clients read the error only after they have sent the
+/// body.
 const DRAIN_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// Largest body in bytes that is read from a caller without permissions: as much as the request header may have.
+/// Maximum body size in bytes for a caller without permissions. Equal to the request header limit.
 const SMALL_BODY_BYTES_MAX: usize = 64 * 1024;
-/// How long open requests may continue when the agent stops. Blocking queries are answered at once.
+/// How long open requests may continue when the agent stops. Blocking queries return immediately.
 const STOP_GRACE: Duration = Duration::from_secs(1);
-/// Pause after a failed accept, for example without free file descriptors. It prevents a busy loop.
+/// Delay after a failed accept, for example when file descriptors run out. Prevents a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Pause after an idle connection was told to close, until its file descriptor is free.
+/// Delay after closing an idle connection, to let its file descriptor become free.
 const CLOSE_PAUSE: Duration = Duration::from_millis(1);
 /// How long sent data may stay unacknowledged before the kernel closes the connection.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_mins(1);
-/// The answer to a path with broken escapes.
+/// The response body for a path with invalid escapes.
 const BAD_PATH: &str = "400 Bad Request";
-/// The answer on a connection above the limit, before it is closed.
+/// The response sent on a connection over the limit before it is closed.
 const TOO_MANY: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
 
 /// Limits of the HTTP API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Most open connections. At this limit, a new connection closes an idle one of the client with the most connections.
+    /// Maximum number of open connections. At this limit, a new connection evicts an idle one of the client
+    /// with the most connections.
     pub connections: usize,
-    /// Most open connections from one address (Consul's `http_max_conns_per_client`). Loopback is exempt, because all
-    /// programs of this machine share its address.
+    /// Maximum number of open connections from one address (Consul's `http_max_conns_per_client`). Loopback
+    /// is exempt, because all local programs share that address.
     pub connections_per_client: usize,
     /// Idle timeout of a connection.
     pub idle_deadline: Duration,
@@ -65,17 +67,17 @@ pub struct Limits {
     pub head_deadline: Duration,
     /// Request-body timeout.
     pub body_deadline: Duration,
-    /// Longest TLS handshake (`https_handshake_timeout`).
+    /// TLS handshake timeout (`https_handshake_timeout`).
     pub handshake_deadline: Duration,
-    /// Largest value of a key in bytes (`kv_max_value_size`).
+    /// Maximum size of a KV value in bytes (`kv_max_value_size`).
     pub value_bytes: usize,
-    /// Largest other body in bytes; a registration with all its metadata stays under 100 KiB.
+    /// Maximum size of any other body in bytes. A registration with all its metadata stays under 100 KiB.
     pub body_bytes: usize,
-    /// Largest snapshot in bytes.
+    /// Maximum size of a snapshot in bytes.
     pub snapshot_bytes: usize,
-    /// Timeout of such a body.
+    /// Timeout for receiving a snapshot.
     pub snapshot_deadline: Duration,
-    /// Of blocking queries.
+    /// Wait times of blocking queries.
     pub waits: Waits,
 }
 
@@ -103,17 +105,17 @@ impl Limits {
     }
 }
 
-/// Starts to answer requests, with the default settings.
+/// Starts serving requests with the default settings.
 pub fn start(listeners: Listeners, agent: AgentHandle, spawner: &Spawner) {
     start_with(listeners, agent, Settings::default(), spawner);
 }
 
-/// As [`start`], with these settings.
+/// Like [`start`], with the given settings.
 pub fn start_with(listeners: Listeners, agent: AgentHandle, settings: Settings, spawner: &Spawner) {
     spawner.start("http", run(listeners, agent, settings, spawner.stop_token()));
 }
 
-/// Answers requests until `stop` is cancelled.
+/// Serves requests until `stop` is cancelled.
 ///
 /// # Errors
 /// Never: an error on a connection closes only that connection.
@@ -127,7 +129,7 @@ pub async fn run(
     let api = Arc::new(Api { agent, settings, cache: cache::Listings::default(), stop: stop.clone() });
     let open = Connections::default();
     let (mut failed, mut refused) = (0_u64, 0_u64);
-    // The tasks of all connections are awaited here, so that open requests are still answered after the stop.
+    // Connection tasks are joined here, so that open requests can complete during shutdown.
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -143,7 +145,8 @@ pub async fn run(
                 let out_of_files = [Errno::EMFILE, Errno::ENFILE].map(|errno| Some(errno as i32));
                 let closed_one = out_of_files.contains(&error.raw_os_error()) && open.close_an_idle_one();
                 failed += 1;
-                // Logged at powers of two: the first failure at once, and a thousand of them in ten lines.
+                // Log at powers of two: the first failure appears immediately, and a thousand failures take
+                // ten lines.
                 if failed.is_power_of_two() {
                     tracing::warn!(%error, times = failed, "cannot accept a connection");
                 }
@@ -161,13 +164,15 @@ pub async fn run(
                     continue;
                 };
                 prepare(&stream);
-                // A token of its own: each connection looks at it whenever it does anything, on all threads.
+                // A child token avoids lock contention, because connections on all threads poll their token
+                // constantly.
                 let (api, stop) = (api.clone(), stop.child_token());
-                let patience = limits.handshake_deadline;
+                let handshake_timeout = limits.handshake_deadline;
                 match tls {
                     None => connections.spawn(serve(api, stream, slot, loopback_port, stop)),
                     Some(tls) => connections.spawn(async move {
-                        let handshake = Box::pin(https::handshake(stream, &tls, patience, &slot, &stop));
+                        let handshake =
+                            Box::pin(https::handshake(stream, &tls, handshake_timeout, &slot, &stop));
                         if let Some(stream) = handshake.await {
                             // The certificate binds the host name, so DNS rebinding does not work here.
                             serve(api, stream, slot, None, stop).await;
@@ -213,7 +218,7 @@ fn prepare(stream: &TcpStream) {
         .set_nodelay(true)
         .and_then(|()| socket2::SockRef::from(stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX)));
     if let Err(error) = set {
-        tracing::debug!(%error, "cannot set options of a connection");
+        tracing::debug!(%error, "cannot set socket options on an HTTP connection");
     }
 }
 
@@ -242,7 +247,7 @@ impl Api {
         response
     }
 
-    /// Brings a request to its route, if there is one.
+    /// Routes a request.
     async fn direct(&self, head: &mut Parts, body: Incoming, client: Option<IpAddr>) -> Answer {
         let begin = Instant::now();
         let method = head.method.as_str();
@@ -314,14 +319,14 @@ impl Api {
             filter_work: Mutex::default(),
             waits,
         };
-        // Both keep the buffer that the request was read into, 8 KiB, for as long as a blocking query waits.
+        // Both would keep the 8 KiB read buffer alive for as long as a blocking query waits.
         (head.uri, head.headers) = Default::default();
         self.answer(route, &request).await
     }
 
-    /// Discards the body of a refused request, for the reason given at [`DRAIN_BYTES_MAX`].
+    /// Discards the body of a rejected request; see [`DRAIN_BYTES_MAX`].
     async fn skip(&self, head: &Parts, body: Incoming) -> Result<(), HttpError> {
-        // Who asks before sending a body need not send it.
+        // A client that sent `Expect` waits for the response before it sends the body.
         if head.headers.contains_key(EXPECT) {
             return Ok(());
         }

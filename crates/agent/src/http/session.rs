@@ -1,4 +1,4 @@
-//! `/v1/session`: sessions, which hold locks on keys.
+//! `/v1/session`: sessions, which hold locks on KV entries.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ pub(super) async fn destroy(api: &Api, request: &Request) -> Result<Answer, Http
     request.write_options(&api.agent.identity)?;
     let id = session_id(request.name(MISSING)?)
         .map_err(|error| HttpError::Internal(format!("apply failed: {error}")))?;
-    // Where no session was ever created there is nothing to destroy, and nothing to raise the protocol number for.
+    // If no session was ever created, there is nothing to destroy and no reason to raise the protocol version.
     if has_sessions(api).await? && may_end(api, request, &id).await? {
         write(api, SessionCommand::Destroy { id }).await?;
     }
@@ -82,7 +82,7 @@ pub(super) async fn list(api: &Api, request: &Request) -> Result<Answer, HttpErr
     read(api, request, |sessions| sessions.iter().cloned().collect()).await
 }
 
-/// The keys that sessions have locked, as `/v1/kv` shows them but without their values. Consul has no such endpoint.
+/// Lists the locked KV entries in the format of `/v1/kv`, without their values. Consul has no such endpoint.
 pub(super) async fn locks(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let blocking = (options.index > 0).then_some(Blocking { index: options.index, wait: options.wait });
@@ -96,8 +96,9 @@ pub(super) async fn locks(api: &Api, request: &Request) -> Result<Answer, HttpEr
     Ok(Answer::json(out).meta(meta))
 }
 
-/// Refuses a caller who may not write the sessions of the node that this one belongs to. Returns whether to send the request to
-/// the leader: with ACLs, not for an unknown session, because no rule covers that and anybody could append to the Raft log.
+/// Rejects a caller who lacks `session:write` on the session's node. Returns whether to forward the request
+/// to the leader. With ACLs, a request for an unknown session is not forwarded, because no rule covers it and
+/// anyone could append to the Raft log.
 async fn may_end(api: &Api, request: &Request, id: &str) -> Result<bool, HttpError> {
     let catalog = api.knowing(request, |catalog| catalog.table::<Sessions>().get(id).is_some()).await?;
     let Some(session) = catalog.table::<Sessions>().get(id) else {
@@ -126,7 +127,7 @@ async fn read(
     Ok(rows(&found)?.meta(ReadMeta { consistency: None, ..read.meta }))
 }
 
-/// Whether this cluster has ever had sessions. If not, its leader may be of a release that does not know them.
+/// Whether this cluster has ever had sessions. If not, its leader may run a release that does not support them.
 async fn has_sessions(api: &Api) -> Result<bool, HttpError> {
     let known = || api.agent.replica.load().protocol() >= Sessions::PROTOCOL;
     if !known() {

@@ -1,4 +1,4 @@
-//! `/v1/snapshot`: the whole catalog as a file, and back.
+//! `/v1/snapshot`: saves the whole catalog to a file and restores it.
 
 use std::time::SystemTime;
 
@@ -13,7 +13,7 @@ use super::request::Request;
 use super::response::{Answer, ReadMeta};
 use crate::handle::ServerRead;
 
-/// Bytes of the catalog in one log entry, few enough not to delay other writes.
+/// Snapshot bytes per Raft log entry, small enough not to delay other writes.
 const PART_BYTES: usize = 256 << 10;
 
 pub(super) async fn save(api: &Api, request: &Request) -> Result<Answer, HttpError> {
@@ -23,8 +23,8 @@ pub(super) async fn save(api: &Api, request: &Request) -> Result<Answer, HttpErr
     let (answer, freshness) = consensus.read(read).await.map_err(|error| {
         if consensus.freshness().known_leader {
             HttpError::Internal(
-                "no server could send its snapshot; one of more than 60 MB can only be saved at a server: name one with \
-                 -http-addr"
+                "no server could send its snapshot; a snapshot larger than 60 MB must be saved from a server: \
+                 select one with -http-addr"
                     .to_owned(),
             )
         } else {
@@ -32,7 +32,7 @@ pub(super) async fn save(api: &Api, request: &Request) -> Result<Answer, HttpErr
         }
     })?;
     let ServerRows::Snapshot(state) = answer.rows else {
-        return Err(HttpError::Internal("the server did not answer with a snapshot".to_owned()));
+        return Err(HttpError::Internal("the server did not respond with a snapshot".to_owned()));
     };
     let (index, term) = (answer.index, consensus.status().await.term);
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -42,7 +42,7 @@ pub(super) async fn save(api: &Api, request: &Request) -> Result<Answer, HttpErr
     Ok(Answer::archive(file.await?).meta(meta))
 }
 
-/// Checks all of the file before the first write. The last write replaces everything at once.
+/// Validates the whole file before the first write. The last write replaces the catalog atomically.
 pub(super) async fn restore(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     if request.query.has("stale") {
@@ -68,15 +68,15 @@ pub(super) async fn restore(api: &Api, request: &Request) -> Result<Answer, Http
         let part = RestorePart { id, number, last: number + 1 == parts, bytes };
         let reply = consensus.propose(Command::Table(TableCommand::Restoring(part))).await?;
         if reply != Reply::Bool(true) {
-            let text = "the snapshot was not restored, because another restore has begun meanwhile";
+            let text = "the snapshot was not restored, because another restore started in the meantime";
             return Err(HttpError::Internal(text.to_owned()));
         }
     }
-    tracing::warn!(id = file.meta.id, "the catalog was replaced by that of a snapshot");
+    tracing::warn!(id = file.meta.id, "restored the catalog from a snapshot");
     Ok(Answer::empty())
 }
 
-/// Runs what takes long for a large catalog, so that other requests do not wait.
+/// Runs slow work on a blocking thread, so that a large catalog does not delay other requests.
 async fn off_thread<T: Send + 'static, E: std::fmt::Display + Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, HttpError> {

@@ -1,4 +1,4 @@
-//! `/v1/status`: addresses of the leader and of the servers. The status code is 200 without a leader too.
+//! `/v1/status`: the addresses of the leader and the servers. Returns 200 even without a leader.
 
 use corediscover_model::api::json;
 

@@ -1,4 +1,4 @@
-//! `/v1/agent/token`: gives the agent its own tokens.
+//! `/v1/agent/token`: sets the agent's own tokens.
 
 use corediscover_model::acl::Secret;
 use corediscover_model::api::ApiError;

@@ -1,4 +1,4 @@
-//! `/v1/txn`: several operations, of which all take effect or none.
+//! `/v1/txn`: applies several operations atomically.
 
 use corediscover_host::runtime::compute;
 use corediscover_model::acl::{Access, Resource};
@@ -43,7 +43,8 @@ pub(super) async fn run(api: &Api, request: &Request) -> Result<Answer, HttpErro
             if let Err(denied) = vet.operation(op) {
                 *op = TxnOp::Invalid(denied.to_string());
             } else if is_unreadable_tree(request, op) {
-                // As in Consul, it succeeds without rows. No key is empty, so this operation does that without any work.
+                // As in Consul, the read succeeds with no rows. No key is empty, so this replacement succeeds
+                // without any work.
                 *op = TxnOp::KvRead(KvRead::CheckNotExists(String::new()));
                 request.hide(|| true);
             }
@@ -60,12 +61,12 @@ pub(super) async fn run(api: &Api, request: &Request) -> Result<Answer, HttpErro
         let meta = ReadMeta { index: 1, freshness, consistency: None };
         return Ok(written(&result, Some(fields)).await.meta(meta).without_index());
     }
-    // A transaction that cannot succeed needs no entry in the log. What else is wrong with it is found by reading.
+    // A transaction that cannot succeed needs no log entry. Evaluate it as a read to find its other errors.
     if transaction.ops.iter().any(|op| matches!(op, TxnOp::Invalid(_))) {
         let (result, _) = read(api, transaction.ops, ReadMode::Default).await?;
         return Ok(written(&result, None).await);
     }
-    // A dry run refuses a result that is too large while nothing is written yet.
+    // A dry run rejects an oversized result before anything is written.
     if may_return_much(&transaction.ops, api.settings.limits.value_bytes) {
         read(api, transaction.ops.clone(), ReadMode::Default).await?;
     }
@@ -81,7 +82,7 @@ pub(super) async fn run(api: &Api, request: &Request) -> Result<Answer, HttpErro
     }
 }
 
-/// Whether the keys that these operations read could exceed the limit of a result.
+/// Whether the KV entries that these operations read could exceed the result size limit.
 fn may_return_much(ops: &[TxnOp], value_bytes: usize) -> bool {
     let bytes = ops.iter().map(|op| match op {
         TxnOp::KvRead(KvRead::GetTree(_)) => TXN_RESULT_BYTES_MAX,
@@ -104,7 +105,7 @@ fn is_unreadable_tree(request: &Request, op: &TxnOp) -> bool {
     request.caller.permissions().is_some_and(|may| !may.may_read_under(prefix))
 }
 
-/// Whether the catalog has the rows by which it is decided who may carry out an operation.
+/// Whether the catalog has the rows needed to authorize an operation.
 fn is_known(catalog: &Catalog, op: &TxnOp) -> bool {
     match op {
         TxnOp::SessionDelete(id) => catalog.table::<Sessions>().get(&id.to_ascii_lowercase()).is_some(),
@@ -115,7 +116,7 @@ fn is_known(catalog: &Catalog, op: &TxnOp) -> bool {
     }
 }
 
-/// Leaves out the keys that a caller may not read. Whatever else there is, an operation was allowed to name.
+/// Removes the KV entries that the caller may not read. Other rows were authorized with their operation.
 fn keep_readable(request: &Request, result: &mut TxnAnswer) {
     let count = result.rows.len();
     result.rows.retain(|row| match row {
@@ -130,7 +131,7 @@ async fn read(api: &Api, ops: Vec<TxnOp>, mode: ReadMode) -> Result<(TxnAnswer, 
     let result = found.rows.into_txn();
     if result.is_too_large() {
         return Err(HttpError::ResultTooLarge(format!(
-            "The transaction was refused, because {}",
+            "The transaction was rejected because {}",
             too_large()
         )));
     }

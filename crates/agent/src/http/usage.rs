@@ -1,4 +1,4 @@
-//! `/v1/operator/usage`: how much there is in the catalog.
+//! `/v1/operator/usage`: counts of the nodes, services and instances in the catalog.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::response::Answer;
 use crate::handle::{ReadMode, Topic};
 
 const CONNECT_NATIVE: &str = "connect-native";
-/// What a service mesh consists of, which Consul counts apart.
+/// The service mesh kinds, which Consul counts separately.
 const OF_A_MESH: [&str; 5] =
     [CONNECT_NATIVE, "connect-proxy", "ingress-gateway", "mesh-gateway", "terminating-gateway"];
 

@@ -1,4 +1,5 @@
-//! Who may change what in the catalog. Nodes need `node = "write"`, services and their checks `service = "write"`.
+//! Authorizes catalog writes. Nodes require `node = "write"`; services and their checks require
+//! `service = "write"`.
 
 use std::iter;
 use std::sync::Arc;
@@ -16,21 +17,22 @@ use super::request::Request;
 use crate::acl::{Caller, Denied};
 use crate::handle::{NoLeader, ReadMode};
 
-/// A caller who wants to change the catalog.
+/// Checks a caller's catalog writes against a catalog snapshot.
 pub(super) struct Vet<'a> {
     pub(super) caller: &'a Caller,
     pub(super) catalog: &'a Catalog,
 }
 
-/// The name of a node as a request has it, and as the node itself has it: they may differ in case, and so may the rules for them.
+/// Returns a node's name as spelled in the request and as stored in the catalog. They may differ in case and
+/// so match different rules.
 pub(super) fn names_of<'a>(catalog: &'a Catalog, node: &'a str) -> impl Iterator<Item = &'a str> {
     let present = catalog.node(node).map(|row| row.node.node.as_str());
     iter::once(node).chain(present.filter(move |present| *present != node))
 }
 
 impl Api {
-    /// The catalog, in which the rows that a request names are looked up to see whose they are. An agent that does not know them all
-    /// may not have heard of them yet, and catches up with the leader first.
+    /// Returns a catalog snapshot in which to look up the owners of the rows that a request names. If `knows`
+    /// reports missing rows, the replica may be lagging, so it first catches up with the leader.
     pub(super) async fn knowing(
         &self,
         request: &Request,
@@ -67,8 +69,8 @@ impl Vet<'_> {
         names_of(self.catalog, name).try_for_each(|name| self.caller.check(Resource::Node(name), access))
     }
 
-    /// As [`Vet::node`], for a new content of the node. Another one with its id counts as the same node under an earlier name, which
-    /// is removed.
+    /// Like [`Vet::node`], for a node update. Also checks any other node with the same id, because the update
+    /// is a rename that removes that node.
     fn node_content(&self, wanted: &NodeRegistration) -> Result<(), Denied> {
         self.node(&wanted.node)?;
         self.catalog.node_with_id(&wanted.id).map_or(Ok(()), |row| self.node(&row.node.node))
@@ -78,12 +80,12 @@ impl Vet<'_> {
         self.caller.check(Resource::Service(name), Access::Write)
     }
 
-    /// Refuses a service whose id or name belongs to a service that the caller may not write.
+    /// Rejects a service whose id or name belongs to a service that the caller may not write.
     pub(super) fn reserved_service(&self, service: &Service) -> Result<(), Denied> {
         owners_of_service(self.catalog, &service.id, &service.name).try_for_each(|name| self.service(name))
     }
 
-    /// Refuses a check whose id is reserved for a node or service that the caller may not write.
+    /// Rejects a check whose id is reserved for a node or service that the caller may not write.
     pub(super) fn reserved_check(&self, node: &str, check_id: &str, service_id: &str) -> Result<(), Denied> {
         match owner_of_check(node, check_id, service_id) {
             Some(Resource::Node(node)) => self.node(node),
@@ -92,12 +94,13 @@ impl Vet<'_> {
         }
     }
 
-    /// The name of a service that is there.
+    /// The name of an existing service.
     fn service_name(&self, node: &str, service_id: &str) -> Option<&str> {
         Some(self.catalog.node(node)?.services.get(service_id)?.name.as_str())
     }
 
-    /// As [`Vet::node`] or [`Vet::service`], for whatever a check belongs to now. One that is not there belongs to nobody.
+    /// Checks write access to the node or service that currently owns a check. Succeeds if the check does not
+    /// exist.
     fn present_check(&self, node: &str, check_id: &str) -> Result<(), Denied> {
         match self.catalog.node(node).and_then(|row| row.checks.get(check_id)) {
             Some(check) if check.is_node_level() => self.node(node),
@@ -106,7 +109,8 @@ impl Vet<'_> {
         }
     }
 
-    /// Whoever registers a service repeats its node. As in Consul, that needs no permission while the node stays as it is.
+    /// Authorizes a registration. It always includes the node; as in Consul, that needs no permission if the
+    /// node is unchanged.
     pub(super) fn registration(&self, wanted: &Registration) -> Result<(), HttpError> {
         if !self.caller.is_restricted() {
             return Ok(());
@@ -144,7 +148,7 @@ impl Vet<'_> {
         wanted.service.is_none() && wanted.checks.is_empty() && self.node(&wanted.node.node).is_err()
     }
 
-    /// Whoever may write a node may remove all that is on it.
+    /// Authorizes a deregistration. Write access to a node allows removing everything on it.
     pub(super) fn deregistration(&self, wanted: &Deregistration) -> Result<(), HttpError> {
         let Err(denied) = self.node(&wanted.node) else { return Ok(()) };
         match (&wanted.service_id, &wanted.check_id) {
@@ -164,7 +168,7 @@ impl Vet<'_> {
         Ok(())
     }
 
-    /// An operation of a transaction. What reads several keys is filtered afterwards.
+    /// Authorizes one operation of a transaction. Reads of several keys are filtered afterwards instead.
     pub(super) fn operation(&self, op: &TxnOp) -> Result<(), Denied> {
         let key = |key: &str, access| self.caller.check(Resource::Key(key), access);
         match op {
@@ -205,7 +209,7 @@ impl Vet<'_> {
 
     fn check_operation(&self, verb: RowVerb, check: &Check) -> Result<(), Denied> {
         let present = self.catalog.node(&check.node).and_then(|row| row.checks.get(&check.check_id));
-        // A check is read and removed by its id alone, so that counts which is there.
+        // A check is read and deleted by id alone, so the owner of the existing check decides.
         let is_new = matches!(verb, RowVerb::Set | RowVerb::Cas(_)).then_some(check);
         for check in present.map(|check| &**check).into_iter().chain(is_new) {
             if check.is_node_level() {

@@ -1,4 +1,5 @@
-//! Alias checks of services of this node. They follow at once, without a leader, because all they depend on is here.
+//! Alias checks for services on this node. They depend only on local state, so they update immediately and
+//! need no leader.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,14 +11,14 @@ use corediscover_model::health::{OUTPUT_BYTES_MAX, alias_result};
 
 use super::state::State;
 
-/// Longest output of an alias: the output of the check that it follows, with room for that check's name. Aliases that follow
-/// each other in a circle would otherwise quote each other without end.
+/// Maximum output of an alias check: the aliased check's output plus room for its name. Without a limit, a
+/// cycle of aliases would quote each other's output forever.
 const ALIAS_OUTPUT_BYTES_MAX: usize = OUTPUT_BYTES_MAX + 512;
 
 impl State {
-    /// Brings the alias checks up to date after a change. `output_delay` as in [`State::update`].
+    /// Updates the alias checks after a change. See [`State::update`] for `output_delay`.
     pub(super) fn follow_aliases(&mut self, output_delay: Duration, now: Duration) {
-        // An alias may follow a service with another one. The limit ends a circle.
+        // An alias may target a service that has an alias check itself. The iteration limit breaks cycles.
         for _ in 0..=self.aliases.len() {
             if self.aliases.is_empty() || !std::mem::take(&mut self.aliases_due) {
                 return;
@@ -31,7 +32,7 @@ impl State {
     fn alias_results(&self) -> Vec<(String, Status, String)> {
         let mut of_services: BTreeMap<&str, Vec<&Arc<Check>>> = BTreeMap::new();
         for check in self.owned.checks.values() {
-            // Otherwise an alias that belongs to the node would follow itself, and never pass again.
+            // Skip node-level aliases, which would otherwise depend on themselves and never pass again.
             if !check.is_node_level() || !self.aliases.contains_key(&check.check_id) {
                 of_services.entry(&check.service_id).or_default().push(check);
             }

@@ -1,4 +1,5 @@
-//! Maintenance of services that are gone: it ends only on request, so it goes on when they return.
+//! Preserves the maintenance mode of removed services. Maintenance ends only on request, so it resumes when
+//! the service returns.
 
 use corediscover_model::health::maintenance_id;
 
@@ -6,7 +7,7 @@ use super::state::State;
 use super::store::CheckOrigin;
 
 impl State {
-    /// Keeps the maintenance of a service that is about to be removed.
+    /// Remembers the maintenance mode of a service that is about to be removed.
     pub(super) fn suspend_maintenance(&mut self, service_id: &str) {
         let check = self.check(&maintenance_id(service_id));
         let origin = check.map(|check| check.origin.clone()).filter(|origin| !origin.is_registered());
@@ -15,7 +16,7 @@ impl State {
         }
     }
 
-    /// Continues the maintenance of a service that has returned.
+    /// Restores the maintenance mode of a service that has returned.
     pub(super) fn resume_maintenance(&mut self, service_id: &str) {
         if let Some(CheckOrigin::Maintenance { reason, .. }) = self.suspended.remove(service_id) {
             self.put_maintenance(service_id, &reason);

@@ -40,7 +40,7 @@ use self::store::{CheckOrigin, Loaded, Store};
 use super::acl::Acl;
 use super::handle::{Consensus, Local, LocalError, Maintenance, ProbeBoard, ProbeOrders, Replica};
 
-/// How long a change of only a check's output may wait (Consul's `check_update_interval`).
+/// How long an output-only change of a check may be deferred (Consul's `check_update_interval`).
 pub const CHECK_UPDATE_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Settings of the local state.
@@ -50,13 +50,13 @@ pub struct Settings {
     pub data_dir: Option<PathBuf>,
     /// This agent's node in the catalog ([`corediscover_model::sync::agent_node`]).
     pub node: NodeRegistration,
-    /// See [`CHECK_UPDATE_INTERVAL`]; with zero every change is synchronised at once.
+    /// See [`CHECK_UPDATE_INTERVAL`]. Zero synchronises every change immediately.
     pub check_update_interval: Duration,
-    /// Most bytes of output kept for a check, unless the check sets a lower limit.
+    /// Maximum bytes of output kept for a check, unless the check sets a lower limit.
     pub output_max: usize,
-    /// Keep no outputs.
+    /// Whether check output is discarded.
     pub discards_output: bool,
-    /// Clients may register checks that run commands on this machine.
+    /// Whether API clients may register checks that run commands on this machine.
     pub remote_commands: bool,
     /// Services from configuration files.
     pub services: Vec<ServiceRegistration>,
@@ -69,7 +69,6 @@ pub struct Settings {
 pub struct ConfiguredCheck {
     /// The file's name, for error messages.
     pub file: String,
-    /// The check.
     pub check: CheckRegistration,
 }
 
@@ -109,7 +108,7 @@ struct Shared {
     changed: Notify,
     /// Wakes the timers after a deadline has changed.
     timers: Notify,
-    /// Cancelled when nothing more may be written to the catalog.
+    /// Cancelled to stop all further catalog writes.
     quiet: CancellationToken,
 }
 
@@ -123,7 +122,7 @@ impl LocalState {
             Some(data_dir) => {
                 let (store, loaded) = Store::open(data_dir)
                     .with_context(|| format!("cannot use the data directory {}", data_dir.display()))
-                    .hint("give a directory that the agent may write to with -data-dir")?;
+                    .hint("set -data-dir to a directory that the agent can write to")?;
                 (Some(store), loaded)
             }
             None => (None, Loaded::default()),
@@ -159,8 +158,8 @@ impl LocalState {
         spawner.start("check timers", timers::run(self.shared.clone(), stop));
     }
 
-    /// Stops writing to the catalog. To be called before the agent leaves: the leader then removes the node, and the
-    /// synchronisation would add it again.
+    /// Stops writing to the catalog. Call this before the agent leaves; otherwise the sync would register the
+    /// node again after the leader removes it.
     pub fn stop_sync(&self) {
         self.shared.quiet.cancel();
     }
@@ -168,7 +167,7 @@ impl LocalState {
     /// Replaces the services and checks from the configuration after a reload. Unchanged checks keep their status.
     ///
     /// # Errors
-    /// If a check belongs to an unknown service; then nothing changes.
+    /// If a check belongs to an unknown service. Nothing is changed in that case.
     pub async fn reload(
         &self,
         services: Vec<ServiceRegistration>,
@@ -188,7 +187,7 @@ impl LocalState {
 
     /// Runs an operation that writes to disk. It completes even if the caller stops waiting, so that disk and memory
     /// stay consistent.
-    async fn carry_through(
+    async fn run_to_completion(
         &self,
         work: impl FnOnce(&Shared) -> Result<(), LocalError> + Send + 'static,
     ) -> Result<(), LocalError> {
@@ -208,7 +207,7 @@ impl Shared {
         self.started.elapsed()
     }
 
-    /// The delay before a change of only the output is synchronised: half to one and a half intervals, as in Consul.
+    /// The delay before an output-only change is synchronised: 0.5 to 1.5 times the interval, as in Consul.
     fn output_delay(&self) -> Duration {
         if self.check_update_interval.is_zero() {
             return Duration::ZERO;
@@ -216,7 +215,7 @@ impl Shared {
         self.check_update_interval / 2 + rand::random_range(Duration::ZERO..self.check_update_interval)
     }
 
-    /// Wakes the tasks that a change concerns.
+    /// Notifies the tasks that are affected by a change.
     fn publish(&self) {
         let orders = {
             let mut state = self.state.lock();
@@ -249,8 +248,8 @@ impl Shared {
         }
     }
 
-    /// Takes over the configuration's services and checks, and removes those that are no longer in it. Returns what clients
-    /// had registered and it replaces.
+    /// Applies the configured services and checks, and removes those that have left the configuration.
+    /// Returns the API registrations that were replaced.
     fn configure(
         &self,
         services: &[ServiceRegistration],
@@ -311,7 +310,8 @@ impl Shared {
         let tags_before = std::mem::replace(&mut state.configured_tags, tags.collect());
         for registration in services {
             let (service, token) = (registration.service.clone(), registration.token.clone());
-            // Whoever changes the tags in a file and reloads it is the latest writer of them.
+            // Tags changed in a reloaded file are the latest write, so they take precedence over the
+            // catalog's tags.
             if again && tags_before.get(&service.id) != Some(&service.tags) {
                 state.dirty.registered.insert(service.id.clone());
             }
@@ -353,7 +353,7 @@ impl Shared {
         for check in of_services.chain(loaded.checks.into_iter().map(|record| record.check)) {
             if !self.remote_commands && check.runs_command() {
                 tracing::warn!(
-                    "check {} is left out: it runs a command, which 'enable_script_checks' no longer allows",
+                    "skipping check {}: it runs a command, and 'enable_script_checks' is now disabled",
                     check_id_of(&check)
                 );
                 continue;
@@ -365,7 +365,7 @@ impl Shared {
             if record.expires.is_none_or(|expires| expires > unix_now) {
                 state.restore(&record.check_id, record.status, &record.output, now);
             } else if state.check(&record.check_id).is_some_and(|check| check.source == Source::Client) {
-                // Whatever status it was registered with: nobody has said for too long that it is well.
+                // The TTL has expired, so the check is critical regardless of its registered initial status.
                 state.restore(&record.check_id, Status::Critical, "", now);
             }
         }
@@ -388,7 +388,9 @@ fn load_check(state: &mut State, origin: CheckOrigin, now: Duration) {
     };
     if !service_id.is_empty() && !state.owned.services.contains_key(&service_id) {
         // Only maintenance gets here: `forget_loaded` has removed the checks.
-        tracing::info!("the service {service_id} is gone, and its maintenance goes on when it returns");
+        tracing::info!(
+            "service {service_id} is not registered; its maintenance mode resumes when it returns"
+        );
         state.suspended.insert(service_id, origin);
         return;
     }
@@ -424,21 +426,21 @@ impl Local for LocalState {
     }
 
     async fn register_service(&self, registration: ServiceRegistration) -> Result<(), LocalError> {
-        self.carry_through(move |shared| shared.register_service(registration)).await
+        self.run_to_completion(move |shared| shared.register_service(registration)).await
     }
 
     async fn deregister_service(&self, service_id: &str) -> Result<(), LocalError> {
         let service_id = service_id.to_owned();
-        self.carry_through(move |shared| shared.deregister_service(&service_id)).await
+        self.run_to_completion(move |shared| shared.deregister_service(&service_id)).await
     }
 
     async fn register_check(&self, registration: CheckRegistration) -> Result<(), LocalError> {
-        self.carry_through(move |shared| shared.register_check(registration)).await
+        self.run_to_completion(move |shared| shared.register_check(registration)).await
     }
 
     async fn deregister_check(&self, check_id: &str) -> Result<(), LocalError> {
         let check_id = check_id.to_owned();
-        self.carry_through(move |shared| shared.deregister_check(&check_id)).await
+        self.run_to_completion(move |shared| shared.deregister_check(&check_id)).await
     }
 
     async fn update_ttl(&self, check_id: &str, status: Status, output: &str) -> Result<(), LocalError> {
@@ -457,7 +459,7 @@ impl Local for LocalState {
     }
 
     async fn maintain(&self, maintenance: Maintenance) -> Result<(), LocalError> {
-        self.carry_through(move |shared| shared.maintain(&maintenance)).await
+        self.run_to_completion(move |shared| shared.maintain(&maintenance)).await
     }
 }
 
@@ -480,7 +482,8 @@ impl ProbeBoard for LocalState {
             }
             state.update(check_id, status, output.to_owned(), delay, now);
         }
-        // A delayed output becomes due in minutes, and the timers look at all deadlines every few seconds.
+        // No need to wake the timers: a deferred output is due in minutes, and they scan all deadlines every
+        // few seconds.
         shared.wake(false);
     }
 }

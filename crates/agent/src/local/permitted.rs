@@ -1,6 +1,7 @@
-//! Which services and checks ACLs let the agent write to the catalog. Each counts with its own token, as in Consul.
+//! Applies ACLs to the anti-entropy sync. As in Consul, each service and check is authorized with its own
+//! token.
 //!
-//! The row of the node and removals need no token: a member of the cluster may always maintain its own rows.
+//! The node's row and removals need no token, because a cluster member may always maintain its own rows.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,27 +15,28 @@ use super::Shared;
 use super::state::Source;
 use crate::acl::{Acl, Denied, TokenKind};
 
-/// Decides about the commands of the synchronisation.
+/// Filters the sync's commands by ACLs.
 pub(super) struct Permits {
     shared: Arc<Shared>,
     acl: Acl,
-    /// What the log has already told, so that a blocked service is named once and not every minute.
-    told: Mutex<BTreeSet<String>>,
-    /// A command was left out because no server could tell what its token allows.
+    /// The blocked services and checks that were already logged, so that each is logged once and not every
+    /// minute.
+    logged: Mutex<BTreeSet<String>>,
+    /// Set if a command was dropped because no server was reachable to resolve its token.
     is_undecided: AtomicBool,
 }
 
 impl Permits {
     pub(super) fn new(shared: Arc<Shared>, acl: Acl) -> Self {
-        Self { shared, acl, told: Mutex::default(), is_undecided: AtomicBool::new(false) }
+        Self { shared, acl, logged: Mutex::default(), is_undecided: AtomicBool::new(false) }
     }
 
-    /// Fails if a command has to be tried again because no server could tell what its token allows.
+    /// Fails if the sync must be retried because a token could not be resolved.
     pub(super) fn check_decided(&self) -> Result<(), Denied> {
         if self.is_undecided.load(Ordering::Relaxed) { Err(Denied::NoServer) } else { Ok(()) }
     }
 
-    /// The commands without what tokens do not allow.
+    /// Removes the commands that their tokens do not allow.
     pub(super) async fn permitted(&self, commands: Vec<Command>) -> Vec<Command> {
         self.is_undecided.store(false, Ordering::Relaxed);
         if self.acl.await_cluster_policy().await.is_err() {
@@ -64,10 +66,10 @@ impl Permits {
     async fn permit(&self, command: Command) -> Option<Command> {
         let Command::Register(mut registration) = command else { return Some(command) };
         if let Some(service) = &registration.service {
-            // Its checks come with it.
+            // The service's permission also covers the checks in this registration.
             let token = self.shared.state.lock().token_of_service(&service.id);
             let allowed = self.may(token, Resource::Service(&service.name)).await;
-            if !self.tell(&format!("service {:?}", service.id), allowed) {
+            if !self.log_if_denied(&format!("service {:?}", service.id), allowed) {
                 return None;
             }
         } else if !registration.checks.is_empty() {
@@ -94,7 +96,7 @@ impl Permits {
             Resource::Service(&check.service_name)
         };
         let allowed = self.may(token, resource).await;
-        self.tell(&format!("check {:?}", check.check_id), allowed)
+        self.log_if_denied(&format!("check {:?}", check.check_id), allowed)
     }
 
     async fn may(&self, (token, source): (Secret, Source), resource: Resource<'_>) -> Result<(), Denied> {
@@ -108,12 +110,12 @@ impl Permits {
         caller.check(resource, Access::Write)
     }
 
-    /// Tells the log when something is blocked. Returns whether it is allowed.
-    fn tell(&self, what: &str, allowed: Result<(), Denied>) -> bool {
-        let mut told = self.told.lock();
+    /// Logs a denial once per item. Returns whether the item is allowed.
+    fn log_if_denied(&self, what: &str, allowed: Result<(), Denied>) -> bool {
+        let mut logged = self.logged.lock();
         match allowed {
             Ok(()) => {
-                told.remove(what);
+                logged.remove(what);
                 true
             }
             Err(Denied::NoServer) => {
@@ -121,7 +123,7 @@ impl Permits {
                 false
             }
             Err(denied) => {
-                if told.insert(what.to_owned()) {
+                if logged.insert(what.to_owned()) {
                     tracing::warn!(
                         "{what} is not written to the catalog, because its token does not allow it: {denied}"
                     );

@@ -1,7 +1,8 @@
-//! Registers and removes services and checks on disk and in memory. A refused registration leaves nothing behind.
+//! Registers and removes services and checks on disk and in memory. A rejected registration leaves nothing
+//! behind.
 //!
-//! A new service is published while the disk still writes, and withdrawn if that fails: so it can be found two fsyncs
-//! earlier. Everything else is written to disk first.
+//! A new service is published while its file is being written, and withdrawn if the write fails. This makes
+//! it discoverable two fsyncs earlier. Everything else is written to disk first.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,17 +17,18 @@ use super::store::{CheckOrigin, CheckRecord, Loaded, ServiceRecord};
 use super::{Shared, check_id_of};
 use crate::handle::{LocalError, Maintenance};
 
-/// Registrations of clients that the configuration has replaced. On disk, they would come back when it has them no longer.
+/// API registrations that the configuration has replaced. They must be removed from disk, or they would
+/// reappear when the configuration drops them.
 #[derive(Debug, Default)]
 pub(super) struct Replaced {
-    /// The services whose files have some.
+    /// The services whose files contain replaced registrations.
     pub(super) services: BTreeSet<String>,
-    /// Checks of the node, which have files of their own.
+    /// Node checks, which have their own files.
     checks: BTreeSet<String>,
 }
 
 impl Replaced {
-    /// Notes a check that the configuration is about to replace.
+    /// Records a check that the configuration is about to replace.
     pub(super) fn note_check(&mut self, state: &State, check_id: &str) {
         let is_of_client = state
             .check(check_id)
@@ -70,7 +72,7 @@ impl Shared {
             }
             (before, record_before, state.present_service_record(&service_id))
         };
-        // Synchronise the catalog while the disk writes: both take time, and failures are rare.
+        // Sync the catalog concurrently with the disk write: both are slow, and failures are rare.
         self.publish();
         if record != record_before
             && let Err(error) = self.write_service_record(&record)
@@ -80,7 +82,7 @@ impl Shared {
             self.undo_service_record(&service_id);
             return Err(error);
         }
-        // Memory no longer has any of them, so one write of a service's file removes all its moved checks.
+        // The moved checks are already gone from memory, so one write per service file removes all of them.
         let mut rewritten = BTreeSet::new();
         for row in moved.iter().filter(|row| row.is_node_level() || rewritten.insert(row.service_id.clone()))
         {
@@ -89,8 +91,9 @@ impl Shared {
         Ok(())
     }
 
-    /// Checks with these ids that currently belong to another service or to the node. As in Consul, the new registration
-    /// takes them over; the other service is then healthy without them, so the log says it.
+    /// Returns the checks with these ids that currently belong to another service or to the node. As in
+    /// Consul, the new registration takes them over. Logs a warning, because the other service then appears
+    /// healthy without them.
     fn checks_elsewhere(&self, service_id: &str, checks: &[CheckRegistration]) -> Vec<Arc<Check>> {
         let state = self.state.lock();
         let present = checks.iter().filter_map(|check| state.owned.checks.get(&check.check_id));
@@ -124,7 +127,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Removes from disk what the configuration has replaced.
+    /// Removes the replaced registrations from disk.
     pub(super) fn forget_replaced(&self, replaced: &Replaced) {
         for service_id in &replaced.services {
             let present = self.state.lock().present_service_record(service_id);
@@ -135,8 +138,9 @@ impl Shared {
         }
     }
 
-    /// The same at the start, before the checks are loaded, and for checks whose service is gone. What only memory will lack
-    /// stays on disk: maintenance of services that are gone, and commands that are not allowed for now.
+    /// Like [`Shared::forget_replaced`], at startup before the checks are loaded. Also removes checks whose
+    /// service is gone. The maintenance mode of missing services and currently disallowed script checks stay
+    /// on disk, although they are not loaded.
     pub(super) fn forget_loaded(&self, loaded: &mut Loaded) {
         let is_replaced = |check: &CheckOrigin| {
             let id = check_id_of(check);
@@ -170,7 +174,8 @@ impl Shared {
         });
     }
 
-    /// Whoever reaches the API could run anything, so a file of this machine must allow it.
+    /// Rejects script checks unless the local configuration allows them, because they let any API client run
+    /// arbitrary commands.
     fn refuse_commands(&self, checks: &[CheckRegistration]) -> Result<(), LocalError> {
         let runs_command = |check: &CheckRegistration| check.definition.kind.runs_command();
         if !self.remote_commands && checks.iter().any(runs_command) {
@@ -289,7 +294,7 @@ impl Shared {
 pub(super) fn warn_of_shared_id(check_id: &str, before: &str, now: &str) {
     let owner = |id: &str| if id.is_empty() { "the node".to_owned() } else { format!("the service {id:?}") };
     tracing::warn!(
-        "check {check_id:?} of {} now belongs to {}, which has one with the same id: give each its own",
+        "check {check_id:?} of {} now belongs to {}, which has a check with the same id: use unique check ids",
         owner(before),
         owner(now)
     );
@@ -297,12 +302,12 @@ pub(super) fn warn_of_shared_id(check_id: &str, before: &str, now: &str) {
 
 fn warn_if_kept(id: &str, removed: Result<(), LocalError>) {
     if let Err(error) = removed {
-        tracing::warn!("an old registration of {id} is still on disk, and may come back: {error}");
+        tracing::warn!("cannot remove an old registration of {id} from disk, so it may reappear: {error}");
     }
 }
 
 fn undo(undone: anyhow::Result<()>, id: &str) {
     if let Err(error) = undone {
-        tracing::error!("the file of {id} may hold a registration that was refused: {error:#}");
+        tracing::error!("the file of {id} may still contain a rejected registration: {error:#}");
     }
 }

@@ -32,7 +32,7 @@ pub(super) struct LocalCheck {
     pub(super) ttl: Option<Ttl>,
     /// Time since which the check has been critical without interruption.
     critical_since: Option<Duration>,
-    /// When to synchronise a change of only the output.
+    /// When a deferred output-only change is due for synchronisation.
     output_due: Option<Duration>,
 }
 
@@ -51,7 +51,8 @@ pub(super) struct Dirty {
     pub(super) all: bool,
     pub(super) services: BTreeSet<String>,
     pub(super) checks: BTreeSet<String>,
-    /// Services that a client has registered, or a reload with new tags: these count, not those in the catalog.
+    /// Services that a client registered or whose tags a reload changed. Their tags take precedence over
+    /// those in the catalog.
     pub(super) registered: BTreeSet<String>,
 }
 
@@ -61,9 +62,9 @@ impl Dirty {
     }
 }
 
-/// A service with its checks before a change, to undo it.
+/// A service and its checks before a change, for rollback.
 #[derive(Debug)]
-pub(super) struct Before {
+pub(super) struct Rollback {
     service: Option<(Arc<Service>, Source)>,
     token: Secret,
     checks: Vec<(Arc<Check>, LocalCheck)>,
@@ -80,31 +81,31 @@ pub(super) struct Due {
     pub(super) next: Option<Duration>,
 }
 
-/// All times are measured from the start of the agent.
+/// The local services and checks. All times are measured from the start of the agent.
 #[derive(Debug, Default)]
 pub(super) struct State {
     node: String,
     pub(super) owned: Owned,
     sources: BTreeMap<String, Source>,
-    /// The tags that the configuration gives its services, by service id. Those in the catalog may be others.
+    /// The configured tags of each service, by service id. The tags in the catalog may differ.
     pub(super) configured_tags: BTreeMap<String, Vec<String>>,
     /// The tags that the checks of each service share, by service id.
     pub(super) shared_tags: BTreeMap<String, SharedTags>,
     /// ACL tokens of services, by service id.
     tokens: BTreeMap<String, Secret>,
     checks: BTreeMap<String, LocalCheck>,
-    /// Maintenance of services that are gone.
+    /// The maintenance mode of removed services, by service id.
     pub(super) suspended: BTreeMap<String, CheckOrigin>,
-    /// Alias checks, with the service of this node that each follows.
+    /// The local service that each alias check targets, by check id.
     pub(super) aliases: BTreeMap<String, String>,
-    /// Something has changed that an alias may follow.
+    /// Whether the alias checks must be re-evaluated.
     pub(super) aliases_due: bool,
     discards_output: bool,
     pub(super) orders: ProbeOrders,
     pub(super) dirty: Dirty,
-    /// Changes were taken out of `dirty`, and are being written to the catalog.
+    /// Whether changes taken from `dirty` are being written to the catalog.
     pub(super) is_syncing: bool,
-    /// The states of checks differ from those on disk.
+    /// Whether the check states differ from those on disk.
     pub(super) unsaved: bool,
     generations: u64,
 }
@@ -128,7 +129,7 @@ impl State {
         self.checks.get(check_id)
     }
 
-    /// The ids of a service's checks; for an empty id those of the node.
+    /// The ids of a service's checks, or of the node's checks if `service_id` is empty.
     pub(super) fn checks_of(&self, service_id: &str) -> Vec<String> {
         let rows = self.owned.checks.values().filter(|check| check.service_id == service_id);
         rows.map(|check| check.check_id.clone()).collect()
@@ -160,7 +161,7 @@ impl State {
         (self.tokens.get(service_id).cloned().unwrap_or_default(), source)
     }
 
-    /// As [`State::token_of_service`]; `None` for maintenance, which needs no token.
+    /// Like [`State::token_of_service`], for a check. `None` for a maintenance check, which needs no token.
     pub(super) fn token_of_check(&self, check_id: &str) -> Option<(Secret, Source)> {
         let check = self.checks.get(check_id)?;
         let CheckOrigin::Registered(registration) = &check.origin else { return None };
@@ -171,11 +172,11 @@ impl State {
     }
 
     /// Saves a service with its checks, and the checks in `named`, for [`State::put_back`].
-    pub(super) fn capture(&self, service_id: &str, named: &BTreeSet<&str>) -> Before {
+    pub(super) fn capture(&self, service_id: &str, named: &BTreeSet<&str>) -> Rollback {
         let mut ids: BTreeSet<String> = self.checks_of(service_id).into_iter().collect();
         ids.extend(named.iter().map(|id| (*id).to_owned()));
         let check = |id: &String| Some((self.owned.checks.get(id)?.clone(), self.checks.get(id)?.clone()));
-        Before {
+        Rollback {
             service: self.owned.services.get(service_id).cloned().zip(self.service_source(service_id)),
             token: self.tokens.get(service_id).cloned().unwrap_or_default(),
             checks: ids.iter().filter_map(check).collect(),
@@ -184,8 +185,8 @@ impl State {
     }
 
     /// Restores a service to an earlier state.
-    pub(super) fn put_back(&mut self, service_id: &str, before: Before) {
-        let Before { service, token, checks, named } = before;
+    pub(super) fn put_back(&mut self, service_id: &str, before: Rollback) {
+        let Rollback { service, token, checks, named } = before;
         for check_id in &named {
             self.remove_check(check_id);
         }
@@ -249,7 +250,8 @@ impl State {
         soon: bool,
         now: Duration,
     ) {
-        // Found in the catalog, an alias of this node would follow itself, and never pass.
+        // Treat an alias of this node as local. Resolved through the catalog, it would depend on itself and
+        // never pass.
         if let CheckKind::Alias { node, .. } = &mut registration.definition.kind
             && node.eq_ignore_ascii_case(&self.node)
         {
@@ -279,7 +281,8 @@ impl State {
             orders.insert(id.clone(), Arc::new(ProbeOrder { generation, definition, soon }));
         }
         let check = LocalCheck {
-            // As in Consul, the time begins anew: whoever registers a service again has just started it.
+            // As in Consul, restart the critical timer: a service that registers again has usually just been
+            // started.
             critical_since: before.and_then(|before| before.critical_since).map(|_| now),
             output_due: before.and_then(|before| before.output_due),
             origin: CheckOrigin::Registered(Box::new(registration)),
@@ -334,7 +337,7 @@ impl State {
         self.unsaved = true;
     }
 
-    /// Sets a check's status. `output_delay` is the delay for a change of only the output; zero means none.
+    /// Sets a check's status. An output-only change is deferred by `output_delay`; zero disables that.
     pub(super) fn update(
         &mut self,
         check_id: &str,
@@ -356,13 +359,13 @@ impl State {
             return;
         }
         let is_output_alone = row.status == status && !output_delay.is_zero();
-        // An alias of a passing check has a text of its own.
+        // An alias of a passing check has a fixed output, so it ignores output changes.
         self.aliases_due |= row.status != status || status != Status::Passing;
         let row = Arc::make_mut(row);
         row.status = status;
         row.output = output;
         if is_output_alone {
-            // Not saved before it is due: outputs may change with every run of thousands of checks.
+            // Do not save it until it is due: the output of thousands of checks may change on every run.
             check.output_due.get_or_insert(now.saturating_add(output_delay));
         } else {
             check.output_due = None;
@@ -409,7 +412,7 @@ impl State {
         }
     }
 
-    /// Expires TTL checks and marks outputs for synchronisation whose delay is over.
+    /// Expires TTL checks, and marks deferred outputs that are due for synchronisation.
     pub(super) fn tick(&mut self, now: Duration) -> Due {
         let mut expired = Vec::new();
         let mut due = Due::default();
@@ -434,20 +437,21 @@ impl State {
             }
         }
         for (id, output) in expired {
-            tracing::warn!("check {id} missed its TTL and is critical now");
+            tracing::warn!("check {id} missed its TTL and is now critical");
             self.update(&id, Status::Critical, output, Duration::ZERO, now);
             due.changed = true;
         }
         due
     }
 
-    /// Checks whose output has changed but whose delay is not over.
+    /// The checks with a deferred output change that is not due yet.
     pub(super) fn output_waits(&self) -> BTreeSet<String> {
         let waiting = self.checks.iter().filter(|(_, check)| check.output_due.is_some());
         waiting.map(|(id, _)| id.clone()).collect()
     }
 
-    /// Services that have been critical for longer than a check allows, with that check.
+    /// Services that have been critical for longer than a check's `DeregisterCriticalServiceAfter`, each with
+    /// that check.
     pub(super) fn overdue_services(&self, now: Duration) -> Vec<(String, String)> {
         let overdue = self.checks.iter().filter(|(_, check)| {
             let limit =
@@ -465,7 +469,7 @@ impl State {
             .collect()
     }
 
-    /// The states of all registered checks, to be saved. `unix_now` is in milliseconds since 1970.
+    /// The states of all registered checks, for saving. `unix_now` is in milliseconds since the Unix epoch.
     pub(super) fn states(&self, now: Duration, unix_now: u64) -> Vec<StateRecord> {
         let registered =
             self.checks.iter().filter(|(_, check)| matches!(check.origin, CheckOrigin::Registered(_)));

@@ -20,9 +20,9 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// Folder of the services registered at this agent.
+/// The directory for the services registered with this agent.
 pub(crate) const SERVICES_FOLDER: &str = "services";
-/// Folder of the checks that belong to no service, and of the file with the status of all checks.
+/// The directory for node checks and for the file with the status of all checks.
 pub(crate) const CHECKS_FOLDER: &str = "checks";
 /// The format of [`ServiceRecord`]s.
 const SERVICE_FORMAT: Format = Format::new(1);
@@ -30,7 +30,7 @@ const SERVICE_FORMAT: Format = Format::new(1);
 const CHECK_FORMAT: Format = Format::new(1);
 /// The format of the list of [`StateRecord`]s.
 const STATES_FORMAT: Format = Format::new(1);
-/// Longest file name in bytes that is taken from an id unchanged; file systems allow 255 including the extension.
+/// Maximum length in bytes of an unshortened file name. File systems allow 255, including the extension.
 const FILE_NAME_BYTES_MAX: usize = 160;
 /// The characters of an id that are escaped in its file name. Changing the set would rename stored files.
 const ESCAPED_IN_FILE_NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b':');
@@ -45,7 +45,7 @@ pub(super) enum CheckOrigin {
 }
 
 impl CheckOrigin {
-    /// Whether somebody described the check; otherwise it stands for maintenance, which ends only on request.
+    /// Whether the check was registered, as opposed to being a maintenance check.
     pub(super) fn is_registered(&self) -> bool {
         matches!(self, Self::Registered(_))
     }
@@ -59,7 +59,8 @@ impl CheckOrigin {
     }
 }
 
-/// The file of a service. Without `service` it holds the checks that clients added to a service of the configuration.
+/// The content of a service's file. If `service` is `None`, it holds the checks that clients added to a
+/// configured service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct ServiceRecord {
     pub(super) service_id: String,
@@ -82,7 +83,7 @@ pub(super) struct StateRecord {
     pub(super) check_id: String,
     pub(super) status: Status,
     pub(super) output: String,
-    /// For TTL checks: the time at which the status expires, in milliseconds since 1970.
+    /// For TTL checks: the time at which the status expires, in milliseconds since the Unix epoch.
     pub(super) expires: Option<u64>,
 }
 
@@ -94,7 +95,7 @@ pub(super) struct Loaded {
     pub(super) states: Vec<StateRecord>,
 }
 
-/// The folders with the records.
+/// The directories that hold the records.
 #[derive(Debug)]
 pub(super) struct Store {
     services: PathBuf,
@@ -103,12 +104,12 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Creates the folders if necessary, and reads the records.
+    /// Creates the directories if necessary, and reads the records.
     pub(super) fn open(data_dir: &Path) -> anyhow::Result<(Self, Loaded)> {
         let checks = data_dir.join(CHECKS_FOLDER);
         let store = Self { services: data_dir.join(SERVICES_FOLDER), states: checks.join("state"), checks };
-        for folder in [&store.services, &store.checks, &store.states] {
-            create_private_folder(folder)?;
+        for dir in [&store.services, &store.checks, &store.states] {
+            create_private_folder(dir)?;
         }
         let loaded = Loaded {
             services: read_all(&store.services, SERVICE_FORMAT)?,
@@ -140,25 +141,25 @@ impl Store {
     }
 }
 
-fn write(folder: &Path, format: Format, id: &str, record: &impl Serialize) -> anyhow::Result<()> {
+fn write(dir: &Path, format: Format, id: &str, record: &impl Serialize) -> anyhow::Result<()> {
     let bytes = format.encode(record).with_context(|| format!("cannot encode {id:?}"))?;
-    write_atomic(&folder.join(file_name(id)), &bytes, MODE_PRIVATE)
+    write_atomic(&dir.join(file_name(id)), &bytes, MODE_PRIVATE)
 }
 
-fn remove(folder: &Path, id: &str) -> anyhow::Result<()> {
-    let path = folder.join(file_name(id));
+fn remove(dir: &Path, id: &str) -> anyhow::Result<()> {
+    let path = dir.join(file_name(id));
     remove_if_there(&path)
-        .and_then(|()| sync_folder(folder))
+        .and_then(|()| sync_folder(dir))
         .with_context(|| format!("cannot remove {}", path.display()))
 }
 
-/// Reads all records of a folder; renames files that cannot be read.
-fn read_all<T: DeserializeOwned>(folder: &Path, format: Format) -> anyhow::Result<Vec<T>> {
+/// Reads all records in a directory, and renames corrupt files.
+fn read_all<T: DeserializeOwned>(dir: &Path, format: Format) -> anyhow::Result<Vec<T>> {
     let mut records = Vec::new();
-    let entries = fs::read_dir(folder).with_context(|| format!("cannot list {}", folder.display()))?;
+    let entries = fs::read_dir(dir).with_context(|| format!("cannot list {}", dir.display()))?;
     let mut paths = Vec::new();
     for entry in entries {
-        let path = entry.with_context(|| format!("cannot list {}", folder.display()))?.path();
+        let path = entry.with_context(|| format!("cannot list {}", dir.display()))?.path();
         match path.extension().and_then(OsStr::to_str) {
             Some("json") => paths.push(path),
             // A crash interrupted this write; the old file still exists.
@@ -195,7 +196,8 @@ fn set_aside(path: &Path, error: &serde_json::Error) {
     }
 }
 
-/// Makes a file name from any id. Special characters become `%41`; a name that would be too long ends in a hash.
+/// Derives a file name from any id. Special characters are percent-encoded, and an overlong name is truncated
+/// and ends in a hash.
 fn file_name(id: &str) -> String {
     let mut name = utf8_percent_encode(id, ESCAPED_IN_FILE_NAME).to_string();
     if name.len() > FILE_NAME_BYTES_MAX {

@@ -1,5 +1,5 @@
-//! The task that writes local services and checks to the catalog: changes at once, and a full comparison from time to
-//! time.
+//! The anti-entropy task, which writes local services and checks to the catalog. It syncs changes immediately
+//! and runs a full comparison periodically.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,15 +16,15 @@ use super::state::Dirty;
 use crate::acl::Acl;
 use crate::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
 
-/// First pause after a failure; doubles up to [`RETRY_MAX`].
+/// Initial backoff after a failure. Doubles up to [`RETRY_MAX`].
 const RETRY_FIRST: Duration = Duration::from_millis(100);
-/// Longest pause after a failure (Consul waits 15 s).
+/// Maximum backoff after a failure (Consul waits 15 s).
 const RETRY_MAX: Duration = Duration::from_secs(15);
-/// After our node's rows in the catalog changed, time to collect further changes before the full comparison. Our own
-/// writes cause such changes too, and a comparison after each would be too much.
+/// Debounce delay between a change to this node's catalog rows and the full comparison. The agent's own
+/// writes cause such changes too, and comparing after each would be too expensive.
 const ROWS_SETTLE: Duration = Duration::from_millis(200);
-/// Most rounds of one sync: one for the node, one for the rest, and some for changes meanwhile. If more are needed,
-/// another writer keeps changing our node; the next full sync continues.
+/// Maximum rounds in one sync: one for the node, one for the rest, and some for concurrent changes. If more
+/// are needed, another writer keeps changing this node, and the next full sync continues.
 const ROUNDS_MAX: usize = 4;
 
 pub(super) async fn run(
@@ -90,7 +90,7 @@ async fn follow(sync: &Sync) -> std::convert::Infallible {
     }
 }
 
-/// The pause until the next full sync; random, so that the agents of a cluster do not all sync at once.
+/// The delay until the next full sync, with jitter so that the agents of a cluster do not all sync at once.
 fn staggered(nodes: usize) -> Duration {
     let interval = full_sync_interval(nodes);
     interval + rand::random_range(Duration::ZERO..interval / 4)
@@ -109,7 +109,8 @@ impl Sync {
             }
             let written = self.write(&dirty).await;
             if let Err(error) = written.and_then(|()| self.permits.check_decided().map_err(Into::into)) {
-                // The next attempt compares all rows, from which it cannot tell whose tags are the later ones.
+                // Keep these: the next attempt compares all rows, which does not show whether the local or
+                // the catalog's tags are newer.
                 self.shared.state.lock().dirty.registered.extend(dirty.registered);
                 return Err(error);
             }
@@ -133,7 +134,7 @@ impl Sync {
             }
         }
         if let Some(error) = refused {
-            return Err(error).context("the catalog refused");
+            return Err(error).context("the catalog rejected a write");
         }
         if again {
             let mut state = self.shared.state.lock();

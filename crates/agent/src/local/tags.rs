@@ -7,7 +7,7 @@ use corediscover_model::catalog::SharedTags;
 use super::state::State;
 
 impl State {
-    /// Replaces a service's tags by those in the catalog, without marking the service as changed.
+    /// Replaces a service's tags with those from the catalog, without marking the service as changed.
     pub(super) fn adopt_tags(&mut self, service_id: &str, tags: &[String]) {
         if let Some(service) = self.owned.services.get_mut(service_id) {
             tags.clone_into(&mut Arc::make_mut(service).tags);
@@ -15,7 +15,7 @@ impl State {
         self.share_with_checks(service_id);
     }
 
-    /// Gives the checks of a service its current name and tags.
+    /// Copies a service's current name and tags to its checks.
     pub(super) fn share_with_checks(&mut self, service_id: &str) {
         let Some(service) = self.owned.services.get(service_id) else { return };
         let tags = SharedTags::from(service.tags.clone());

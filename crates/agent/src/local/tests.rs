@@ -1,4 +1,4 @@
-//! The local state with a mock log that applies commands at once, and real folders.
+//! Tests of the local state, with a mock Raft log that applies commands immediately and real directories.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,15 +24,15 @@ use crate::handle::{
 };
 use crate::testing::poll;
 
-/// A log that applies each command at once, unless it has no leader.
-struct OneMachine {
+/// A mock Raft log that applies each command immediately, unless it has no leader.
+struct MockLog {
     replica: Arc<Replica>,
     catalog: Mutex<Catalog>,
     has_no_leader: AtomicBool,
     proposals: AtomicUsize,
 }
 
-impl OneMachine {
+impl MockLog {
     fn new() -> Arc<Self> {
         Arc::new(Self {
             replica: Arc::default(),
@@ -72,7 +72,7 @@ impl OneMachine {
 }
 
 #[async_trait]
-impl Consensus for OneMachine {
+impl Consensus for MockLog {
     async fn propose(&self, command: Command) -> Result<Reply, ProposeError> {
         if self.has_no_leader.load(Ordering::SeqCst) {
             return Err(NoLeader.into());
@@ -103,7 +103,7 @@ impl Consensus for OneMachine {
 
 struct Agent {
     local: Arc<LocalState>,
-    machine: Arc<OneMachine>,
+    machine: Arc<MockLog>,
     tasks: Tasks,
 }
 
@@ -114,14 +114,14 @@ fn settings(data_dir: Option<&Path>) -> Settings {
 
 impl Agent {
     fn start(settings: Settings) -> Self {
-        Self::start_on(settings, OneMachine::new())
+        Self::start_on(settings, MockLog::new())
     }
 
-    fn start_on(settings: Settings, machine: Arc<OneMachine>) -> Self {
+    fn start_on(settings: Settings, machine: Arc<MockLog>) -> Self {
         Self::start_with(settings, machine, Acl::default())
     }
 
-    fn start_with(settings: Settings, machine: Arc<OneMachine>, acl: Acl) -> Self {
+    fn start_with(settings: Settings, machine: Arc<MockLog>, acl: Acl) -> Self {
         let local = LocalState::open(settings).unwrap();
         let tasks = Tasks::default();
         local.start(machine.replica.clone(), machine.clone(), acl, &tasks.spawner());
@@ -172,8 +172,8 @@ fn tcp(id: &str, service_id: &str) -> CheckRegistration {
     check(id, service_id, CheckKind::Tcp { address: "127.0.0.1:1".to_owned(), tls: None })
 }
 
-fn files(folder: &Path) -> Vec<String> {
-    let mut names: Vec<String> = std::fs::read_dir(folder)
+fn files(dir: &Path) -> Vec<String> {
+    let mut names: Vec<String> = std::fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap())
         .filter(|entry| entry.path().is_file())
@@ -199,7 +199,7 @@ async fn registrations_and_removals_reach_the_catalog() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unknown_ids_are_refused_with_the_texts_of_consul() {
+async fn unknown_ids_get_the_consul_error_messages() {
     let local = LocalState::open(settings(None)).unwrap();
     let refused = [
         local.deregister_service("x").await,
@@ -231,7 +231,7 @@ async fn without_a_leader_registrations_are_synchronised_later() {
     assert!(agent.machine.services().is_empty());
     assert!(agent.local.is_sync_pending());
     agent.machine.lose_leader(false);
-    // The longest pause between two attempts is 15 s.
+    // The maximum backoff is 15 s.
     tokio::time::sleep(Duration::from_secs(16)).await;
     assert_eq!(agent.machine.services(), ["web-1"]);
     assert!(!agent.local.is_sync_pending());
@@ -239,7 +239,7 @@ async fn without_a_leader_registrations_are_synchronised_later() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_writers_changes_to_our_node_are_undone() {
+async fn sync_reverts_changes_to_this_node_by_other_writers() {
     let agent = Agent::start(settings(None));
     agent.local.register_service(service("web-1", vec![])).await.unwrap();
     until("registered", || agent.machine.services() == ["web-1"]).await;
@@ -250,7 +250,7 @@ async fn other_writers_changes_to_our_node_are_undone() {
     until("stray is removed", || agent.machine.services() == ["web-1"]).await;
     let removal = Deregistration { node: "m1".to_owned(), ..Deregistration::default() };
     agent.machine.write(&Command::Deregister(removal)).unwrap();
-    until("all is back", || agent.machine.services() == ["web-1"]).await;
+    until("the node is restored", || agent.machine.services() == ["web-1"]).await;
     let proposals = agent.machine.proposals.load(Ordering::SeqCst);
     tokio::time::sleep(Duration::from_mins(10)).await;
     assert_eq!(agent.machine.proposals.load(Ordering::SeqCst), proposals);
@@ -263,7 +263,7 @@ async fn other_writers_changes_to_our_node_are_undone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_latest_writer_decides_about_tags_that_may_be_overridden() {
+async fn last_writer_sets_the_tags_with_enable_tag_override() {
     let agent = Agent::start(settings(None));
     let tagged = |tag: &str| {
         let ServiceRegistration { service, .. } = service("web-1", vec![]);
@@ -288,7 +288,7 @@ async fn the_latest_writer_decides_about_tags_that_may_be_overridden() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reload_with_new_tags_decides_about_tags_that_may_be_overridden() {
+async fn reload_replaces_overridden_tags_only_if_the_file_changed() {
     let tagged = |tag: &str| {
         let mut registration = service("web-1", vec![]);
         registration.service.tags = vec![tag.to_owned()];
@@ -319,7 +319,7 @@ async fn status_changes_are_written_at_once_and_output_changes_later() {
     let agent = Agent::start(settings(None));
     agent.local.register_check(ttl("beat", "", 100_000)).await.unwrap();
     agent.local.update_ttl("beat", Status::Passing, "1").await.unwrap();
-    until("told", || agent.machine.check("beat") == Some((Status::Passing, "1".to_owned()))).await;
+    until("synced", || agent.machine.check("beat") == Some((Status::Passing, "1".to_owned()))).await;
     agent.local.update_ttl("beat", Status::Passing, "2").await.unwrap();
     assert_eq!(agent.local.checks()["beat"].output, "2");
     tokio::time::sleep(Duration::from_secs(149)).await;
@@ -327,12 +327,12 @@ async fn status_changes_are_written_at_once_and_output_changes_later() {
     tokio::time::sleep(Duration::from_secs(302)).await;
     assert_eq!(agent.machine.check("beat"), Some((Status::Passing, "2".to_owned())));
     agent.local.update_ttl("beat", Status::Warning, "3").await.unwrap();
-    until("told", || agent.machine.check("beat") == Some((Status::Warning, "3".to_owned()))).await;
+    until("synced", || agent.machine.check("beat") == Some((Status::Warning, "3".to_owned()))).await;
     agent.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_check_may_lower_the_limit_of_its_output_and_not_raise_it() {
+async fn check_can_lower_but_not_raise_the_output_limit() {
     let local = LocalState::open(settings(None)).unwrap();
     for (own, kept) in [(5, 5), (10_000, 4096)] {
         let mut check = ttl("beat", "", 10);
@@ -360,7 +360,7 @@ async fn a_ttl_check_expires_without_reports() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_critical_service_that_is_registered_again_has_its_whole_time_again() {
+async fn registering_again_restarts_the_deregister_critical_timer() {
     let agent = Agent::start(settings(None));
     let registration = || {
         let mut deadly = ttl("deadly", "", 10);
@@ -392,7 +392,7 @@ async fn a_service_that_stays_critical_is_removed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn registering_again_keeps_check_states_and_removes_unlisted_checks_only_on_request() {
+async fn reregistration_keeps_check_states_and_unlisted_checks_by_default() {
     let local = LocalState::open(settings(None)).unwrap();
     local.register_service(service("web-1", vec![ttl("a", "", 10), tcp("b", "")])).await.unwrap();
     local.update_ttl("a", Status::Passing, "ok").await.unwrap();
@@ -427,12 +427,12 @@ fn alias(id: &str, service_id: &str, of: &str) -> CheckRegistration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn aliases_follow_the_service_and_the_node_and_each_other_at_once() {
+async fn aliases_immediately_reflect_their_service_the_node_and_other_aliases() {
     let local = LocalState::open(settings(None)).unwrap();
     local.register_service(service("side", vec![alias("side", "", "db")])).await.unwrap();
     local.register_service(service("outer", vec![alias("outer", "", "side")])).await.unwrap();
     local.register_check(alias("node", "", "db")).await.unwrap();
-    assert!(local.orders().borrow().is_empty(), "nobody has to look");
+    assert!(local.orders().borrow().is_empty(), "local aliases need no probes");
     let state = |id: &str| (local.checks()[id].status, local.checks()[id].output.clone());
     let missing = (Status::Critical, "Service db could not be found on node ".to_owned());
     assert_eq!((state("side"), state("node")), (missing.clone(), missing.clone()));
@@ -458,7 +458,7 @@ async fn aliases_follow_the_service_and_the_node_and_each_other_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_alias_of_this_node_follows_its_other_checks_and_not_itself() {
+async fn alias_of_this_node_ignores_its_own_status() {
     let local = LocalState::open(settings(None)).unwrap();
     let kind = CheckKind::Alias { node: "M1".to_owned(), service: String::new() };
     local.register_check(check("whole", "", kind)).await.unwrap();
@@ -470,7 +470,7 @@ async fn an_alias_of_this_node_follows_its_other_checks_and_not_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_alias_follows_when_a_ttl_expires() {
+async fn alias_turns_critical_when_the_aliased_ttl_expires() {
     let agent = Agent::start(settings(None));
     agent.local.register_service(service("db", vec![ttl("beat", "", 10)])).await.unwrap();
     agent.local.register_service(service("side", vec![alias("side", "", "db")])).await.unwrap();
@@ -484,11 +484,11 @@ async fn an_alias_follows_when_a_ttl_expires() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn clients_register_commands_only_where_the_configuration_allows_them() {
-    let folder = tempfile::tempdir().unwrap();
+async fn api_script_checks_require_enable_script_checks() {
+    let dir = tempfile::tempdir().unwrap();
     let script = |id: &str| check(id, "", CheckKind::Script { args: vec!["true".to_owned()] });
     let open = |remote_commands| {
-        LocalState::open(Settings { remote_commands, ..settings(Some(folder.path())) }).unwrap()
+        LocalState::open(Settings { remote_commands, ..settings(Some(dir.path())) }).unwrap()
     };
     let local = open(false);
     assert_eq!(local.register_check(script("a")).await, Err(LocalError::ScriptsDisabled));
@@ -500,7 +500,7 @@ async fn clients_register_commands_only_where_the_configuration_allows_them() {
     local.register_service(service("web", vec![script("a"), ttl("beat", "", 100)])).await.unwrap();
     local.register_check(script("b")).await.unwrap();
     assert_eq!(local.orders().borrow().keys().collect::<Vec<_>>(), ["a", "b"]);
-    // The next start finds them on disk, and the key is no longer there.
+    // The checks are still on disk at the next start, but `enable_script_checks` is now off.
     let local = open(false);
     assert_eq!(local.checks().keys().collect::<Vec<_>>(), ["beat"]);
     assert!(local.orders().borrow().is_empty());
@@ -519,9 +519,9 @@ async fn outputs_can_be_discarded() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restart_restores_services_checks_states_and_maintenance() {
-    let folder = tempfile::tempdir().unwrap();
-    let machine = OneMachine::new();
-    let agent = Agent::start_on(settings(Some(folder.path())), machine.clone());
+    let dir = tempfile::tempdir().unwrap();
+    let machine = MockLog::new();
+    let agent = Agent::start_on(settings(Some(dir.path())), machine.clone());
     let local = &agent.local;
     local.register_service(service("web/1", vec![ttl("long", "", 3600), ttl("short", "", 5)])).await.unwrap();
     local.register_check(tcp("disk", "")).await.unwrap();
@@ -540,7 +540,7 @@ async fn a_restart_restores_services_checks_states_and_maintenance() {
     assert_eq!(checks.len(), 6);
     agent.stop().await;
 
-    let agent = Agent::start_on(settings(Some(folder.path())), machine.clone());
+    let agent = Agent::start_on(settings(Some(dir.path())), machine.clone());
     assert_eq!(agent.local.services(), services);
     assert_eq!(agent.local.checks(), checks);
     assert_eq!(agent.local.checks()["long"].output, "fine");
@@ -551,56 +551,56 @@ async fn a_restart_restores_services_checks_states_and_maintenance() {
     agent.local.deregister_check("disk").await.unwrap();
     agent.stop().await;
 
-    let local = LocalState::open(settings(Some(folder.path()))).unwrap();
+    let local = LocalState::open(settings(Some(dir.path()))).unwrap();
     assert_eq!(local.checks().keys().collect::<Vec<_>>(), ["_node_maintenance", "long", "short"]);
     local.deregister_service("web/1").await.unwrap();
-    assert_eq!(files(&folder.path().join("services")), Vec::<String>::new());
+    assert_eq!(files(&dir.path().join("services")), Vec::<String>::new());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_ttl_that_ran_out_while_the_agent_was_down_is_not_restored() {
-    let folder = tempfile::tempdir().unwrap();
-    let agent = Agent::start(settings(Some(folder.path())));
+async fn ttl_that_expired_while_the_agent_was_down_is_critical() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(settings(Some(dir.path())));
     let beat = CheckRegistration { status: Some(Status::Passing), ..ttl("beat", "", 1) };
     agent.local.register_check(beat).await.unwrap();
     agent.local.update_ttl("beat", Status::Passing, "ok").await.unwrap();
     // The tokio clock is paused, but expiry times on disk use the real one: move the saved time into the past.
     agent.stop().await;
-    let path = folder.path().join("checks/state/all.json");
+    let path = dir.path().join("checks/state/all.json");
     let mut states: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
     assert!(states["data"][0]["expires"].as_u64().unwrap() > 1_000_000_000_000);
     states["data"][0]["expires"] = 1.into();
     corediscover_host::files::write_atomic(&path, states.to_string().as_bytes(), 0o600).unwrap();
-    let local = LocalState::open(settings(Some(folder.path()))).unwrap();
+    let local = LocalState::open(settings(Some(dir.path()))).unwrap();
     assert_eq!(local.checks()["beat"].status, Status::Critical);
     assert_eq!(local.checks()["beat"].output, "");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_file_that_cannot_be_read_is_set_aside_and_the_others_are_kept() {
-    let folder = tempfile::tempdir().unwrap();
-    let local = LocalState::open(settings(Some(folder.path()))).unwrap();
+async fn corrupt_file_is_renamed_and_the_others_are_loaded() {
+    let dir = tempfile::tempdir().unwrap();
+    let local = LocalState::open(settings(Some(dir.path()))).unwrap();
     for id in ["web-1", "web-2"] {
         local.register_service(service(id, vec![])).await.unwrap();
     }
     drop(local);
-    let services = folder.path().join("services");
+    let services = dir.path().join("services");
     corediscover_host::files::write_atomic(&services.join("web-1.json"), b"{\"service", 0o600).unwrap();
     corediscover_host::files::write_atomic(&services.join(".web-3.json.1.new"), b"half", 0o600).unwrap();
-    let local = LocalState::open(settings(Some(folder.path()))).unwrap();
+    let local = LocalState::open(settings(Some(dir.path()))).unwrap();
     assert_eq!(local.services().keys().collect::<Vec<_>>(), ["web-2"]);
     assert_eq!(files(&services), ["web-1.json.corrupt", "web-2.json"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_that_cannot_be_saved_is_refused_and_withdrawn() {
-    let folder = tempfile::tempdir().unwrap();
-    let agent = Agent::start(settings(Some(folder.path())));
+async fn service_that_cannot_be_saved_is_rejected_and_withdrawn() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(settings(Some(dir.path())));
     agent.local.register_service(service("web-1", vec![])).await.unwrap();
     until("registered", || agent.machine.services() == ["web-1"]).await;
-    // Root can write to any folder, so remove the folder itself.
-    let services = folder.path().join("services");
-    let away = folder.path().join("away");
+    // Root can write to any directory, so move the directory away instead of changing its mode.
+    let services = dir.path().join("services");
+    let away = dir.path().join("away");
     std::fs::rename(&services, &away).unwrap();
     let refused = agent.local.register_service(service("web-2", vec![ttl("a", "", 10)])).await;
     let text = refused.unwrap_err().to_string();
@@ -611,7 +611,7 @@ async fn a_service_that_cannot_be_saved_is_refused_and_withdrawn() {
     assert!(matches!(refused, Err(LocalError::Persist(_))), "{refused:?}");
     assert_eq!(agent.local.services().keys().collect::<Vec<_>>(), ["web-1"]);
     assert!(agent.local.checks().is_empty());
-    until("taken back", || agent.machine.services() == ["web-1"]).await;
+    until("withdrawn", || agent.machine.services() == ["web-1"]).await;
     agent
         .local
         .register_service(service("web-1", vec![]))
@@ -625,9 +625,9 @@ async fn a_service_that_cannot_be_saved_is_refused_and_withdrawn() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_that_cannot_be_written_leaves_the_service_as_it_was() {
-    let folder = tempfile::tempdir().unwrap();
-    let local = LocalState::open(settings(Some(folder.path()))).unwrap();
+async fn failed_write_rolls_back_a_service_update() {
+    let dir = tempfile::tempdir().unwrap();
+    let local = LocalState::open(settings(Some(dir.path()))).unwrap();
     local.register_service(service("web-1", vec![ttl("a", "", 10), tcp("b", "")])).await.unwrap();
     local.register_check(tcp("loose", "")).await.unwrap();
     local.update_ttl("a", Status::Passing, "fine").await.unwrap();
@@ -636,7 +636,7 @@ async fn a_change_that_cannot_be_written_leaves_the_service_as_it_was() {
         local.orders().borrow().iter().map(|(id, order)| (id.clone(), order.generation)).collect::<Vec<_>>()
     };
     let orders_before = orders();
-    std::fs::rename(folder.path().join("services"), folder.path().join("away")).unwrap();
+    std::fs::rename(dir.path().join("services"), dir.path().join("away")).unwrap();
     let mut other = service("web-1", vec![tcp("a", ""), ttl("new", "", 5), tcp("loose", "")]);
     other.service.port = 99;
     other.replace_existing_checks = true;
@@ -646,7 +646,7 @@ async fn a_change_that_cannot_be_written_leaves_the_service_as_it_was() {
 }
 
 #[test]
-fn a_data_directory_that_is_a_file_is_refused_with_a_hint() {
+fn rejects_a_file_as_the_data_directory_with_a_hint() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let Err(error) = LocalState::open(settings(Some(file.path()))) else { panic!("opened a file") };
     let text = corediscover_host::hint::report(&error);
@@ -654,31 +654,31 @@ fn a_data_directory_that_is_a_file_is_refused_with_a_hint() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_configuration_accepted_by_a_reload_is_accepted_at_the_start() {
-    let folder = tempfile::tempdir().unwrap();
+async fn configuration_accepted_by_a_reload_is_accepted_at_startup() {
+    let dir = tempfile::tempdir().unwrap();
     let checks = vec![ConfiguredCheck { file: "up.json".to_owned(), check: ttl("up", "web", 100) }];
-    let agent = Agent::start(settings(Some(folder.path())));
+    let agent = Agent::start(settings(Some(dir.path())));
     agent.local.register_service(service("web", vec![ttl("own", "web", 100)])).await.unwrap();
     agent.local.reload(vec![], checks.clone()).await.unwrap();
     agent.stop().await;
 
-    let local = LocalState::open(Settings { checks, ..settings(Some(folder.path())) }).unwrap();
+    let local = LocalState::open(Settings { checks, ..settings(Some(dir.path())) }).unwrap();
     assert_eq!(local.checks().keys().collect::<Vec<_>>(), ["own", "up"]);
     assert_eq!(local.checks()["up"].service_name, "web");
 }
 
 #[tokio::test(start_paused = true)]
-async fn services_of_the_configuration_are_not_on_disk_and_follow_a_reload() {
-    let folder = tempfile::tempdir().unwrap();
+async fn configured_services_are_not_persisted_and_follow_reloads() {
+    let dir = tempfile::tempdir().unwrap();
     let configured = Settings {
         services: vec![service("web-1", vec![ttl("a", "web-1", 100)])],
-        ..settings(Some(folder.path()))
+        ..settings(Some(dir.path()))
     };
     let agent = Agent::start(configured.clone());
     until("registered", || agent.machine.services() == ["web-1"]).await;
     agent.local.register_check(ttl("b", "web-1", 100)).await.unwrap();
     agent.local.update_ttl("a", Status::Passing, "").await.unwrap();
-    assert_eq!(files(&folder.path().join("services")), ["web-1.json"], "only the client's check");
+    assert_eq!(files(&dir.path().join("services")), ["web-1.json"], "only the client's check");
     let services = vec![service("web-1", vec![ttl("a", "web-1", 100)]), service("web-2", vec![])];
     agent.local.reload(services, vec![]).await.unwrap();
     until("reloaded", || agent.machine.services() == ["web-1", "web-2"]).await;
@@ -696,15 +696,15 @@ async fn services_of_the_configuration_are_not_on_disk_and_follow_a_reload() {
 
     let local = LocalState::open(configured).unwrap();
     assert_eq!(local.checks().keys().collect::<Vec<_>>(), ["a", "b"]);
-    let local = LocalState::open(settings(Some(folder.path()))).unwrap();
+    let local = LocalState::open(settings(Some(dir.path()))).unwrap();
     assert!(local.services().is_empty() && local.checks().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_registration_that_the_configuration_has_replaced_does_not_come_back_without_it() {
-    let folder = tempfile::tempdir().unwrap();
+async fn api_service_replaced_by_the_configuration_does_not_reappear() {
+    let dir = tempfile::tempdir().unwrap();
     let start = |services: &[ServiceRegistration]| {
-        LocalState::open(Settings { services: services.to_vec(), ..settings(Some(folder.path())) }).unwrap()
+        LocalState::open(Settings { services: services.to_vec(), ..settings(Some(dir.path())) }).unwrap()
     };
     let local = start(&[]);
     local.register_service(service("web", vec![ttl("own", "", 100)])).await.unwrap();
@@ -719,11 +719,11 @@ async fn a_registration_that_the_configuration_has_replaced_does_not_come_back_w
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_check_that_the_configuration_has_replaced_does_not_come_back_without_it() {
-    let folder = tempfile::tempdir().unwrap();
+async fn api_check_replaced_by_the_configuration_does_not_reappear() {
+    let dir = tempfile::tempdir().unwrap();
     let configured = |id: &str| ConfiguredCheck { file: "a.json".to_owned(), check: ttl(id, "", 100) };
     let start = |checks: Vec<ConfiguredCheck>| {
-        LocalState::open(Settings { checks, ..settings(Some(folder.path())) }).unwrap()
+        LocalState::open(Settings { checks, ..settings(Some(dir.path())) }).unwrap()
     };
     let local = start(vec![]);
     let of_service = vec![ttl("first", "", 100), ttl("second", "", 100)];
@@ -742,10 +742,10 @@ async fn a_check_that_the_configuration_has_replaced_does_not_come_back_without_
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_its_service_a_check_is_removed_and_maintenance_waits() {
-    let folder = tempfile::tempdir().unwrap();
+async fn missing_service_loses_its_checks_but_keeps_maintenance_on_disk() {
+    let dir = tempfile::tempdir().unwrap();
     let start = |services: Vec<ServiceRegistration>| {
-        LocalState::open(Settings { services, ..settings(Some(folder.path())) }).unwrap()
+        LocalState::open(Settings { services, ..settings(Some(dir.path())) }).unwrap()
     };
     let local = start(vec![service("web", vec![]), service("db", vec![])]);
     local.register_check(ttl("of-web", "web", 100)).await.unwrap();
@@ -753,16 +753,16 @@ async fn without_its_service_a_check_is_removed_and_maintenance_waits() {
     let service_id = Some("web".to_owned());
     local.maintain(Maintenance { service_id, enable: true, reason: "moving".to_owned() }).await.unwrap();
     assert!(start(vec![]).checks().is_empty());
-    assert_eq!(files(&folder.path().join("services")), ["web.json"], "only the maintenance");
+    assert_eq!(files(&dir.path().join("services")), ["web.json"], "only the maintenance");
     let local = start(vec![service("web", vec![]), service("db", vec![])]);
     assert_eq!(local.checks().keys().collect::<Vec<_>>(), ["_service_maintenance:web"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn maintenance_goes_on_when_its_service_returns() {
-    let folder = tempfile::tempdir().unwrap();
+async fn maintenance_resumes_when_its_service_returns() {
+    let dir = tempfile::tempdir().unwrap();
     let start = |services: Vec<ServiceRegistration>| {
-        LocalState::open(Settings { services, ..settings(Some(folder.path())) }).unwrap()
+        LocalState::open(Settings { services, ..settings(Some(dir.path())) }).unwrap()
     };
     let is_on = |local: &LocalState| local.checks().contains_key("_service_maintenance:web");
     let local = start(vec![service("web", vec![])]);
@@ -779,15 +779,15 @@ async fn maintenance_goes_on_when_its_service_returns() {
     assert!(is_on(&local) && is_on(&start(vec![])));
     local.deregister_service("web").await.unwrap();
     local.register_service(service("web", vec![])).await.unwrap();
-    assert!(!is_on(&local), "it has ended with its service");
+    assert!(!is_on(&local), "deregistering the service ends its maintenance");
 }
 
-/// The secret of a token that may do everything.
+/// The secret of a management token.
 const MANAGEMENT: &str = "11111111-1111-4111-8111-111111111111";
 
-/// A cluster with ACLs, and those of our agent.
-fn with_acls() -> (Arc<OneMachine>, Acl) {
-    let machine = OneMachine::new();
+/// Returns a cluster with ACLs enabled, and the agent's ACL state.
+fn with_acls() -> (Arc<MockLog>, Acl) {
+    let machine = MockLog::new();
     machine.write(&Command::Protocol { number: 2 }).unwrap();
     for command in plan_acl(&Catalog::default(), Some(&Secret::from(MANAGEMENT)), 1, 1) {
         machine.write(&command).unwrap();
@@ -810,7 +810,7 @@ fn with_acls() -> (Arc<OneMachine>, Acl) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_is_written_when_its_token_or_that_of_the_agent_allows_it() {
+async fn service_syncs_only_if_its_token_or_the_default_token_allows_it() {
     let (machine, acl) = with_acls();
     let agent = Agent::start_with(settings(None), machine, acl.clone());
     agent.local.register_service(service("without", vec![ttl("without:ttl", "", 1000)])).await.unwrap();
@@ -830,7 +830,7 @@ async fn a_service_is_written_when_its_token_or_that_of_the_agent_allows_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_whose_token_no_server_could_check_is_written_when_one_answers_again() {
+async fn sync_retries_a_service_whose_token_could_not_be_resolved() {
     let (machine, acl) = with_acls();
     let agent = Agent::start_with(settings(None), machine, acl);
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -840,7 +840,7 @@ async fn a_service_whose_token_no_server_could_check_is_written_when_one_answers
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert!(agent.machine.services().is_empty());
     agent.machine.lose_leader(false);
-    // The longest pause between two attempts is 15 s, and the next full sync is a minute after the first.
+    // The maximum backoff is 15 s, and the next full sync is a minute after the first.
     tokio::time::sleep(Duration::from_secs(16)).await;
     assert_eq!(agent.machine.services(), ["with"]);
     agent.stop().await;

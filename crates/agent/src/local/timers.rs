@@ -10,9 +10,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Shared, unix_milliseconds};
 
-/// Pause between two searches for services that have been critical for too long (Consul's).
+/// Interval between scans for services that have been critical for too long, as in Consul.
 const REAP_INTERVAL: Duration = Duration::from_secs(30);
-/// Pause between two writes of the states of checks. After a crash, a TTL is off by at most this much.
+/// Interval between saves of the check states. After a crash, a TTL is off by at most this much.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Sleep time without any deadline. Its length does not matter, since new deadlines wake the task.
 const IDLE: Duration = Duration::from_hours(1);
@@ -25,7 +25,7 @@ pub(super) async fn run(shared: Arc<Shared>, stop: CancellationToken) -> anyhow:
     loop {
         let (due, has_states) = {
             let mut state = shared.state.lock();
-            // Whoever adds the first check wakes this task.
+            // Adding the first check wakes this task.
             (state.tick(shared.now()), state.unsaved || !state.owned.checks.is_empty())
         };
         if due.changed {
@@ -58,7 +58,7 @@ async fn remove_overdue(shared: &Arc<Shared>) {
             match shared.deregister_service(&service_id) {
                 Ok(()) => {
                     tracing::warn!(
-                        "service {service_id} is deregistered: {check_id} was critical for too long"
+                        "deregistered service {service_id}: check {check_id} was critical for too long"
                     );
                 }
                 Err(error) => tracing::error!("cannot deregister the critical service {service_id}: {error}"),
@@ -93,5 +93,5 @@ async fn save_states(shared: &Arc<Shared>) {
         Err(error) => error.to_string(),
     };
     shared.state.lock().unsaved = true;
-    tracing::error!("the states of checks are not saved: {error}");
+    tracing::error!("cannot save the check states: {error}");
 }

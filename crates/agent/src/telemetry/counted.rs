@@ -1,6 +1,8 @@
-//! All that is counted and measured where it happens. There is one agent in a process, so these are there once.
+//! The counters and timers that are updated where events occur. They are statics, because a process runs only
+//! one agent.
 //!
-//! Each event has one place that counts it: a write at the leader that carries it out, a request at the port that gets it.
+//! Each event is counted in exactly one place: a write on the leader that applies it, a request at the port
+//! that receives it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -31,18 +33,18 @@ impl Counter {
     }
 }
 
-/// How many there are now.
-pub(crate) struct Present(AtomicU64);
+/// A gauge of the operations currently in progress.
+pub(crate) struct InFlight(AtomicU64);
 
-impl Present {
+impl InFlight {
     const fn new() -> Self {
         Self(AtomicU64::new(0))
     }
 
-    /// One more, until the result is dropped.
-    pub(crate) fn enter(&'static self) -> Entered {
+    /// Increments the gauge until the returned guard is dropped.
+    pub(crate) fn enter(&'static self) -> InFlightGuard {
         self.0.fetch_add(1, Ordering::Relaxed);
-        Entered(self)
+        InFlightGuard(self)
     }
 
     pub(super) fn now(&self) -> u64 {
@@ -50,16 +52,16 @@ impl Present {
     }
 }
 
-/// One that is present.
-pub(crate) struct Entered(&'static Present);
+/// A guard that decrements its gauge on drop.
+pub(crate) struct InFlightGuard(&'static InFlight);
 
-impl Drop for Entered {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// A metric with its name in Consul, without the prefix, and what it tells.
+/// A metric with its Consul name, without the prefix, and its help text.
 pub(super) struct Named<T: 'static> {
     pub(super) name: &'static str,
     pub(super) help: &'static str,
@@ -75,36 +77,36 @@ macro_rules! metrics {
 
 metrics! { Timer, TIMERS:
     RAFT_COMMIT         "raft.commitTime"         "Time from a write's arrival at this leader until a majority has it.";
-    RAFT_LAST_CONTACT   "raft.leader.lastContact" "Time since a majority of the servers last answered this leader.";
-    KVS_APPLY           "kvs.apply"               "Time of writing a key.";
-    TXN_APPLY           "txn.apply"               "Time of a transaction.";
-    SESSION_APPLY       "session.apply"           "Time of writing a session.";
-    QUERY_APPLY         "prepared-query.apply"    "Time of writing a prepared query.";
-    CATALOG_REGISTER    "catalog.register"        "Time of writing nodes, services and checks.";
-    CATALOG_DEREGISTER  "catalog.deregister"      "Time of removing nodes, services and checks.";
-    DNS_DOMAIN_QUERY    "dns.domain_query"        "Time of answering a DNS question.";
-    DNS_PTR_QUERY       "dns.ptr_query"           "Time of answering a reverse DNS question.";
-    PROBE_NODE          "memberlist.probeNode"    "Time until another member answers a probe.";
+    RAFT_LAST_CONTACT   "raft.leader.lastContact" "Time since a majority of the servers last responded to this leader.";
+    KVS_APPLY           "kvs.apply"               "Time to write a KV entry.";
+    TXN_APPLY           "txn.apply"               "Time to apply a transaction.";
+    SESSION_APPLY       "session.apply"           "Time to write a session.";
+    QUERY_APPLY         "prepared-query.apply"    "Time to write a prepared query.";
+    CATALOG_REGISTER    "catalog.register"        "Time to write nodes, services and checks.";
+    CATALOG_DEREGISTER  "catalog.deregister"      "Time to remove nodes, services and checks.";
+    DNS_DOMAIN_QUERY    "dns.domain_query"        "Time to answer a DNS question.";
+    DNS_PTR_QUERY       "dns.ptr_query"           "Time to answer a reverse DNS question.";
+    PROBE_NODE          "memberlist.probeNode"    "Time until another member responds to a probe.";
 }
 
 metrics! { Counter, COUNTERS:
-    RAFT_APPLY          "raft.apply"              "Writes that this leader carried out.";
-    RAFT_CANDIDATE      "raft.state.candidate"    "Elections in which this server stood.";
+    RAFT_APPLY          "raft.apply"              "Writes that this leader applied.";
+    RAFT_CANDIDATE      "raft.state.candidate"    "Elections in which this server was a candidate.";
     RAFT_LEADER         "raft.state.leader"       "Elections that this server won.";
     RPC_ACCEPT          "rpc.accept_conn"         "RPC connections that other agents opened.";
-    RPC_REQUEST         "rpc.request"             "RPC requests of other agents.";
-    RPC_QUERY           "rpc.query"               "Reads among them.";
-    RPC_ERROR           "rpc.request_error"       "Requests among them that failed.";
+    RPC_REQUEST         "rpc.request"             "RPC requests from other agents.";
+    RPC_QUERY           "rpc.query"               "Read RPC requests from other agents.";
+    RPC_ERROR           "rpc.request_error"       "Failed RPC requests from other agents.";
     CLIENT_RPC          "client.rpc"              "RPC requests to other agents.";
-    CLIENT_RPC_FAILED   "client.rpc.failed"       "Requests among them that failed.";
-    CATALOG_SERVICE     "catalog.service.query"   "Questions for the instances of a service.";
-    HEALTH_SERVICE      "health.service.query"    "Questions for the instances of a service and their checks.";
-    SERF_JOIN           "serf.member.join"        "Members that joined, or came back.";
+    CLIENT_RPC_FAILED   "client.rpc.failed"       "Failed RPC requests to other agents.";
+    CATALOG_SERVICE     "catalog.service.query"   "Queries for the instances of a service.";
+    HEALTH_SERVICE      "health.service.query"    "Queries for the instances of a service and their checks.";
+    SERF_JOIN           "serf.member.join"        "Members that joined or rejoined.";
     SERF_LEFT           "serf.member.left"        "Members that left.";
-    SERF_FAILED         "serf.member.failed"      "Members that stopped answering.";
-    SERF_FLAP           "serf.member.flap"        "Members that stopped answering and were soon back.";
+    SERF_FAILED         "serf.member.failed"      "Members that stopped responding.";
+    SERF_FLAP           "serf.member.flap"        "Members that failed and rejoined shortly afterwards.";
     SERF_UPDATE         "serf.member.update"      "Members that changed their tags or address.";
-    SERF_EVENTS         "serf.events"             "User events that arrived.";
+    SERF_EVENTS         "serf.events"             "User events received.";
     SUSPECTED           "memberlist.msg.suspect"  "Members that were suspected to be dead.";
     UDP_SENT            "memberlist.udp.sent"     "Bytes of gossip sent by UDP.";
     UDP_RECEIVED        "memberlist.udp.received" "Bytes of gossip received by UDP.";
@@ -112,10 +114,10 @@ metrics! { Counter, COUNTERS:
     TCP_CONNECT         "memberlist.tcp.connect"  "Gossip connections to other members.";
 }
 
-/// Blocking queries that wait at this agent.
-pub(crate) static BLOCKING_QUERIES: Present = Present::new();
+/// The blocking queries currently waiting at this agent.
+pub(crate) static BLOCKING_QUERIES: InFlight = InFlight::new();
 
-/// The kind of a write, by which its time is counted.
+/// The kind of a write, which selects its timer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteKind {
     Key,
@@ -124,7 +126,7 @@ pub(crate) enum WriteKind {
     Query,
     Registration,
     Deregistration,
-    /// Counted among all writes alone.
+    /// Counted only in the totals for all writes.
     Other,
 }
 
@@ -141,7 +143,7 @@ impl WriteKind {
         }
     }
 
-    /// Counts a write that was carried out.
+    /// Records an applied write.
     pub(crate) fn record(self, took: Duration) {
         RAFT_APPLY.count();
         RAFT_COMMIT.record(took);
@@ -158,7 +160,7 @@ impl WriteKind {
     }
 }
 
-/// A timer of which there is one for each value of its labels.
+/// A timer for one combination of label values.
 pub(super) struct Labelled {
     pub(super) name: &'static str,
     pub(super) help: &'static str,
@@ -168,7 +170,8 @@ pub(super) struct Labelled {
 
 static LABELLED: Mutex<Vec<&'static Labelled>> = Mutex::new(Vec::new());
 
-/// The timer for requests to a path of the HTTP API. It is kept for ever. Several routes may have the same path here.
+/// Returns the timer for an HTTP method and path, creating and leaking it on first use. Several routes may
+/// share a path.
 pub(crate) fn http_timer(method: &str, path: &str) -> &'static Timer {
     let labels = vec![("method", method.to_owned()), ("path", path.to_owned())];
     let mut all = LABELLED.lock();
@@ -177,7 +180,7 @@ pub(crate) fn http_timer(method: &str, path: &str) -> &'static Timer {
     }
     let labelled: &'static Labelled = Box::leak(Box::new(Labelled {
         name: "api.http",
-        help: "Time of answering an HTTP request.",
+        help: "Time to serve an HTTP request.",
         labels,
         timer: Timer::new(),
     }));

@@ -1,4 +1,4 @@
-//! What is looked up when somebody asks: the state of raft, of the catalog, of the members and of this process.
+//! Gauges that are computed on demand: the state of Raft, the catalog, the members and this process.
 
 use corediscover_host::process;
 use corediscover_model::catalog::Catalog;
@@ -28,7 +28,7 @@ impl Gauges {
         self.0.push(Gauge { name, help, labels: Vec::new(), value: value as f64 });
     }
 
-    /// Gives the last one a label.
+    /// Adds a label to the last gauge.
     fn with(&mut self, label: &'static str, value: &str) {
         if let Some(gauge) = self.0.last_mut() {
             gauge.labels.push((label, value.to_owned()));
@@ -40,34 +40,38 @@ fn number(count: usize) -> u64 {
     u64::try_from(count).unwrap_or(u64::MAX)
 }
 
-/// All values now.
+/// Collects the current values.
 pub(super) async fn gauges(agent: &AgentHandle) -> Vec<Gauge> {
     let mut all = Gauges::default();
     let raft = agent.consensus.status().await;
     let leads = raft.state == ConsensusState::Leader;
     if raft.state != ConsensusState::Client {
-        all.add("server.isLeader", "1 if this server leads.", leads.into());
-        all.add("raft.applied_index", "Last entry of the log that is applied here.", raft.applied_index);
-        all.add("raft.last_index", "Last entry of the log here.", raft.last_log_index);
+        all.add("server.isLeader", "1 if this server is the leader.", leads.into());
+        all.add(
+            "raft.applied_index",
+            "Index of the last Raft log entry applied on this server.",
+            raft.applied_index,
+        );
+        all.add("raft.last_index", "Index of the last Raft log entry on this server.", raft.last_log_index);
         let catalog = agent.replica.snapshot();
         if leads && let Ok(OrderReply::Report(report)) = agent.consensus.order(Order::Report).await {
             let health = Health::new(&report, &catalog.servers().autopilot);
             all.add("autopilot.healthy", "1 if all servers are healthy.", health.of_all().into());
-            let help = "Servers that may fail before the majority is lost.";
+            let help = "Servers that may fail before quorum is lost.";
             all.add("autopilot.failure_tolerance", help, number(health.tolerance()));
         }
         add_catalog(&mut all, &catalog, &agent.identity.datacenter);
         add_members(&mut all, agent);
     }
     add_states(&mut all, agent);
-    all.add("rpc.queries_blocking", "Blocking queries that wait at this agent.", BLOCKING_QUERIES.now());
+    all.add("rpc.queries_blocking", "Blocking queries waiting at this agent.", BLOCKING_QUERIES.now());
     let help = "1 while a change of this agent's services or checks has not reached the catalog.";
     all.add("agent.sync_pending", help, agent.local.is_sync_pending().into());
     let memory = process::memory();
-    all.add("runtime.alloc_bytes", "Memory that the program has allocated and uses.", memory.allocated);
-    all.add("runtime.sys_bytes", "Memory of the process, with its program text.", memory.resident);
+    all.add("runtime.alloc_bytes", "Bytes allocated and in use.", memory.allocated);
+    all.add("runtime.sys_bytes", "Resident memory of the process, including its code.", memory.resident);
     let tasks = tokio::runtime::Handle::current().metrics().num_alive_tasks();
-    all.add("runtime.num_goroutines", "Tasks that run or wait.", number(tasks));
+    all.add("runtime.num_goroutines", "Running or waiting async tasks.", number(tasks));
     all.add("version", "The version of Consul that clients see.", 1);
     all.with("version", CONSUL_VERSION);
     all.0
@@ -78,15 +82,15 @@ fn add_catalog(all: &mut Gauges, catalog: &Catalog, datacenter: &str) {
     let sessions = catalog.table::<Sessions>().iter().filter(|session| !session.ttl.is_empty()).count();
     for (name, help, count) in [
         ("state.nodes", "Nodes in the catalog.", catalog.node_count()),
-        ("state.services", "Names of services in the catalog.", catalog.service_count()),
-        ("state.service_instances", "Instances of services in the catalog.", instances),
-        ("state.kv_entries", "Keys.", catalog.kv_count()),
+        ("state.services", "Distinct service names in the catalog.", catalog.service_count()),
+        ("state.service_instances", "Service instances in the catalog.", instances),
+        ("state.kv_entries", "Entries in the KV store.", catalog.kv_count()),
         ("state.config_entries", "Configuration entries.", catalog.table::<ConfigEntries>().len()),
     ] {
         all.add(name, help, number(count));
         all.with("datacenter", datacenter);
     }
-    all.add("session_ttl.active", "Sessions that end without a renewal.", number(sessions));
+    all.add("session_ttl.active", "Sessions with a TTL.", number(sessions));
 }
 
 fn add_members(all: &mut Gauges, agent: &AgentHandle) {

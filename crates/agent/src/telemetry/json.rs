@@ -1,4 +1,5 @@
-//! The last interval as JSON, in the form of `GET /v1/agent/metrics`. Consul's cannot hold `NaN`, and neither can this one.
+//! Encodes the last interval as JSON for `GET /v1/agent/metrics`. As in Consul, the output cannot contain
+//! `NaN`.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +34,7 @@ struct GaugeValue {
 struct SampledValue {
     name: String,
     count: u64,
-    /// The sum for each second.
+    /// The sum per second.
     rate: f64,
     sum: f64,
     min: f64,
@@ -58,7 +59,7 @@ impl SampledValue {
         }
     }
 
-    /// Each event added 1.
+    /// Represents a counter as `count` samples of value 1.
     #[allow(clippy::cast_precision_loss, reason = "exact up to 2^53")]
     fn of_counter(name: String, labels: Labels, count: u64) -> Self {
         let sum = count as f64;
@@ -68,10 +69,10 @@ impl SampledValue {
 }
 
 impl Metrics {
-    /// The answer to `GET /v1/agent/metrics`.
+    /// The response body for `GET /v1/agent/metrics`.
     ///
     /// # Errors
-    /// If a value cannot be written as JSON, which would be a defect.
+    /// If a value cannot be encoded as JSON, which would be a bug.
     pub fn json(&self) -> serde_json::Result<Vec<u8>> {
         let gauges = self.gauges.iter().filter_map(|gauge| {
             let name = self.gauge_name(gauge.name, false)?;

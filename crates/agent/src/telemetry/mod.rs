@@ -1,7 +1,7 @@
-//! What the agent counts and measures, under the names that Consul's dashboards draw.
+//! The agent's metrics, under the names that Consul dashboards expect.
 //!
-//! Counters and timers stand in [`counted`] and are increased where things happen, without a lock. All other values are looked up
-//! when somebody asks. Consul's names have a prefix, `consul.`, and Prometheus gets them with underscores.
+//! Counters and timers are defined in [`counted`] and updated lock-free where events occur. All other values
+//! are computed on demand. Names have the prefix `consul.`, and use underscores in the Prometheus format.
 
 mod counted;
 mod gauges;
@@ -28,7 +28,7 @@ pub use self::settings::Settings;
 pub(crate) use self::timer::Timer;
 use super::handle::AgentHandle;
 
-/// All values at one time, with the settings that name them.
+/// A snapshot of all metrics, with the settings that determine their names.
 pub struct Metrics {
     settings: Settings,
     /// This machine's name, for the names of gauges.
@@ -39,7 +39,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// The values now.
+    /// Collects the current values.
     pub async fn collect(agent: &AgentHandle, settings: &Settings) -> Self {
         let gauges = gauges::gauges(agent).await;
         let (timers, counters) = report::rows();
@@ -47,13 +47,14 @@ impl Metrics {
         Self { settings: settings.clone(), host, gauges, counters, timers }
     }
 
-    /// The whole name of a counter or timer; `None` if it is not reported.
+    /// The full name of a counter or timer; `None` if it is filtered out.
     fn name(&self, name: &str) -> Option<String> {
         let name = format!("{}.{name}", self.settings.prefix);
         self.settings.reports(&name).then_some(name)
     }
 
-    /// The same for a gauge. `pushed`: the receiver does not know from which machine it comes.
+    /// The full name of a gauge. With `pushed`, it includes the host name by default, because the receiver
+    /// does not know the sender.
     fn gauge_name(&self, name: &str, pushed: bool) -> Option<String> {
         let plain = self.name(name)?;
         let has_host = self.settings.hostname.unwrap_or(pushed);
@@ -61,7 +62,7 @@ impl Metrics {
     }
 }
 
-/// The labels of a metric: its own, and the network of gossip, of which there is one.
+/// A metric's own labels, plus `network="lan"` for gossip metrics.
 fn labels<'a>(
     name: &str,
     own: &'a [(&'static str, String)],
@@ -71,7 +72,7 @@ fn labels<'a>(
     network.into_iter().chain(own.iter().cloned())
 }
 
-/// Starts to keep what happened in the last intervals, and to send it to those who are named in the settings.
+/// Starts the task that records intervals and pushes them to the configured sinks.
 pub(super) fn start(agent: AgentHandle, settings: Settings, spawner: &Spawner) {
     spawner.start("telemetry", run(agent, settings, spawner.stop_token()));
 }
@@ -80,7 +81,7 @@ async fn run(agent: AgentHandle, settings: Settings, stop: CancellationToken) ->
     let mut interval = tokio::time::interval(INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let pushes = settings.statsd.is_some() || settings.statsite.is_some() || settings.dogstatsd.is_some();
-    // The first tick comes at once, and begins the first interval.
+    // The first tick fires immediately and starts the first interval.
     let work = async {
         loop {
             interval.tick().await;
@@ -107,12 +108,12 @@ mod tests {
     use super::gauges::Gauge;
     use super::{Metrics, Settings, Timer, WriteKind, http_timer, push, report};
 
-    /// Two keys written in 5 ms each, on a machine `web-1`.
+    /// Metrics for two KV writes of 5 ms each, on the host `web-1`.
     fn metrics(settings: Settings) -> Metrics {
         WriteKind::Key.record(Duration::from_millis(5));
         WriteKind::Key.record(Duration::from_millis(5));
         let (mut timers, counters) = report::rows();
-        // Tests that run at the same time write keys too.
+        // Concurrent tests also record KV writes, so replace the shared timer's values.
         let writes = Timer::new();
         writes.record_many(Duration::from_millis(5), 2);
         for row in timers.iter_mut().filter(|row| row.name == "kvs.apply") {
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn prometheus_gets_what_consuls_dashboards_draw() {
+    fn prometheus_output_has_the_metrics_that_consul_dashboards_use() {
         let page = metrics(Settings::default()).prometheus();
         for line in [
             "# TYPE consul_kvs_apply summary",
@@ -148,7 +149,7 @@ mod tests {
 
     #[test]
     fn routes_that_share_a_path_are_one_series() {
-        // As `/v1/query/ID` and `/v1/query/ID/execute`.
+        // Like `/v1/query/ID` and `/v1/query/ID/execute`.
         for _ in 0..2 {
             http_timer("GET", "v1_shared_").record(Duration::from_millis(1));
         }
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn json_has_consuls_form_and_the_filter_leaves_out_names() {
+    fn json_has_the_consul_format_and_applies_the_prefix_filter() {
         let filter = vec![("consul.raft".to_owned(), false)];
         let report = metrics(Settings { filter, ..Settings::default() }).json().unwrap();
         let report: Value = serde_json::from_slice(&report).unwrap();
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn statsd_gets_the_host_in_the_names_of_gauges_and_counts_as_rates() {
+    fn statsd_lines_have_host_names_timers_and_tags() {
         let metrics = metrics(Settings::default());
         let lines = push::lines(&metrics, None);
         assert!(lines.contains(&"consul.web-1.autopilot.healthy:1|g\n".to_owned()), "{lines:?}");

@@ -1,4 +1,4 @@
-//! The text that Prometheus reads: counters since the start, and quantiles of the last minute.
+//! The Prometheus text format: counters since startup, and quantiles over the last minute.
 
 use std::fmt::{Display, Write as _};
 
@@ -9,7 +9,7 @@ use super::Metrics;
 /// Consul's quantiles.
 const QUANTILES: [f64; 3] = [0.5, 0.9, 0.99];
 
-/// The text, and the metric whose lines are being written.
+/// The output so far, and the name of the current metric.
 #[derive(Default)]
 struct Page {
     text: String,
@@ -17,7 +17,7 @@ struct Page {
 }
 
 impl Page {
-    /// Begins a metric, unless the last lines were its own.
+    /// Writes a metric's `HELP` and `TYPE` lines, unless it is already the current metric.
     fn begin(&mut self, name: &str, kind: &str, help: &str) {
         if self.metric != name {
             name.clone_into(&mut self.metric);
@@ -34,7 +34,7 @@ impl Page {
     }
 
     fn put(&mut self, text: std::fmt::Arguments<'_>) {
-        self.text.write_fmt(text).expect("a text takes every text");
+        self.text.write_fmt(text).expect("writing to a String cannot fail");
     }
 }
 
@@ -42,14 +42,14 @@ fn escaped(value: &str) -> String {
     value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
-/// A name with the letters that Prometheus allows.
+/// Replaces the characters that Prometheus does not allow in a name.
 fn allowed(name: &str) -> String {
     let letter = |letter: char| if letter.is_ascii_alphanumeric() || letter == ':' { letter } else { '_' };
     name.chars().map(letter).collect()
 }
 
 impl Metrics {
-    /// The answer to `GET /v1/agent/metrics?format=prometheus`.
+    /// The response body for `GET /v1/agent/metrics?format=prometheus`.
     pub fn prometheus(&self) -> String {
         let mut page = Page::default();
         let labels =
@@ -81,16 +81,16 @@ impl Metrics {
     }
 }
 
-/// What every client library of Prometheus tells of its process.
+/// Adds the standard process metrics that every Prometheus client library exports.
 fn add_process(page: &mut Page) {
     let (open, most) = process::open_files();
-    page.begin("process_cpu_seconds_total", "counter", "Processor time that the agent has used.");
+    page.begin("process_cpu_seconds_total", "counter", "CPU time used by the agent.");
     page.value("", &[], process::processor_time().as_secs_f64());
-    page.begin("process_resident_memory_bytes", "gauge", "Memory of the agent.");
+    page.begin("process_resident_memory_bytes", "gauge", "Resident memory of the agent.");
     page.value("", &[], process::memory().resident);
     page.begin("process_open_fds", "gauge", "Open files and sockets.");
     page.value("", &[], open);
-    page.begin("process_max_fds", "gauge", "Most open files and sockets.");
+    page.begin("process_max_fds", "gauge", "Maximum number of open files and sockets.");
     page.value("", &[], most);
 }
 
@@ -99,7 +99,7 @@ mod tests {
     use super::{Page, allowed};
 
     #[test]
-    fn names_and_labels_have_the_form_of_the_format() {
+    fn sanitizes_names_and_escapes_label_values() {
         assert_eq!(allowed("consul.prepared-query.apply"), "consul_prepared_query_apply");
         let mut page = Page::default();
         for path in ["a\"b", "c\\d"] {

@@ -1,4 +1,4 @@
-//! Sends each interval to servers that speak the line protocol of statsd.
+//! Pushes each interval's metrics to sinks that speak the statsd line protocol.
 //!
 //! A timer sends one line for each bucket, with the number of measurements as the sample rate, so that many
 //! measurements cost no more than one.
@@ -13,12 +13,12 @@ use tokio::net::UdpSocket;
 
 use super::{Metrics, Settings};
 
-/// Longest datagram in bytes, so that no network has to divide it (go-metrics' number).
+/// Maximum datagram size in bytes, which avoids fragmentation. The value is from go-metrics.
 const DATAGRAM_BYTES_MAX: usize = 1400;
-/// How long a server may take, so that it does not delay the next interval.
+/// The send timeout per sink, so that a slow sink does not delay the next interval.
 const SEND_MAX: Duration = Duration::from_secs(2);
 
-/// Sends an interval to all servers of the settings. A server that cannot be reached misses it.
+/// Sends an interval to all configured sinks. An unreachable sink misses the interval.
 pub(super) async fn push(metrics: &Metrics, settings: &Settings) {
     let plain = lines(metrics, None);
     if let Some(address) = &settings.statsd {
@@ -34,7 +34,7 @@ pub(super) async fn push(metrics: &Metrics, settings: &Settings) {
 }
 
 async fn report(name: &str, address: &str, sending: impl Future<Output = anyhow::Result<()>>) {
-    let sent = tokio::time::timeout(SEND_MAX, sending).await.context("no connection in time").flatten();
+    let sent = tokio::time::timeout(SEND_MAX, sending).await.context("timed out").flatten();
     if let Err(error) = sent {
         tracing::debug!("cannot send metrics to {name} at {address}: {error:#}");
     }
@@ -64,7 +64,8 @@ async fn by_tcp(address: &str, lines: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A line for each value. With `tags`, labels are tags too; otherwise their values are parts of the name.
+/// Formats one line per value. With `tags`, labels become tags; otherwise their values are appended to the
+/// name.
 pub(super) fn lines(metrics: &Metrics, tags: Option<&[String]>) -> Vec<String> {
     let mut all = Vec::new();
     for gauge in &metrics.gauges {

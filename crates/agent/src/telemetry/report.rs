@@ -1,4 +1,4 @@
-//! The values of all counters and timers: since the start, of the last interval, and of the last minute.
+//! Aggregates all counters and timers since startup, over the last interval, and over the last minute.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,14 +8,15 @@ use parking_lot::Mutex;
 use super::counted::{COUNTERS, TIMERS, labelled};
 use super::timer::Totals;
 
-/// Consul's interval: what it reports as JSON, and pushes to others, is of the last one.
+/// Consul's aggregation interval. JSON reports and pushed metrics cover the last complete interval.
 pub(super) const INTERVAL: Duration = Duration::from_secs(10);
-/// Ends of intervals that are kept: quantiles are of the last minute, so that a graph has a value when little happens.
+/// The number of interval snapshots kept. Quantiles cover the last minute, so that graphs have values at low
+/// traffic.
 const ENDS_MAX: usize = 7;
 
-/// All values at one time.
+/// The values of all counters and timers at one point in time.
 struct Snapshot {
-    /// Those of [`TIMERS`], then those with labels.
+    /// The totals of [`TIMERS`], followed by those of the labelled timers.
     timers: Vec<Totals>,
     counters: Vec<u64>,
 }
@@ -40,26 +41,26 @@ pub(super) fn end_interval() {
     ends.push_back(now);
 }
 
-/// A timer.
+/// A timer's aggregated values.
 pub(super) struct TimerRow {
     pub(super) name: &'static str,
     pub(super) help: &'static str,
     pub(super) labels: Vec<(&'static str, String)>,
     /// Since the start.
     pub(super) all: Totals,
-    /// Of the last whole interval; since the start if there is none yet.
+    /// Over the last complete interval, or since the start if there is none yet.
     pub(super) interval: Totals,
-    /// Of the last minute.
+    /// Over the last minute.
     pub(super) recent: Totals,
 }
 
-/// A counter.
+/// A counter's aggregated values.
 pub(super) struct CounterRow {
     pub(super) name: &'static str,
     pub(super) help: &'static str,
     /// Since the start.
     pub(super) all: u64,
-    /// Of the last whole interval.
+    /// Over the last complete interval.
     pub(super) interval: u64,
 }
 
@@ -76,7 +77,7 @@ pub(super) fn rows() -> (Vec<TimerRow>, Vec<CounterRow>) {
     let plain = TIMERS.iter().map(|timer| (timer.name, timer.help, Vec::new()));
     let with_labels = labelled();
     let with_labels = with_labels.iter().map(|timer| (timer.name, timer.help, timer.labels.clone()));
-    // A timer that began after the snapshot has no values in it, and comes with the next report.
+    // A timer created after the snapshot has no values in it, and appears in the next report.
     let timers = plain.chain(with_labels).zip(now.timers).enumerate().map(|(position, (named, all))| {
         let (name, help, labels) = named;
         let interval = match end {

@@ -1,26 +1,26 @@
-//! The settings of `telemetry`, as Consul has them.
+//! The Consul-compatible `telemetry` settings.
 
-/// What is reported under which names, and who gets it without asking.
+/// Selects the reported metrics, their names, and the sinks that they are pushed to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Stands before every name (`metrics_prefix`).
+    /// The prefix of every name (`metrics_prefix`).
     pub prefix: String,
-    /// Whether the names of gauges have the host's name in them (`disable_hostname`, reversed). `None`: only for statsd and statsite,
-    /// where the gauges of all machines would be one otherwise.
+    /// Whether gauge names include the host name (the inverse of `disable_hostname`). If `None`, only pushed
+    /// gauges do, because those of different machines would otherwise collide.
     pub hostname: Option<bool>,
-    /// Whether Prometheus may ask (`prometheus_retention_time`).
+    /// Whether the Prometheus format is enabled (`prometheus_retention_time`).
     pub prometheus: bool,
     /// Address of a statsd server, `host:port`.
     pub statsd: Option<String>,
     /// Address of a statsite server.
     pub statsite: Option<String>,
-    /// Address of Datadog's server.
+    /// Address of a `DogStatsD` server.
     pub dogstatsd: Option<String>,
-    /// What it gets with every metric.
+    /// Tags added to every `DogStatsD` metric.
     pub dogstatsd_tags: Vec<String>,
-    /// Beginnings of names, and whether such metrics are reported (`prefix_filter`).
+    /// Name prefixes, and whether matching metrics are reported (`prefix_filter`).
     pub filter: Vec<(String, bool)>,
-    /// Whether all others are (`filter_default`).
+    /// Whether metrics that match no prefix are reported (`filter_default`).
     pub filter_default: bool,
 }
 
@@ -41,7 +41,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Whether a metric is reported; `name` has its prefix. The longest beginning decides.
+    /// Whether a metric is reported. `name` is the full name. The longest matching prefix decides.
     pub(super) fn reports(&self, name: &str) -> bool {
         let fitting = self.filter.iter().filter(|(beginning, _)| name.starts_with(beginning.as_str()));
         fitting
@@ -55,7 +55,7 @@ mod tests {
     use super::Settings;
 
     #[test]
-    fn the_longest_beginning_decides_what_is_reported() {
+    fn longest_matching_prefix_decides_whether_a_metric_is_reported() {
         let filter = vec![("consul.raft".to_owned(), false), ("consul.raft.apply".to_owned(), true)];
         let settings = Settings { filter, ..Settings::default() };
         assert!(settings.reports("consul.raft.apply") && settings.reports("consul.kvs.apply"));

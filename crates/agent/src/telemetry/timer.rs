@@ -1,19 +1,20 @@
-//! How long things take: counts in buckets of fixed bounds, so that a measurement costs two additions and no lock.
+//! A latency histogram with fixed buckets, so that a measurement costs two atomic additions and no lock.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Shorter times count as this one: 2^10 ns, a microsecond.
+/// Shorter durations are rounded up to 2^10 ns, about a microsecond.
 const EXPONENT_MIN: u32 = 10;
-/// Buckets between a time and its double. A bucket is so narrow that its middle is at most 6 % off.
+/// The base-2 logarithm of the number of buckets per doubling. A bucket's midpoint is within 6 % of any value
+/// in it.
 const PARTS_BITS: u32 = 3;
 const PARTS: usize = 1 << PARTS_BITS;
-/// The last bucket begins at two minutes; a blocking query that takes longer counts as that.
+/// The last bucket also collects all longer durations, such as long blocking queries.
 const BUCKETS: usize = 28 * PARTS;
 
 const NANOSECONDS_PER_MILLISECOND: f64 = 1e6;
 
-/// All measurements of one thing since the start.
+/// A histogram of all measurements since the start.
 pub(crate) struct Timer {
     buckets: [AtomicU64; BUCKETS],
     nanoseconds: AtomicU64,
@@ -29,7 +30,7 @@ impl Timer {
         self.record_many(took, 1);
     }
 
-    /// Adds several that took so long each.
+    /// Adds `times` measurements of the same duration.
     pub(crate) fn record_many(&self, each: Duration, times: u64) {
         let nanoseconds = u64::try_from(each.as_nanos()).unwrap_or(u64::MAX);
         self.buckets[bucket_of(nanoseconds)].fetch_add(times, Ordering::Relaxed);
@@ -51,7 +52,7 @@ fn bucket_of(nanoseconds: u64) -> usize {
     (octave * PARTS + part).min(BUCKETS - 1)
 }
 
-/// The middle of a bucket in milliseconds.
+/// The midpoint of a bucket in milliseconds.
 fn middle_of(bucket: usize) -> f64 {
     let (octave, part) = (bucket / PARTS, bucket % PARTS);
     let width = 1_u64 << (octave + (EXPONENT_MIN - PARTS_BITS) as usize);
@@ -59,7 +60,7 @@ fn middle_of(bucket: usize) -> f64 {
     milliseconds(middle)
 }
 
-#[allow(clippy::cast_precision_loss, reason = "the digits that are lost are smaller than a clock's error")]
+#[allow(clippy::cast_precision_loss, reason = "the rounding error is below the clock's accuracy")]
 fn milliseconds(nanoseconds: u64) -> f64 {
     nanoseconds as f64 / NANOSECONDS_PER_MILLISECOND
 }
@@ -69,16 +70,16 @@ fn float(count: u64) -> f64 {
     count as f64
 }
 
-/// The measurements of some time. All results are in milliseconds.
+/// The measurements of a period. All results are in milliseconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Totals {
-    /// Empty for none.
+    /// Empty if there are no measurements.
     buckets: Vec<u64>,
     nanoseconds: u64,
 }
 
 impl Totals {
-    /// What was added since `earlier`.
+    /// The measurements added since `earlier`.
     pub(super) fn since(&self, earlier: &Self) -> Self {
         let before = |bucket: usize| earlier.buckets.get(bucket).copied().unwrap_or(0);
         let added = self.buckets.iter().enumerate().map(|(bucket, now)| now.saturating_sub(before(bucket)));
@@ -97,7 +98,7 @@ impl Totals {
         self.sum() / float(self.count().max(1))
     }
 
-    /// The buckets that are not empty: their middle, and how many measurements they have.
+    /// The midpoint and count of each non-empty bucket.
     pub(super) fn filled(&self) -> impl DoubleEndedIterator<Item = (f64, u64)> {
         let filled = self.buckets.iter().enumerate().filter(|(_, count)| **count > 0);
         filled.map(|(bucket, count)| (middle_of(bucket), *count))
@@ -122,7 +123,7 @@ impl Totals {
         (squares / float(count - 1)).sqrt()
     }
 
-    /// The time that this share of the measurements did not exceed; `None` without measurements.
+    /// The quantile for `share` between 0 and 1; `None` without measurements.
     pub(super) fn quantile(&self, share: f64) -> Option<f64> {
         let wanted = float(self.count()) * share;
         let mut seen = 0;
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_are_near_and_the_mean_is_exact() {
+    fn quantiles_are_approximate_and_the_mean_is_exact() {
         let timer = Timer::new();
         for milliseconds in 1..=1000 {
             timer.record(Duration::from_millis(milliseconds));
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_added_since_counts() {
+    fn since_returns_only_later_measurements() {
         let timer = Timer::new();
         timer.record(Duration::from_secs(100_000));
         let earlier = timer.totals();

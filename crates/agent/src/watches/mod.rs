@@ -1,6 +1,7 @@
-//! The watches of the agent's configuration.
+//! Runs the watches defined in the agent's configuration.
 //!
-//! A handler runs as the agent's user and sees its environment. It does not get the agent's right to listen on low ports.
+//! A handler runs as the agent's user and inherits its environment, but not its capability to bind privileged
+//! ports.
 
 mod post;
 
@@ -19,45 +20,46 @@ pub use self::post::Post;
 use super::config::{WatchDefinition, WatchHandler};
 use super::http::Inside;
 
-/// The variable by which a handler learns the index of a change.
+/// The environment variable that passes the index of a change to a handler.
 pub const INDEX_VARIABLE: &str = "CONSUL_INDEX";
 
-/// Longest pause after a failure. An agent that asks itself burdens nobody, and while a cluster forms it has no leader yet.
+/// Maximum backoff after a failure. It is short, because the queries are in-process and cheap, and they fail
+/// until a new cluster has a leader.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// What a handler gets: one line of JSON.
+/// A handler's input: one line of JSON.
 pub fn input(change: &Change) -> Vec<u8> {
     [&change.json[..], b"\n"].concat()
 }
 
-/// Who hears of changes, ready for work.
-enum Ready {
+/// A validated watch handler.
+enum PreparedHandler {
     Run(handler::Line),
     Post(Post),
 }
 
-/// A watch that can begin.
+/// A watch that is ready to start.
 pub(super) struct Prepared {
     definition: WatchDefinition,
-    handler: Ready,
+    handler: PreparedHandler,
 }
 
 /// Prepares the watches of a configuration.
 ///
 /// # Errors
-/// If a URL is none.
+/// If the settings of an HTTP handler are invalid.
 pub(super) fn prepare(definitions: &[WatchDefinition]) -> anyhow::Result<Vec<Prepared>> {
     let prepare = |definition: &WatchDefinition| {
         let handler = match &definition.handler {
-            WatchHandler::Run(line) => Ready::Run(line.clone()),
-            WatchHandler::Post(settings) => Ready::Post(Post::new(settings)?),
+            WatchHandler::Run(line) => PreparedHandler::Run(line.clone()),
+            WatchHandler::Post(settings) => PreparedHandler::Post(Post::new(settings)?),
         };
         Ok(Prepared { definition: definition.clone(), handler })
     };
     definitions.iter().map(prepare).collect()
 }
 
-/// The watches that run.
+/// The running watches.
 pub(super) struct Watches {
     api: Arc<Inside>,
     spawner: Spawner,
@@ -69,7 +71,8 @@ impl Watches {
         Self { api: Arc::new(api), spawner, running: Mutex::default() }
     }
 
-    /// Makes these the watches that run. Those that run already go on, so their handlers hear nothing twice.
+    /// Replaces the set of running watches. Unchanged watches keep running, so their handlers are not invoked
+    /// twice for the same data.
     pub(super) fn set(&self, wanted: Vec<Prepared>) {
         let mut before = std::mem::take(&mut *self.running.lock());
         let mut running = Vec::with_capacity(wanted.len());
@@ -90,8 +93,13 @@ impl Watches {
     }
 }
 
-/// Watches until `stop` is cancelled. A handler that runs then may finish.
-async fn run(api: Arc<Inside>, definition: WatchDefinition, handler: Ready, stop: CancellationToken) {
+/// Runs a watch until `stop` is cancelled. A handler that is running at that point may finish.
+async fn run(
+    api: Arc<Inside>,
+    definition: WatchDefinition,
+    handler: PreparedHandler,
+    stop: CancellationToken,
+) {
     let mut follower = Follower::new(definition.watch);
     loop {
         let question = follower.question();
@@ -104,13 +112,14 @@ async fn run(api: Arc<Inside>, definition: WatchDefinition, handler: Ready, stop
         match follower.answered(answer) {
             Ok(None) => {}
             Ok(Some(change)) => {
-                if let Err(error) = tell(&handler, &change).await {
+                if let Err(error) = invoke_handler(&handler, &change).await {
                     tracing::error!("watch handler failed: {}", causes(&error));
                 }
             }
             Err(error) => {
                 let pause = follower.failed().min(RETRY_MAX);
-                tracing::warn!("a watch got no answer, the next attempt is in {pause:?}: {error}");
+                let delay = corediscover_model::duration::format(pause);
+                tracing::warn!("watch query failed, retrying in {delay}: {error}");
                 tokio::select! {
                     biased;
                     () = stop.cancelled() => return,
@@ -121,10 +130,10 @@ async fn run(api: Arc<Inside>, definition: WatchDefinition, handler: Ready, stop
     }
 }
 
-async fn tell(handler: &Ready, change: &Change) -> anyhow::Result<()> {
+async fn invoke_handler(handler: &PreparedHandler, change: &Change) -> anyhow::Result<()> {
     let line = match handler {
-        Ready::Run(line) => line,
-        Ready::Post(post) => return post.send(change).await,
+        PreparedHandler::Run(line) => line,
+        PreparedHandler::Post(post) => return post.send(change).await,
     };
     let mut command = handler::with_input(line.command());
     command.env(INDEX_VARIABLE, change.index.to_string());

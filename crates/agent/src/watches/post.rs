@@ -1,4 +1,4 @@
-//! Tells changes to a server.
+//! The HTTP handler for watches, which sends each change to a URL.
 
 use anyhow::{Context as _, bail};
 use corediscover_host::names;
@@ -10,9 +10,9 @@ use reqwest::{Client, Method, Response, Url};
 use super::input;
 use crate::config::PostSettings;
 
-/// The header field with the index of a change.
+/// The header with the index of a change.
 const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
-/// Most characters of an answer that are shown in an error.
+/// Maximum number of characters of a response body to include in an error.
 const SHOWN_MAX: usize = 200;
 
 /// Sends changes to a URL.
@@ -24,30 +24,30 @@ pub struct Post {
 }
 
 impl Post {
-    /// Sends to this URL, without further settings.
+    /// Creates a handler for this URL with default settings.
     ///
     /// # Errors
-    /// If it is no URL.
+    /// If the URL is invalid.
     pub fn to(url: String) -> anyhow::Result<Self> {
         Self::new(&PostSettings::to(url))
     }
 
-    /// Prepares the requests.
+    /// Creates a handler from its settings.
     ///
     /// # Errors
-    /// If the URL, the method or a header field is none.
+    /// If the URL, the method or a header is invalid.
     pub fn new(settings: &PostSettings) -> anyhow::Result<Self> {
         let of = || format!("the watch handler {}", settings.url);
         let url = Url::parse(&settings.url).with_context(of)?;
         if !matches!(url.scheme(), "http" | "https") {
-            bail!("{}: an http:// or https:// address is expected", of());
+            bail!("{}: expected an http:// or https:// URL", of());
         }
         let method = Method::from_bytes(settings.method.as_bytes()).with_context(of)?;
         let mut headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         for (name, values) in &settings.header {
             let name = HeaderName::from_bytes(name.as_bytes()).with_context(of)?;
-            // A request has one of each.
+            // These headers must appear only once.
             if name == CONTENT_TYPE || name == HOST {
                 headers.remove(&name);
             }
@@ -68,16 +68,16 @@ impl Post {
             .no_proxy()
             .timeout(settings.timeout)
             .build()
-            .context("cannot prepare HTTP for watches")?;
+            .context("cannot build the HTTP client for watches")?;
         Ok(Self { client, method, url })
     }
 
     /// Sends a change.
     ///
     /// # Errors
-    /// If there is no answer, or one that is no success.
+    /// If the request fails or the status is not 2xx.
     pub async fn send(&self, change: &Change) -> anyhow::Result<()> {
-        // The rest of such a URL is often a secret.
+        // Errors show only the origin, because the rest of a webhook URL is often a secret.
         let server = self.url.origin().ascii_serialization();
         let request = self.client.request(self.method.clone(), self.url.clone());
         let sent = request.header(INDEX, change.index).body(input(change)).send().await;
@@ -90,11 +90,11 @@ impl Post {
         }
         let said = beginning(response).await;
         let said: String = String::from_utf8_lossy(&said).chars().take(SHOWN_MAX).collect();
-        bail!("{server} answered {status}: {}", said.trim())
+        bail!("{server} responded with {status}: {}", said.trim())
     }
 }
 
-/// Enough of an answer for an error; all of it may be long.
+/// Reads enough of a possibly long response body for an error message.
 async fn beginning(mut response: Response) -> Vec<u8> {
     let mut found = Vec::new();
     while found.len() < SHOWN_MAX * 4

@@ -1,4 +1,4 @@
-//! `/v1/internal/acl/authorize`: what the token of the request may do.
+//! `/v1/internal/acl/authorize`: checks a list of permissions for the request's token.
 
 use corediscover_model::api::acl::decode_questions;
 
@@ -8,10 +8,10 @@ use crate::http::error::HttpError;
 use crate::http::request::Request;
 use crate::http::response::Answer;
 
-/// Most questions in one request (Consul's).
+/// Maximum number of authorizations in one request, as in Consul.
 const QUESTIONS_MAX: usize = 64;
 
-/// Everybody may ask: an attempt would tell him the same.
+/// Requires no permission, because trying the operation would reveal the same information.
 pub(in crate::http) fn authorize(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let questions = decoded(request, "Failed to decode request body", decode_questions)?;

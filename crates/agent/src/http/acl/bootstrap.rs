@@ -1,5 +1,5 @@
-//! Creates the first management token. Also has the endpoints for token replication and auth methods, which answer as a
-//! Consul server that uses neither.
+//! ACL bootstrap, which creates the first management token. Also serves the replication and auth method
+//! endpoints, which respond like a Consul server that uses neither feature.
 
 use std::path::PathBuf;
 
@@ -21,10 +21,10 @@ use crate::http::error::HttpError;
 use crate::http::request::Request;
 use crate::http::response::{Answer, ReadMeta};
 
-/// File in the data directory by which an operator confirms that there is to be another first token.
+/// The file in the data directory that an operator creates to allow another ACL bootstrap.
 const RESET_FILE: &str = "acl-bootstrap-reset";
 
-/// Creates the first management token. Whoever comes first may do it.
+/// Creates the first management token. Requires no permission; only the first request succeeds.
 pub(in crate::http) async fn bootstrap(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let wanted = if request.body.is_empty() {
@@ -33,25 +33,26 @@ pub(in crate::http) async fn bootstrap(api: &Api, request: &Request) -> Result<A
         decoded(request, "Request decoding failed", bootstrap_secret)?
     };
     if !wanted.is_empty() && !is_uuid(wanted.expose()) {
-        return Err(HttpError::Internal("invalid bootstrap token: a UUID is expected".to_owned()));
+        return Err(HttpError::Internal("invalid bootstrap token: expected a UUID".to_owned()));
     }
     let secret = if wanted.is_empty() { new_id().into() } else { wanted };
     let token = management_token(new_id(), secret, "Bootstrap Token (Global Management)", now());
-    let reset_file = api.settings.data_dir.as_ref().map(|folder| folder.join(RESET_FILE));
+    let reset_file = api.settings.data_dir.as_ref().map(|dir| dir.join(RESET_FILE));
     let reset = reset_index(reset_file.clone()).await;
     let command = AclTokenCommand::Bootstrap { token: Box::new(token), reset };
     let written = match write(api, TableCommand::AclTokens(command)).await {
         Err(HttpError::Propose(ProposeError::Rejected(CatalogError::Acl(
             over @ AclError::BootstrapOver(_),
         )))) => {
-            // With such a file, the operator wants a reset, but this agent could not read it, or found another index.
+            // If the file exists, the operator wants a reset, but the file is unreadable or has the wrong
+            // index.
             let is_there = match reset_file {
                 Some(path) => tokio::fs::try_exists(path).await.unwrap_or(true),
                 None => false,
             };
             let hint = if is_there {
                 format!(
-                    "\n{HINT_PREFIX}write that index and nothing else into {RESET_FILE}, and let the agent's user read it"
+                    "\n{HINT_PREFIX}write that index and nothing else into {RESET_FILE}, and make it readable by the agent's user"
                 )
             } else {
                 String::new()
@@ -63,16 +64,18 @@ pub(in crate::http) async fn bootstrap(api: &Api, request: &Request) -> Result<A
     if let (Some(_), Some(path)) = (reset, reset_file)
         && let Err(error) = tokio::fs::remove_file(&path).await
     {
-        // Harmless: the index in it confirms only the reset that was just done.
-        tracing::warn!("cannot remove {}, which is no longer needed: {error}", path.display());
+        // Harmless: the index in the file is valid only for the reset that just happened.
+        tracing::warn!("cannot remove the used reset file {}: {error}", path.display());
     }
     let AclRow::Token(token) = &written else {
-        return Err(HttpError::Internal("the server has not said what it has written".to_owned()));
+        return Err(HttpError::Internal(
+            "the server's response does not contain the written object".to_owned(),
+        ));
     };
     Answer::value(&TokenRow::first(token))
 }
 
-/// The index that the operator has written into a file.
+/// Reads the index from the reset file.
 async fn reset_index(path: Option<PathBuf>) -> Option<u64> {
     tokio::fs::read_to_string(path?).await.ok()?.trim().parse().ok()
 }
@@ -81,7 +84,7 @@ pub(in crate::http) fn replication(_api: &Api, _request: &Request) -> Result<Ans
     Answer::value(&ReplicationRow::default())
 }
 
-/// The list of auth methods, or of their binding rules: always empty.
+/// Lists auth methods or binding rules. The list is always empty.
 pub(in crate::http) async fn nothing(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let (_, meta) = read(api, request, AclQuery::RoleNamed { name: String::new() }).await?;
     Ok(Answer::json("[]").meta(ReadMeta { index: 1, ..meta }))

@@ -1,6 +1,6 @@
-//! `/v1/acl`: tokens, policies and roles. Only servers have them, so other agents ask one.
+//! `/v1/acl`: tokens, policies and roles. Only servers store them, so clients query a server.
 //!
-//! The table of routes says who may call a handler.
+//! The route table defines the permission that each handler requires.
 
 mod authorize;
 mod bootstrap;
@@ -47,23 +47,25 @@ async fn read(api: &Api, request: &Request, query: AclQuery) -> Result<(Vec<AclR
     Ok((answer.rows.into_acl(), meta))
 }
 
-/// Writes a row; returns it as it is now.
+/// Writes a row and returns the stored result.
 async fn write(api: &Api, command: TableCommand) -> Result<AclRow, HttpError> {
     match api.agent.consensus.propose(Command::Table(command)).await {
         Ok(Reply::Acl(row)) => Ok(*row),
         Err(ProposeError::Rejected(CatalogError::Acl(AclError::NotFound))) => Err(Denied::NotFound.into()),
         Err(error) => Err(error.into()),
-        Ok(_) => Err(HttpError::Internal("the server has not said what it has written".to_owned())),
+        Ok(_) => {
+            Err(HttpError::Internal("the server's response does not contain the written object".to_owned()))
+        }
     }
 }
 
-/// Removes a row. As in Consul, nobody hears whether there was one.
+/// Removes a row. As in Consul, the response does not reveal whether it existed.
 async fn remove(api: &Api, command: TableCommand) -> Result<Answer, HttpError> {
     api.agent.consensus.propose(Command::Table(command)).await?;
     Ok(Answer::boolean(true))
 }
 
-/// Decodes the body; `what` begins the error text.
+/// Decodes the body. `what` is the prefix of the error message.
 fn decoded<T>(
     request: &Request,
     what: &str,
@@ -73,7 +75,7 @@ fn decoded<T>(
     body.and_then(|body| decode(&body)).map_err(|error| HttpError::Invalid(format!("{what}: {error}")))
 }
 
-/// The id of the row that a request changes: that in the path, which the body may repeat.
+/// Returns the id in the path. Fails if the body contains a different id.
 fn same_id(request: &Request, in_body: &str, what: &str) -> Result<String, HttpError> {
     if in_body.is_empty() || *in_body == request.rest {
         return Ok(request.rest.clone());
@@ -90,7 +92,7 @@ fn new_id() -> String {
     uuid_text(rand::random())
 }
 
-/// Nanoseconds since 1970.
+/// Nanoseconds since the Unix epoch.
 fn now() -> u64 {
     HostPlatform.wall_nanoseconds()
 }

@@ -12,7 +12,7 @@ use crate::http::response::Answer;
 
 const NOT_DECODED: &str = "Role decoding failed";
 
-/// `?policy=ID` shows only those with this policy.
+/// Lists roles. `?policy=ID` selects the roles linked to that policy.
 pub(in crate::http) async fn roles(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let policy = request.query.text("policy");
     let (rows, meta) = read(api, request, AclQuery::Roles).await?;

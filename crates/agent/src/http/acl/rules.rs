@@ -1,4 +1,4 @@
-//! `/v1/acl/rules/translate`: rules of Consul 0.6 to 1.3 as later ones.
+//! `/v1/acl/rules/translate`: converts legacy rules (Consul 0.6 to 1.3) to the current syntax.
 
 use corediscover_model::acl::rules::translate;
 use hyper::StatusCode;
@@ -16,7 +16,7 @@ pub(in crate::http) fn translate_rules(_api: &Api, request: &Request) -> Result<
     Ok(Answer::text(StatusCode::OK, translated.trim_end().to_owned()))
 }
 
-/// Translates the rules that a token itself has, as before Consul 1.4. No token has any here.
+/// Translates the rules embedded in a legacy token (before Consul 1.4). Tokens here never have embedded rules.
 pub(in crate::http) async fn translate_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let (rows, meta) = with_id(api, request).await?;
     if rows.is_empty() {

@@ -22,7 +22,7 @@ pub(in crate::http) fn template(_api: &Api, request: &Request) -> Result<Answer,
     Answer::value(&TemplateRow::from(Template::named(name).ok_or_else(unknown)?))
 }
 
-/// The policy that a name makes of a template.
+/// Renders a template with the given name and returns the resulting policy.
 pub(in crate::http) fn preview_template(_api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let name = request.name("Missing templated policy Name")?;
     let variable = decoded(request, "Failed to decode request body", template_variable)?;

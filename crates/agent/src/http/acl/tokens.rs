@@ -18,7 +18,7 @@ use crate::http::response::{Answer, ReadMeta};
 const NOT_DECODED: &str = "Token decoding failed";
 const NO_ID: &str = "Missing token ID";
 
-/// `?policy=`, `?role=` and `?servicename=` show only those that have one.
+/// Lists tokens, optionally filtered by `?policy=`, `?role=` and `?servicename=`.
 pub(in crate::http) async fn tokens(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let (rows, meta) = read(api, request, AclQuery::Tokens { now: now() }).await?;
     let given = |name: &str| Some(request.query.text(name)).filter(|text| !text.is_empty());
@@ -28,7 +28,7 @@ pub(in crate::http) async fn tokens(api: &Api, request: &Request) -> Result<Answ
         policy.is_none_or(|id| grants.policies.iter().any(|link| link.id == id))
             && role.is_none_or(|id| token.roles.iter().any(|link| link.id == id))
             && service.is_none_or(|name| grants.service_identities.iter().any(|one| one.service_name == name))
-            // None comes from a login.
+            // No token is created by an auth method.
             && given("authmethod").is_none()
     };
     let may_see = sees_secrets(request);
@@ -52,7 +52,7 @@ pub(super) async fn with_id(api: &Api, request: &Request) -> Result<(Vec<AclRow>
     read(api, request, AclQuery::Token { accessor_id, now: now() }).await
 }
 
-/// The token of the request. Without one there is none, though the anonymous token counts for it.
+/// Returns the request's own token. A request without a token gets "not found", not the anonymous token.
 pub(in crate::http) async fn own_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let secret = request.caller.secret();
     let query = AclQuery::TokenWithSecret { secret: secret.hash(), now: now() };
@@ -63,7 +63,7 @@ pub(in crate::http) async fn own_token(api: &Api, request: &Request) -> Result<A
     }
 }
 
-/// Clients rely on 403 here, though Consul answers 404 for policies and roles.
+/// Clients rely on 403 here, although Consul returns 404 for policies and roles.
 pub(super) fn unknown(meta: ReadMeta) -> Answer {
     Answer::text(StatusCode::FORBIDDEN, Denied::NotFound.to_string()).meta(meta)
 }
@@ -72,7 +72,7 @@ fn found(row: &AclRow) -> Option<&Token> {
     if let AclRow::Token(token) = row { Some(token) } else { None }
 }
 
-/// Whoever may change tokens may see their secrets.
+/// Secrets are visible to callers with `acl:write`.
 fn sees_secrets(request: &Request) -> bool {
     request.caller.allows(Resource::Acl, Access::Write)
 }

@@ -1,4 +1,4 @@
-//! `/v1/acl`, beside what the recorded answers of Consul check.
+//! Tests of `/v1/acl` behaviour that the recorded Consul responses do not cover.
 
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ use super::{Settings, Subject};
 /// The secret of a management token.
 const MANAGEMENT: &str = "99999999-9999-4999-8999-999999999999";
 
-/// An agent of a cluster with ACLs, which denies what no rule allows.
+/// Starts an agent with ACLs enabled and a default policy of deny.
 async fn start(management: Option<&str>, data_dir: Option<PathBuf>) -> Subject {
     let acl =
         acl::Settings { enabled: true, default_policy: DefaultPolicy::Deny, ..acl::Settings::default() };
@@ -29,9 +29,9 @@ async fn start(management: Option<&str>, data_dir: Option<PathBuf>) -> Subject {
 }
 
 #[tokio::test]
-async fn an_operator_confirms_in_a_file_that_there_is_to_be_another_first_token() {
-    let folder = tempfile::tempdir().unwrap();
-    let subject = start(None, Some(folder.path().to_owned())).await;
+async fn reset_file_allows_another_acl_bootstrap() {
+    let dir = tempfile::tempdir().unwrap();
+    let subject = start(None, Some(dir.path().to_owned())).await;
     let secret = "11111111-aaaa-4111-8111-111111111111";
     let wanted = json!({ "BootstrapSecret": secret }).to_string();
     let first = subject.put("/v1/acl/bootstrap", &wanted).await.json();
@@ -39,19 +39,19 @@ async fn an_operator_confirms_in_a_file_that_there_is_to_be_another_first_token(
     let index = &first["CreateIndex"];
     let over = format!("Permission denied: ACL bootstrap no longer allowed (reset index: {index})");
     subject.expect_put("/v1/acl/bootstrap", "", 403, &over).await;
-    let file = folder.path().join("acl-bootstrap-reset");
+    let file = dir.path().join("acl-bootstrap-reset");
     corediscover_host::files::write_atomic(&file, b"reset\n", 0o600).unwrap();
     let refused = subject.put("/v1/acl/bootstrap", "").await;
     assert!(refused.text().starts_with(&format!("{over}\nhint: write that index")), "{}", refused.text());
     corediscover_host::files::write_atomic(&file, format!("{index}\n").as_bytes(), 0o600).unwrap();
     let second = subject.put("/v1/acl/bootstrap", "").await.json();
-    assert!(!file.exists(), "it confirms one index once");
+    assert!(!file.exists(), "the reset file is removed after use");
     let path = format!("/v1/acl/tokens?token={}", second["SecretID"].as_str().unwrap());
     assert_eq!(subject.get(&path).await.json().as_array().unwrap().len(), 3);
 }
 
 #[tokio::test]
-async fn a_blocking_query_of_policies_is_woken_by_a_new_one() {
+async fn new_policy_wakes_a_blocking_query_on_policies() {
     let subject = start(Some(MANAGEMENT), None).await;
     let path = format!("/v1/acl/policies?token={MANAGEMENT}");
     let index = subject.get(&path).await.index();
@@ -68,7 +68,7 @@ async fn a_blocking_query_of_policies_is_woken_by_a_new_one() {
 }
 
 #[tokio::test]
-async fn rules_of_early_releases_are_translated_and_what_came_with_them_is_gone() {
+async fn translates_legacy_rules_and_has_no_legacy_token_endpoints() {
     let subject = start(Some(MANAGEMENT), None).await;
     let send = async |method: &str, path: &str, body: &str| {
         let path = format!("{path}?token={MANAGEMENT}");
@@ -85,8 +85,8 @@ async fn rules_of_early_releases_are_translated_and_what_came_with_them_is_gone(
         (ANONYMOUS, 500, "The specified token does not have any rules to translate"),
         (MANAGEMENT, 403, "ACL not found"),
     ] {
-        let told = send("GET", &format!("{translate}/{id}"), "").await;
-        assert_eq!(told, (status, text.to_owned()), "{id}");
+        let response = send("GET", &format!("{translate}/{id}"), "").await;
+        assert_eq!(response, (status, text.to_owned()), "{id}");
     }
     for (method, path) in [
         ("PUT", "create"),
@@ -96,9 +96,9 @@ async fn rules_of_early_releases_are_translated_and_what_came_with_them_is_gone(
         ("GET", "info/x"),
         ("GET", "list"),
     ] {
-        let told = send(method, &format!("/v1/acl/{path}"), "").await;
+        let response = send(method, &format!("/v1/acl/{path}"), "").await;
         assert_eq!(
-            told,
+            response,
             (404, "Invalid URL path: not a recognized HTTP API endpoint\n".to_owned()),
             "{path}"
         );
@@ -106,7 +106,7 @@ async fn rules_of_early_releases_are_translated_and_what_came_with_them_is_gone(
 }
 
 #[tokio::test]
-async fn whoever_has_a_token_can_ask_what_it_may_do() {
+async fn authorize_reports_the_permissions_of_any_token() {
     let subject = start(Some(MANAGEMENT), None).await;
     let path = "/v1/internal/acl/authorize";
     let asked = json!([{ "Resource": "key", "Segment": "a", "Access": "write" }, { "Resource": "acl", "Access": "read" }]);
@@ -128,7 +128,7 @@ async fn whoever_has_a_token_can_ask_what_it_may_do() {
 }
 
 #[tokio::test]
-async fn a_templated_policy_gives_what_its_preview_shows() {
+async fn templated_policy_grants_the_rules_in_its_preview() {
     let subject = start(Some(MANAGEMENT), None).await;
     let with_token = |path: &str| format!("/v1/acl/{path}?token={MANAGEMENT}");
     let all = subject.get(&with_token("templated-policies")).await.json();
@@ -153,7 +153,7 @@ async fn a_templated_policy_gives_what_its_preview_shows() {
 }
 
 #[tokio::test]
-async fn repeating_a_node_without_a_token_adds_nothing_to_the_log() {
+async fn repeated_node_registration_without_a_token_appends_nothing_to_the_log() {
     let subject = start(Some(MANAGEMENT), None).await;
     let node = |address: &str| json!({"Node": "n9", "Address": address}).to_string();
     let path = "/v1/catalog/register";

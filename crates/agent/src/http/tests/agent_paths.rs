@@ -1,4 +1,4 @@
-//! `/v1/agent`.
+//! Tests of `/v1/agent`.
 
 use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
 use corediscover_model::membership::{Member, MemberStatus, Note};
@@ -38,7 +38,7 @@ async fn a_service_is_registered_shown_and_removed() {
 }
 
 #[tokio::test]
-async fn whoever_waits_for_a_service_hears_of_its_change_without_a_leader() {
+async fn blocking_query_on_a_local_service_sees_changes_without_a_leader() {
     let subject = Subject::start().await;
     let path = "/v1/agent/service/register";
     subject.expect_put(path, r#"{"Name":"web","Port":80}"#, 200, "").await;
@@ -47,15 +47,15 @@ async fn whoever_waits_for_a_service_hears_of_its_change_without_a_leader() {
     let mut waiting = subject.connect().await;
     let head = format!("GET /v1/agent/service/web?hash={hash}&wait=60s HTTP/1.1");
     waiting.write(&format!("{head}\r\nHost: test\r\n\r\n")).await;
-    // Requests are taken up in their order, so this answer shows that the other one waits.
+    // Requests are started in order, so this response shows that the other request is blocking.
     subject.get("/v1/agent/services").await;
-    // The catalog behind this API does not hear of it.
+    // The fake catalog does not receive this change.
     subject.expect_put(path, r#"{"Name":"web","Port":81}"#, 200, "").await;
     assert_eq!(waiting.read(false).await.json()["Port"], 81);
 }
 
 #[tokio::test]
-async fn a_proxy_is_registered_like_any_service_but_none_is_made() {
+async fn registers_proxies_as_plain_services_and_rejects_sidecars() {
     let subject = Subject::start().await;
     let proxy = r#"{"Name":"web-proxy","Kind":"connect-proxy","Port":20000,"Connect":{},
         "Proxy":{"DestinationServiceName":"web","Upstreams":null}}"#;
@@ -69,9 +69,9 @@ async fn a_proxy_is_registered_like_any_service_but_none_is_made() {
 }
 
 #[tokio::test]
-async fn whatever_can_be_registered_can_be_read_and_removed() {
+async fn names_with_special_characters_can_be_read_and_removed() {
     let subject = Subject::start().await;
-    // A no-break space, a line separator, a tab, a newline, zero, a slash, dots, a percent sign.
+    // A no-break space, a line separator, a tab, a newline, NUL, a slash, dots, a percent sign.
     for name in ["a\u{a0}b", "a\u{2028}b", "a\tb", "a\nb", "a\0b", "a/../b", "..", "100%2F", "größe+1"] {
         let service = serde_json::json!({"Name": name, "Check": {"CheckID": name, "TTL": "10s"}}).to_string();
         let path = escape(name);
@@ -169,7 +169,7 @@ async fn maintenance_mode_is_enabled_and_disabled() {
 }
 
 #[tokio::test]
-async fn the_status_code_tells_the_health_of_a_local_service() {
+async fn status_code_reflects_the_health_of_a_local_service() {
     let subject = Subject::start().await;
     let body = r#"{"Name":"web","Check":{"TTL":"1s","Status":"warning"}}"#;
     subject.expect_put("/v1/agent/service/register", body, 200, "").await;
@@ -207,7 +207,7 @@ async fn members_are_listed_joined_and_removed() {
     subject.expect("/v1/agent/members?segment=foo", 500, text).await;
     subject.expect("/v1/agent/members?filter=Tags.role==node", 200, "[]").await;
     subject.expect_put("/v1/agent/join/10.0.0.2", "", 200, "").await;
-    let text = "Cannot join 10.0.0.2: this agent has no WAN pool, it knows one datacenter only";
+    let text = "Cannot join 10.0.0.2: this agent has no WAN pool because only one datacenter is supported";
     subject.expect_put("/v1/agent/join/10.0.0.2?wan=1", "", 500, text).await;
     let text = "1 error occurred:\n\t* Failed to join 10.0.0.9: connection refused\n\n";
     subject.expect_put("/v1/agent/join/10.0.0.9", "", 500, text).await;
@@ -225,25 +225,25 @@ async fn members_are_listed_joined_and_removed() {
 }
 
 #[tokio::test]
-async fn an_agent_tells_its_own_network_coordinate() {
+async fn agent_self_reports_the_network_coordinate() {
     let subject = Subject::start().await;
-    let told = async || {
+    let reported = async || {
         let myself = subject.get("/v1/agent/self").await.json();
         serde_json::from_value::<Coordinate>(myself["Coord"].clone()).unwrap()
     };
-    assert_eq!(told().await, Coordinate::default());
+    assert_eq!(reported().await, Coordinate::default());
     let moved = Coordinate { vec: [0.25; 8], error: 0.5, ..Coordinate::default() };
     subject.members.measured.set_note(Note::try_from(&encode(&moved).unwrap()[..]).unwrap());
-    assert_eq!(told().await, moved);
+    assert_eq!(reported().await, moved);
 }
 
 #[tokio::test]
-async fn leave_is_answered_when_the_agent_has_left() {
+async fn leave_responds_after_the_agent_has_left() {
     let subject = Subject::start().await;
     let mut client = subject.connect().await;
     client.write("PUT /v1/agent/leave HTTP/1.1\r\nHost: t\r\n\r\n").await;
     subject.leaving.asked().await;
-    // As in the agent: it has left, and everything stops at once.
+    // As in the real agent, everything stops as soon as it has left.
     subject.leaving.finish();
     subject.stop.cancel();
     assert_eq!(client.read(false).await.status, 200);
@@ -253,15 +253,15 @@ async fn leave_is_answered_when_the_agent_has_left() {
     client.write("PUT /v1/agent/leave HTTP/1.1\r\nHost: t\r\n\r\n").await;
     subject.leaving.asked().await;
     subject.stop.cancel();
-    assert_eq!(client.read(false).await.status, 503, "it stops without having left");
+    assert_eq!(client.read(false).await.status, 503, "the agent stopped before it had left");
 }
 
 #[tokio::test]
-async fn reload_answers_after_the_reload_or_with_its_error() {
+async fn reload_responds_with_the_result_of_the_reload() {
     let (sender, mut requests) = tokio::sync::mpsc::channel(1);
     let settings = Settings { reload: Some(sender), ..Settings::default() };
     let subject = Subject::start_with(settings, &[], false).await;
-    let carry_out = async {
+    let perform_reloads = async {
         for done in [Ok(()), Err("failed to parse a.json: x\nhint: y".to_owned())] {
             requests.recv().await.unwrap().send(done).unwrap();
         }
@@ -274,7 +274,7 @@ async fn reload_answers_after_the_reload_or_with_its_error() {
         let text = "The agent is shutting down";
         subject.expect_put("/v1/agent/reload", "", 503, text).await;
     };
-    tokio::join!(async { drop(carry_out.await) }, ask);
+    tokio::join!(async { drop(perform_reloads.await) }, ask);
     let without = Subject::start().await;
     let text = "this agent cannot reload its configuration";
     without.expect_put("/v1/agent/reload", "", 500, text).await;

@@ -1,4 +1,4 @@
-//! Blocking queries: which changes wake them, and when their wait ends.
+//! Tests of which changes wake blocking queries, and of their timeouts.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Settings, Subject};
 use crate::http::{Limits, Waits};
 
-/// Longer than any test may take; a query that waits so long was not woken.
+/// Longer than any test should take. A query that blocks this long was not woken.
 const DEADLINE: Duration = Duration::from_mins(1);
 
 pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
@@ -27,7 +27,7 @@ async fn wakes(subject: &Subject, path: &str, write: (&str, &str)) {
 }
 
 trait AwaitIn: Future<Output = super::Reply> + Sized {
-    /// Polls the query until it waits, writes, and expects the answer.
+    /// Polls the query until it blocks, performs the write, and returns the query's response.
     async fn await_in(self, subject: &Subject, write: (&str, &str)) -> super::Reply {
         let writing = async {
             until("the query waits", || subject.replica.watched_topics() > 0).await;
@@ -50,7 +50,7 @@ async fn a_query_waits_no_longer_than_the_settings_allow() {
     for wait in ["", "&wait=10m"] {
         let path = format!("/v1/kv/a?index={index}{wait}");
         let answered = tokio::time::timeout(DEADLINE, subject.get(&path)).await;
-        assert_eq!(answered.expect("its wait has ended").index(), index, "{wait}");
+        assert_eq!(answered.expect("the query times out").index(), index, "{wait}");
     }
 }
 
@@ -76,7 +76,7 @@ async fn a_change_wakes_the_queries_for_that_resource() {
 }
 
 #[tokio::test]
-async fn a_query_without_a_change_is_answered_after_its_wait() {
+async fn query_returns_after_its_wait_if_nothing_changes() {
     let subject = Subject::start().await;
     for path in ["/v1/kv/a?index=999&wait=20ms", "/v1/catalog/services?index=999&wait=20ms"] {
         let reply = tokio::time::timeout(DEADLINE, subject.get(path)).await.expect("the wait is over");
@@ -85,7 +85,7 @@ async fn a_query_without_a_change_is_answered_after_its_wait() {
 }
 
 #[tokio::test]
-async fn a_write_that_changes_nothing_wakes_nobody() {
+async fn no_op_write_wakes_no_query() {
     let subject = Subject::start().await;
     let node = r#"{"Node":"n1","Address":"10.0.0.1"}"#;
     subject.expect_put("/v1/catalog/register", node, 200, "true").await;
@@ -125,12 +125,12 @@ async fn a_closed_connection_ends_its_blocking_query() {
 }
 
 #[tokio::test]
-async fn requests_behind_a_waiting_query_are_answered_after_it_in_their_order() {
+async fn pipelined_requests_are_served_in_order_after_a_blocking_query() {
     let subject = Subject::start().await;
     subject.expect_put("/v1/kv/other", "behind", 200, "true").await;
     let behind = "GET /v1/kv/other?raw HTTP/1.1\r\nHost: t\r\n\r\n";
     let mut client = subject.connect().await;
-    // How much of the next request comes with the query; the rest comes while that waits.
+    // `together` bytes of the next request are sent with the query, and the rest while the query blocks.
     for (round, together) in [0, 1, 20, behind.len()].into_iter().enumerate() {
         let index = subject.get("/v1/kv/a").await.index();
         let (first, rest) = behind.split_at(together);
@@ -144,7 +144,7 @@ async fn requests_behind_a_waiting_query_are_answered_after_it_in_their_order() 
 }
 
 #[tokio::test]
-async fn a_connection_is_kept_or_closed_after_a_wait_as_its_query_asked() {
+async fn blocking_query_preserves_the_requested_keep_alive_behaviour() {
     let subject = Subject::start().await;
     subject.expect_put("/v1/kv/a", "", 200, "true").await;
     for (round, (version, field, is_kept)) in [

@@ -1,4 +1,4 @@
-//! `/v1/catalog`, `/v1/health`, `/v1/status`.
+//! Tests of `/v1/catalog`, `/v1/health` and `/v1/status`.
 
 use std::sync::atomic::Ordering;
 
@@ -24,7 +24,7 @@ async fn with_web() -> Subject {
 }
 
 #[tokio::test]
-async fn catalog_answers_equal_consuls() {
+async fn catalog_responses_match_consul() {
     let subject = with_web().await;
     subject.expect("/v1/catalog/datacenters", 200, r#"["dc1"]"#).await;
     subject.expect("/v1/catalog/nodes", 200, &format!("[{EXTERNAL},{NODE}]")).await;
@@ -56,7 +56,7 @@ async fn catalog_answers_equal_consuls() {
 }
 
 #[tokio::test]
-async fn health_answers_equal_consuls() {
+async fn health_responses_match_consul() {
     let subject = with_web().await;
     let row = format!(r#"[{{"Node":{NODE},"Service":{SERVICE},"Checks":[{CHECK}]}}]"#);
     subject.expect("/v1/health/service/web", 200, &row).await;
@@ -84,7 +84,7 @@ async fn health_answers_equal_consuls() {
 }
 
 #[tokio::test]
-async fn a_warning_is_not_passing_and_node_checks_count_for_all_services() {
+async fn warning_node_check_excludes_its_services_from_passing_results() {
     let subject = with_web().await;
     let check = r#"{"Node":"n1","SkipNodeUpdate":true,"Check":{"Name":"disk","Status":"warning"}}"#;
     subject.expect_put("/v1/catalog/register", check, 200, "true").await;
@@ -96,11 +96,11 @@ async fn a_warning_is_not_passing_and_node_checks_count_for_all_services() {
     );
     assert!(node_check < service_check, "the node's checks come first: {}", all.text());
     assert_eq!(all.index(), 3, "the service's index moves with the node's checks");
-    assert_eq!(subject.get("/v1/catalog/services").await.index(), 1, "and the list of services does not");
+    assert_eq!(subject.get("/v1/catalog/services").await.index(), 1, "the service list's index does not");
 }
 
 #[tokio::test]
-async fn filters_select_rows_and_invalid_ones_are_refused() {
+async fn filters_select_rows_and_invalid_filters_are_rejected() {
     let subject = with_web().await;
     for (path, want) in [
         ("/v1/catalog/services?filter=ServiceName%20matches%20%22%5Ew%22", r#"{"web":["Prod","v1"]}"#),
@@ -117,7 +117,7 @@ async fn filters_select_rows_and_invalid_ones_are_refused() {
 }
 
 #[tokio::test]
-async fn invalid_registrations_get_consuls_error_texts() {
+async fn invalid_registrations_get_the_consul_error_messages() {
     let subject = with_web().await;
     for (body, status, text) in [
         ("", 400, "Request decode failed: EOF"),
@@ -163,7 +163,7 @@ async fn invalid_registrations_get_consuls_error_texts() {
 }
 
 #[tokio::test]
-async fn weights_in_the_catalog_may_be_unset_or_anything() {
+async fn catalog_weights_are_defaulted_and_clamped() {
     let subject = with_web().await;
     for (given, stored) in [
         (r#"{"Passing":0,"Warning":0}"#, r#"{"Passing":1,"Warning":1}"#),
@@ -180,7 +180,7 @@ async fn weights_in_the_catalog_may_be_unset_or_anything() {
 }
 
 #[tokio::test]
-async fn empty_metadata_and_definitions_of_checks_are_shown_as_consul_shows_them() {
+async fn empty_metadata_and_check_definitions_are_encoded_as_in_consul() {
     let subject = with_web().await;
     let body = r#"{"Node":"ext","Address":"b","Service":{"Service":"db","Meta":{}},"Check":{"Name":"c","ServiceID":"db",
         "Definition":{"HTTP":"","TCP":"h:1","timeout":"0s","Interval":"90m"}}}"#;
@@ -192,7 +192,7 @@ async fn empty_metadata_and_definitions_of_checks_are_shown_as_consul_shows_them
 }
 
 #[tokio::test]
-async fn what_a_registration_says_about_a_mesh_is_kept() {
+async fn registration_keeps_its_service_mesh_fields() {
     let subject = with_web().await;
     let proxy = r#"{"Node":"ext","Address":"b","Service":{"Service":"web-proxy","Kind":"connect-proxy",
         "Proxy":{"DestinationServiceName":"web"},"Connect":{},"Locality":{"Region":"r1","Zone":"z1"}}}"#;
@@ -223,7 +223,7 @@ async fn an_unknown_peer_exports_nothing() {
 }
 
 #[tokio::test]
-async fn header_fields_tell_the_freshness_of_a_read() {
+async fn headers_report_the_freshness_of_a_read() {
     let subject = with_web().await;
     for (query, mode) in [("", "leader"), ("?consistent", "consistent"), ("?stale", "stale")] {
         let reply = subject.get(&format!("/v1/catalog/nodes{query}")).await;
@@ -239,17 +239,25 @@ async fn header_fields_tell_the_freshness_of_a_read() {
             assert_eq!(reply.header(name), Some(value), "{name}");
         }
     }
-    assert_eq!(subject.consensus.barriers.load(Ordering::Relaxed), 2, "a stale read does not ask the leader");
+    assert_eq!(
+        subject.consensus.barriers.load(Ordering::Relaxed),
+        2,
+        "a stale read does not contact the leader"
+    );
     let text = "Cannot specify ?stale with ?consistent, conflicting semantics.";
     subject.expect("/v1/catalog/nodes?stale&consistent", 400, text).await;
     *subject.consensus.last_contact.lock() = std::time::Duration::from_secs(9);
     let reply = subject.get("/v1/catalog/nodes?stale&max_stale=5s").await;
     assert_eq!(reply.header("X-Consul-LastContact"), Some("9000"));
-    assert_eq!(subject.consensus.barriers.load(Ordering::Relaxed), 3, "too old: the leader is asked");
+    assert_eq!(
+        subject.consensus.barriers.load(Ordering::Relaxed),
+        3,
+        "data older than max_stale triggers a barrier"
+    );
 }
 
 #[tokio::test]
-async fn without_a_leader_only_stale_reads_are_answered() {
+async fn only_stale_reads_succeed_without_a_leader() {
     let subject = with_web().await;
     subject.consensus.has_leader.store(false, Ordering::Relaxed);
     for path in ["/v1/catalog/nodes", "/v1/health/service/web?consistent", "/v1/kv/a"] {
@@ -265,7 +273,7 @@ async fn without_a_leader_only_stale_reads_are_answered() {
 }
 
 #[tokio::test]
-async fn invalid_options_are_refused() {
+async fn rejects_invalid_query_options() {
     let subject = Subject::start().await;
     for (query, status, text) in [
         ("index=x", 400, "Invalid index"),
@@ -276,7 +284,7 @@ async fn invalid_options_are_refused() {
         ("ns=x", 400, r#"Invalid query parameter: "ns" - Namespaces are a Consul Enterprise feature"#),
     ] {
         let reply = subject.expect(&format!("/v1/catalog/services?{query}"), status, text).await;
-        // Go's client wants the index with errors of servers.
+        // The Go client expects the index header on server errors.
         assert_eq!(reply.header("X-Consul-Index"), (status == 500).then_some("1"), "{query}");
     }
     subject.expect("/v1/catalog/services?dc=dc1&token=x&near=_agent&cached", 200, "{}").await;

@@ -1,4 +1,4 @@
-//! Configuration entries, the endpoints of what is not there, and the rules of `http_config`.
+//! Tests of configuration entries, the endpoints of disabled features, and `http_config`.
 
 use serde_json::{Value, json};
 
@@ -36,14 +36,14 @@ async fn configuration_entries_are_stored_listed_compared_and_deleted() {
 }
 
 #[tokio::test]
-async fn mesh_and_keyring_answer_as_those_of_an_agent_without_them() {
+async fn mesh_and_keyring_endpoints_respond_as_disabled() {
     let subject = Subject::start().await;
     let text = "Connect must be enabled in order to use this endpoint";
     for path in ["/v1/connect/ca/roots", "/v1/discovery-chain/web", "/v1/agent/connect/ca/leaf/web"] {
         subject.expect(path, 500, text).await;
     }
     subject.expect("/v1/connect/intentions", 200, "[]").await;
-    // This agent has no members, so that none gives its reason.
+    // This agent has no members, so the error has no per-member lines.
     let text = "2 errors occurred:\n\t* WAN error: 0/0 nodes reported failure\n\t* dc1 (LAN) error: 0/0 nodes reported failure\n\n";
     subject.expect("/v1/operator/keyring", 500, text).await;
     let text = "Invalid relay-factor: Relay factor must be in range: [0, 5]";
@@ -51,7 +51,7 @@ async fn mesh_and_keyring_answer_as_those_of_an_agent_without_them() {
 }
 
 #[tokio::test]
-async fn web_interfaces_get_nodes_and_services_with_their_checks() {
+async fn internal_ui_endpoints_list_nodes_and_services_with_checks() {
     let subject = Subject::start().await;
     let body = json!({
         "Node": "m1", "Address": "10.0.0.1", "Service": {"Service": "web", "Tags": ["a"]},
@@ -71,7 +71,7 @@ async fn web_interfaces_get_nodes_and_services_with_their_checks() {
 }
 
 #[tokio::test]
-async fn the_operator_decides_about_paths_writers_header_fields_and_metrics() {
+async fn applies_blocked_paths_write_networks_response_headers_and_prometheus_settings() {
     let access =
         Access { blocked: vec!["/v1/agent/leave".to_owned()], writers: vec!["10.0.0.0/8".parse().unwrap()] };
     let headers = ResponseHeaders::new(&[("X-Team".to_owned(), "a".to_owned())].into()).unwrap();

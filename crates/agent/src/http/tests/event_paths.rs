@@ -1,11 +1,11 @@
-//! `/v1/event`.
+//! Tests of `/v1/event`.
 
 use serde_json::Value;
 
 use super::Subject;
 
 #[tokio::test]
-async fn a_fired_event_is_listed_under_the_index_of_its_id() {
+async fn fired_event_is_listed_with_an_index_derived_from_its_id() {
     let subject = Subject::start().await;
     let empty = subject.expect("/v1/event/list", 200, "[]").await;
     assert_eq!((empty.index(), empty.header("X-Consul-KnownLeader")), (1, None));
@@ -27,7 +27,7 @@ async fn a_fired_event_is_listed_under_the_index_of_its_id() {
 }
 
 #[tokio::test]
-async fn a_blocking_query_returns_when_the_latest_event_is_another_one() {
+async fn blocking_query_returns_when_the_latest_event_changes() {
     let subject = Subject::start().await;
     subject.put("/v1/event/fire/one", "").await;
     let index = subject.get("/v1/event/list").await.index();
@@ -36,12 +36,12 @@ async fn a_blocking_query_returns_when_the_latest_event_is_another_one() {
     assert_eq!(woken.json().as_array().unwrap().len(), 2);
     assert_ne!(woken.index(), index);
     let named = subject.get(&format!("/v1/event/list?name=one&index={index}&wait=10ms")).await;
-    assert_eq!(named.index(), index, "an event of another name does not end the wait");
+    assert_eq!(named.index(), index, "an event with another name does not end the wait");
     assert_eq!(subject.get("/v1/event/list?index=1&wait=60s").await.index(), woken.index());
 }
 
 #[tokio::test]
-async fn invalid_events_are_refused_in_consuls_words() {
+async fn invalid_events_get_the_consul_error_messages() {
     let subject = Subject::start().await;
     let long = "x".repeat(512);
     for (path, body, status, want) in [

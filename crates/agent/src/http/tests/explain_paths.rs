@@ -1,4 +1,4 @@
-//! `/v1/agent/explain`.
+//! Tests of `/v1/agent/explain`.
 
 use std::sync::atomic::Ordering;
 
@@ -17,7 +17,7 @@ async fn explained(subject: &Subject, path: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_name_is_explained_also_without_a_leader() {
+async fn explains_a_name_with_and_without_a_leader() {
     let subject = Subject::start().await;
     let web = r#"{"Node":"n2","Address":"10.0.0.2","Service":{"Service":"web","Port":80},
         "Check":{"Name":"up","Status":"critical","ServiceID":"web","Output":"refused"}}"#;
@@ -39,7 +39,7 @@ async fn a_name_is_explained_also_without_a_leader() {
 }
 
 #[tokio::test]
-async fn a_type_that_does_not_exist_and_another_datacenter_are_refused() {
+async fn rejects_an_unknown_record_type_and_another_datacenter() {
     let subject = Subject::start().await;
     let reply = subject.get("/v1/agent/explain/web?type=%3Cb%3E").await;
     assert_eq!((reply.status, reply.header("Content-Type")), (400, Some("text/plain; charset=utf-8")));
@@ -47,7 +47,7 @@ async fn a_type_that_does_not_exist_and_another_datacenter_are_refused() {
 }
 
 #[tokio::test]
-async fn a_token_that_does_not_see_everything_is_told_so() {
+async fn reports_when_acls_filter_the_explanation() {
     const MANAGEMENT: &str = "99999999-9999-4999-8999-999999999999";
     const READER: &str = "aaaaaaaa-2222-4222-8222-222222222222";
     let acls =

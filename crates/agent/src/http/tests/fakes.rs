@@ -1,4 +1,4 @@
-//! Fakes behind the handle: they succeed at once unless a test says otherwise.
+//! Fakes for the agent handle. They succeed immediately unless a test configures them otherwise.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,22 +23,22 @@ use crate::handle::{
     Replica, RoundTrips, ServerRead, Topic, UserEvents, Which, blocking,
 };
 
-/// A cluster of one server that commits at once.
+/// A single-server cluster that commits immediately.
 pub(super) struct FakeConsensus {
     replica: Arc<Replica>,
     writer: Mutex<Catalog>,
     pub(super) has_leader: AtomicBool,
     pub(super) barriers: AtomicUsize,
-    /// Whether the agent hears of changes only when it asks for them.
+    /// If set, the replica is updated only by a read barrier.
     pub(super) lags: AtomicBool,
     pub(super) last_contact: Mutex<Duration>,
     /// The leader's report on the servers.
     pub(super) report: Mutex<Report>,
-    /// The orders received, except those for a report.
+    /// The operator commands received, except report requests.
     pub(super) orders: Mutex<Vec<Order>>,
-    /// Why the server cannot answer reads.
+    /// If set, server reads fail with this message.
     pub(super) unreadable: Mutex<Option<String>>,
-    /// The error for all orders and recoveries.
+    /// If set, all operator commands and recoveries fail with this message.
     pub(super) refusal: Mutex<Option<String>>,
     /// Whether the last recovery was requested with `force`.
     pub(super) forced: AtomicBool,
@@ -93,7 +93,7 @@ impl Consensus for FakeConsensus {
         if !self.has_leader.load(Ordering::Relaxed) {
             return Err(NoLeader.into());
         }
-        // As a leader whose servers all speak it.
+        // Raise the protocol version, like a leader whose servers all support it.
         let number = command.protocol();
         if number > self.replica.load().protocol() {
             self.apply(&Command::Protocol { number })?;

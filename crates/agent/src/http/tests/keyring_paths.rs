@@ -1,4 +1,4 @@
-//! The keys of the cluster: who has them, and how they change.
+//! Tests of `/v1/operator/keyring`: listing and changing the cluster's encryption keys.
 
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ fn member(name: &str, role: &str, status: MemberStatus, ring: &KeyRing) -> Membe
     Member { name: name.to_owned(), address: [10, 0, 0, 1].into(), port: 8301, tags, status, incarnation: 1 }
 }
 
-/// Two living members, of which one is a server, take each ring at once. A failed server keeps the first one.
+/// Two alive members, one of them a server, apply each keyring immediately. A failed server keeps the initial
+/// keyring.
 async fn cluster() -> (Subject, JoinSet<()>) {
     let subject = Subject::start().await;
     let first = KeyRing::new(key(1));
@@ -75,14 +76,14 @@ async fn keys_are_listed_and_changed_as_in_consul() {
 }
 
 #[tokio::test]
-async fn the_last_key_of_a_server_that_is_away_goes_by_force_only() {
+async fn removing_the_last_key_of_a_failed_server_requires_force() {
     let (subject, _running) = cluster().await;
     let mut client = subject.connect().await;
     client.send("POST", PATH, &body(&key(2))).await;
     client.send("PUT", PATH, &body(&key(2))).await;
     let reply = client.send("DELETE", PATH, &body(&key(1))).await;
     assert!(
-        reply.status == 500 && reply.text().contains("n3 has none of the keys that stay"),
+        reply.status == 500 && reply.text().contains("n3 has none of the remaining keys"),
         "{}",
         reply.text()
     );
@@ -92,7 +93,7 @@ async fn the_last_key_of_a_server_that_is_away_goes_by_force_only() {
 }
 
 #[tokio::test]
-async fn an_operator_allows_and_refuses_plain_text() {
+async fn plain_text_can_be_allowed_and_refused() {
     let (subject, _running) = cluster().await;
     for (word, wanted) in [("allow", PlainText::Allowed), ("refuse", PlainText::Refused)] {
         subject.expect_put(&format!("{PATH}/plain-text/{word}"), "", 200, "").await;
@@ -102,7 +103,7 @@ async fn an_operator_allows_and_refuses_plain_text() {
 }
 
 #[tokio::test]
-async fn an_agent_without_a_key_is_given_the_first_one() {
+async fn begin_installs_the_first_encryption_key() {
     let subject = Subject::start().await;
     let (keys, mut offers) = (subject.keys.clone(), subject.keys.offers());
     let mut running = JoinSet::new();

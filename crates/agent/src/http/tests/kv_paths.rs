@@ -1,4 +1,4 @@
-//! `/v1/kv`.
+//! Tests of `/v1/kv`.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -43,7 +43,7 @@ async fn keys_are_written_read_and_deleted() {
 }
 
 #[tokio::test]
-async fn lists_of_keys_are_cut_at_the_separator() {
+async fn key_lists_are_truncated_at_the_separator() {
     let subject = Subject::start().await;
     subject.expect("/v1/kv/?keys", 200, "[]").await;
     subject.expect("/v1/kv/?recurse", 404, "").await;
@@ -62,16 +62,16 @@ async fn lists_of_keys_are_cut_at_the_separator() {
 }
 
 #[tokio::test]
-async fn a_list_that_is_too_long_for_one_message_says_so_and_what_to_do() {
+async fn oversized_list_fails_with_a_hint() {
     let subject = Subject::start().await;
     *subject.consensus.unreadable.lock() = Some("an answer of 70000000 bytes is too long".to_owned());
     let text = "the server could not answer: an answer of 70000000 bytes is too long\n\
-                hint: read fewer keys with a longer prefix, or only their names with ?keys, or ask a server";
+                hint: read fewer keys with a longer prefix, or only their names with ?keys, or query a server directly";
     subject.expect("/v1/kv/?recurse", 500, text).await;
 }
 
 #[tokio::test]
-async fn a_key_that_is_staler_than_the_client_takes_comes_from_the_leader() {
+async fn read_older_than_max_stale_falls_back_to_the_leader() {
     let subject = Subject::start().await;
     subject.expect_put("/v1/kv/a", "1", 200, "true").await;
     *subject.consensus.last_contact.lock() = Duration::from_secs(9);
@@ -93,11 +93,15 @@ async fn cas_writes_and_deletes_only_at_the_given_index() {
     assert_eq!(client.send("DELETE", "/v1/kv/a?cas=1", "").await.text(), "false");
     let index = subject.get("/v1/kv/a").await.index();
     assert_eq!(client.send("DELETE", &format!("/v1/kv/a?cas={index}"), "").await.text(), "true");
-    assert_eq!(client.send("DELETE", "/v1/kv/a?cas=7", "").await.text(), "true", "it is gone already");
+    assert_eq!(
+        client.send("DELETE", "/v1/kv/a?cas=7", "").await.text(),
+        "true",
+        "the key is already deleted"
+    );
 }
 
 #[tokio::test]
-async fn invalid_requests_get_consuls_error_texts() {
+async fn invalid_requests_get_the_consul_error_messages() {
     let subject = Subject::start().await;
     subject.expect("/v1/kv/", 400, "Missing key name").await;
     for (query, status, text) in [

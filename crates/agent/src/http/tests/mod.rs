@@ -1,4 +1,4 @@
-//! The API over real sockets, with fakes behind the handle.
+//! Tests of the HTTP API over real sockets, with a fake agent handle.
 
 mod acl_paths;
 mod agent_paths;
@@ -178,7 +178,7 @@ impl Reply {
         std::str::from_utf8(&self.body).unwrap()
     }
 
-    /// The body of an answer that is not an error.
+    /// Asserts status 200 and parses the body.
     #[track_caller]
     fn json(&self) -> serde_json::Value {
         assert_eq!(self.status, 200, "{}", self.text());
@@ -218,7 +218,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     async fn read(&mut self, no_body: bool) -> Reply {
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
-            head.push(self.stream.read_u8().await.expect("a whole head"));
+            head.push(self.stream.read_u8().await.expect("a complete response header"));
         }
         let head = String::from_utf8(head).unwrap();
         let status = head[9..12].parse().unwrap();

@@ -1,10 +1,10 @@
-//! `?near=`.
+//! Tests of `?near=`.
 
 use serde_json::Value;
 
 use super::Subject;
 
-/// The nodes of the rows of an answer.
+/// The node name of each row in the response.
 async fn nodes(subject: &Subject, path: &str) -> Vec<String> {
     let reply = subject.get(path).await;
     let rows: Vec<Value> = serde_json::from_slice(&reply.body).unwrap();

@@ -1,4 +1,4 @@
-//! `/v1/operator`.
+//! Tests of `/v1/operator`.
 
 use std::sync::atomic::Ordering;
 
@@ -11,7 +11,7 @@ use crate::handle::{Order, Which};
 
 const CLUSTER: &str = "9b2f3c1e-0d5a-4c7b-8e6f-1a2b3c4d5e6f";
 
-/// A healthy server with the whole log.
+/// A healthy server whose log is up to date.
 fn server(number: u64) -> ServerReport {
     ServerReport {
         id: number,
@@ -29,7 +29,7 @@ fn server(number: u64) -> ServerReport {
 }
 
 impl Subject {
-    /// With three servers; the first one is the leader.
+    /// Starts a subject with three servers, of which the first is the leader.
     async fn of_three() -> Self {
         let subject = Self::start().await;
         subject.consensus.report.lock().servers = (1..=3).map(server).collect();
@@ -55,7 +55,7 @@ impl Subject {
 }
 
 #[tokio::test]
-async fn the_raft_configuration_comes_from_the_leader_or_with_stale_from_this_agent() {
+async fn raft_configuration_comes_from_the_leader_unless_stale() {
     let subject = Subject::of_three().await;
     let shown = subject.json("/v1/operator/raft/configuration", 200).await;
     assert_eq!(shown["Index"], 0);
@@ -65,7 +65,7 @@ async fn the_raft_configuration_comes_from_the_leader_or_with_stale_from_this_ag
         json!({"ID": "i2", "Node": "n2", "Address": "10.0.0.2:8300", "Leader": false,
             "ProtocolVersion": "3", "Voter": true, "LastIndex": 100})
     );
-    // The id is that of the node in the catalog, and servers are found by it.
+    // A server's id is its node id in the catalog, and lookups use that id.
     let node = r#"{"Node":"n2","Address":"10.0.0.2","ID":"0a0a0a0a-1111-4222-8333-444444444444"}"#;
     subject.expect_put("/v1/catalog/register", node, 200, "true").await;
     let id = "0a0a0a0a-1111-4222-8333-444444444444";
@@ -78,7 +78,7 @@ async fn the_raft_configuration_comes_from_the_leader_or_with_stale_from_this_ag
     subject.expect_of("PUT", &path, 200, r#"{"Success":true}"#).await;
     let order = Order::Transfer(Some(Which::Id("i2".to_owned())));
     assert_eq!(subject.consensus.orders.lock().pop(), Some(order));
-    // Without a leader there is only what this agent knows.
+    // Without a leader, only the agent's local view is available.
     subject.consensus.has_leader.store(false, Ordering::Relaxed);
     subject.expect("/v1/operator/raft/configuration", 500, "No cluster leader").await;
     let own = subject.json("/v1/operator/raft/configuration?stale", 200).await;
@@ -90,7 +90,7 @@ async fn the_raft_configuration_comes_from_the_leader_or_with_stale_from_this_ag
 }
 
 #[tokio::test]
-async fn remove_peer_answers_after_the_removal() {
+async fn remove_peer_responds_after_the_removal() {
     let subject = Subject::of_three().await;
     let path = "/v1/operator/raft/peer";
     let text = "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove";
@@ -125,7 +125,7 @@ async fn leadership_is_transferred_to_the_named_server_or_to_any() {
 }
 
 #[tokio::test]
-async fn the_report_shows_pending_and_last_change_and_the_reason_for_waiting() {
+async fn server_report_shows_pending_and_last_replacement_and_blocking_reason() {
     let subject = Subject::of_three().await;
     let quiet = subject.json("/v1/operator/servers", 200).await;
     assert_eq!((&quiet["Mode"], &quiet["ReplaceAfter"]), (&json!("auto"), &json!("30s")));
@@ -171,14 +171,14 @@ async fn the_report_shows_pending_and_last_change_and_the_reason_for_waiting() {
 #[tokio::test]
 async fn the_number_of_servers_is_set_within_its_limits() {
     let subject = Subject::of_three().await;
-    let missing = "Missing or invalid ?count: the number of servers is expected";
+    let missing = "Missing or invalid ?count: expected the number of servers";
     for (query, status, body) in [
         ("", 400, missing),
         ("?count=", 400, missing),
         ("?count=-1", 400, missing),
         ("?count=three", 400, missing),
-        ("?count=0", 400, "0 servers are not between 1 and 9"),
-        ("?count=10", 400, "10 servers are not between 1 and 9"),
+        ("?count=0", 400, "the server count must be between 1 and 9, not 0"),
+        ("?count=10", 400, "the server count must be between 1 and 9, not 10"),
     ] {
         subject.expect_put(&format!("/v1/operator/servers{query}"), "", status, body).await;
     }
@@ -200,9 +200,9 @@ async fn a_server_is_replaced_by_proposal_or_by_name() {
 }
 
 #[tokio::test]
-async fn recover_needs_the_id_of_the_cluster_and_answers_that_of_its_successor() {
+async fn recover_requires_the_cluster_id_and_returns_the_successor_id() {
     let subject = Subject::start().await;
-    let missing = "Missing or invalid ?cluster: the cluster's id is expected";
+    let missing = "Missing or invalid ?cluster: expected the cluster's id";
     subject.expect_put("/v1/operator/recover", "", 400, missing).await;
     subject.expect_put("/v1/operator/recover?cluster=dc1", "", 400, missing).await;
     let path = format!("/v1/operator/recover?cluster={CLUSTER}");
@@ -223,7 +223,7 @@ async fn the_autopilot_configuration_is_replaced_as_a_whole() {
         "MinQuorum": 0, "ServerStabilizationTime": "10s", "RedundancyZoneTag": "", "DisableUpgradeMigration": false,
         "UpgradeVersionTag": "", "CreateIndex": 0, "ModifyIndex": 0});
     assert_eq!(subject.json(path, 200).await, defaults);
-    // Go's clients write durations as text or as nanoseconds.
+    // Go clients encode durations as strings or as nanoseconds.
     let body =
         r#"{"CleanupDeadServers":false,"LastContactThreshold":"1m","ServerStabilizationTime":2000000000}"#;
     subject.expect_put(path, body, 200, "true").await;
@@ -232,7 +232,7 @@ async fn the_autopilot_configuration_is_replaced_as_a_whole() {
         (&set["CleanupDeadServers"], &set["LastContactThreshold"], &set["ServerStabilizationTime"]),
         (&json!(false), &json!("1m0s"), &json!("2s"))
     );
-    // Go's client sends null for durations that are not set.
+    // The Go client sends null for unset durations.
     let unset = r#"{"cleanup_dead_servers":null,"LastContactThreshold":null,"ServerStabilizationTime":null}"#;
     subject.expect_put(path, unset, 200, "true").await;
     let set = subject.json(path, 200).await;
@@ -244,7 +244,7 @@ async fn the_autopilot_configuration_is_replaced_as_a_whole() {
     assert_eq!(
         (&set["MinQuorum"], &set["CleanupDeadServers"]),
         (&json!(3), &json!(true)),
-        "left out: default"
+        "omitted fields get their defaults"
     );
 }
 
@@ -277,7 +277,7 @@ async fn an_invalid_autopilot_configuration_changes_nothing() {
 }
 
 #[tokio::test]
-async fn autopilot_health_answers_429_while_a_server_is_down_or_lags() {
+async fn autopilot_health_returns_429_while_a_server_is_down_or_lags() {
     let subject = Subject::of_three().await;
     let health = subject.json("/v1/operator/autopilot/health", 200).await;
     assert_eq!((&health["Healthy"], &health["FailureTolerance"]), (&json!(true), &json!(1)));
@@ -292,7 +292,7 @@ async fn autopilot_health_answers_429_while_a_server_is_down_or_lags() {
         ServerReport { up: false, ..server(3) },
         ServerReport { heard_ms: Some(60_000), ..server(3) },
         ServerReport { heard_ms: None, ..server(3) },
-        // At most 250 entries may be missing.
+        // A server may lag by at most 250 entries.
         ServerReport { last_index: Some(0), ..server(3) },
     ];
     subject.consensus.report.lock().servers[0].last_index = Some(251);
@@ -323,7 +323,7 @@ async fn autopilot_state_names_leader_voters_and_non_voters() {
 }
 
 #[tokio::test]
-async fn every_operator_path_refuses_wrong_methods_other_datacenters_and_a_missing_leader() {
+async fn operator_routes_fail_on_wrong_method_other_datacenter_or_no_leader() {
     let subject = Subject::of_three().await;
     let recover = format!("recover?cluster={CLUSTER}");
     let all = [

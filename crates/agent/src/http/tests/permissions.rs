@@ -1,4 +1,5 @@
-//! Tokens: what every route tells and does without one, and that lists and waits concern only what the caller may read.
+//! ACL tests: no route leaks or changes anything without a token, and lists and blocking queries cover only
+//! what the caller may read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,19 +19,20 @@ use super::{Reply, Settings, Subject};
 use crate::handle::{Consensus as _, Local as _, Members as _};
 use crate::http::{Permission, Route, routes};
 
-/// The secret of a token that may do everything.
+/// The secret of a management token.
 pub(super) const MANAGEMENT: &str = "aaaaaaaa-1111-4111-8111-111111111111";
 /// The secret of a token with few permissions, and its accessor id.
 pub(super) const READER: (&str, &str) =
     ("bbbbbbbb-1111-4111-8111-111111111111", "cccccccc-1111-4111-8111-111111111111");
 pub(super) const FILTERED: &str = "X-Consul-Results-Filtered-By-ACLs";
 const REGISTER: &str = "/v1/catalog/register";
-/// In the rows of all that [`Subject::plant`] registers.
+/// A marker that appears in the rows that [`Subject::seed`] registers.
 const ADDRESS: &str = "10.9.9.9";
-/// As in Consul, whoever knows the name of a prepared query may run it, and finds what he may read.
+/// As in Consul, anyone who knows a prepared query's name may execute it. The results are filtered by the
+/// caller's permissions.
 const EXECUTE: &str = "/v1/query/*/execute";
-/// Routes that always give the same answer here. All others have to show to a management token what is planted: otherwise the
-/// walk would say nothing about them.
+/// Routes whose response is constant in this test. Every other route must show the seeded data to a
+/// management token; otherwise the test would prove nothing about that route.
 const ALWAYS_THE_SAME: [&str; 7] = [
     "/v1/acl/token/self",
     "/v1/catalog/connect/*",
@@ -41,16 +43,16 @@ const ALWAYS_THE_SAME: [&str; 7] = [
     "/v1/health/ingress/*",
 ];
 
-/// The ids that stand in paths.
+/// The ids to substitute into paths.
 struct Ids {
     session: String,
     query: String,
 }
 
-/// What an answer tells: its status, its index where a list has one, and its body.
-type Told = (u16, Option<String>, String);
+/// The observable parts of a response: its status, its index if it is a list, and its body.
+type Observed = (u16, Option<String>, String);
 
-/// All that a request can change.
+/// All state that a request can change.
 #[derive(PartialEq)]
 pub(super) struct State {
     catalog: Catalog,
@@ -61,7 +63,7 @@ pub(super) struct State {
 }
 
 impl Subject {
-    /// With ACLs that deny what no rule allows, and with the tokens that every cluster has.
+    /// Starts a subject with ACLs, a default policy of deny, and the built-in tokens.
     pub(super) async fn guarded() -> Self {
         let acls =
             acl::Settings { enabled: true, default_policy: DefaultPolicy::Deny, ..acl::Settings::default() };
@@ -95,15 +97,15 @@ impl Subject {
         self.connect().await.send(method, &format!("{path}{separator}token={token}"), body).await
     }
 
-    /// Sends a request that has to succeed.
+    /// Sends a request with the management token and asserts that it succeeds.
     pub(super) async fn manage(&self, method: &str, path: &str, body: &str) -> Reply {
         let reply = self.send_as(MANAGEMENT, method, path, body).await;
         assert_eq!(reply.status, 200, "{method} {path}: {}", reply.text());
         reply
     }
 
-    /// Registers something for every route that could tell of it.
-    async fn plant(&self) -> Ids {
+    /// Registers data for every route that could reveal it.
+    async fn seed(&self) -> Ids {
         for path in [
             REGISTER,
             "/v1/coordinate/update",
@@ -132,24 +134,24 @@ impl Subject {
         Ids { session, query }
     }
 
-    async fn told(&self, token: &str, route: &Route, ids: &Ids) -> Told {
+    async fn observe(&self, token: &str, route: &Route, ids: &Ids) -> Observed {
         let sent = if route.method == "GET" { "" } else { body(route.path) };
         let reply = self.send_as(token, route.method, &target(route.path, ids), sent).await;
         let index = reply.header("X-Consul-Index").filter(|_| route.permission == Permission::Visible);
         (reply.status, index.map(str::to_owned), reply.text().to_owned())
     }
 
-    /// As [`Subject::told`], without a token. That must change nothing.
-    async fn told_strangers(&self, route: &Route, ids: &Ids) -> Told {
+    /// Like [`Subject::observe`], without a token. Asserts that the request changes nothing.
+    async fn observe_anonymously(&self, route: &Route, ids: &Ids) -> Observed {
         let before = self.state();
-        let told = self.told("", route, ids).await;
-        assert!(self.state() == before, "{} {} changes something: {told:?}", route.method, route.path);
-        told
+        let observed = self.observe("", route, ids).await;
+        assert!(self.state() == before, "{} {} changes something: {observed:?}", route.method, route.path);
+        observed
     }
 
     pub(super) fn state(&self) -> State {
         let mut catalog = self.replica.snapshot().as_ref().clone();
-        // Commands that changed nothing do not count.
+        // Ignore the index, which no-op commands also advance.
         catalog.skip_to(u64::MAX);
         State {
             catalog,
@@ -171,7 +173,7 @@ pub(super) fn policy(rules: &str) -> Policy {
     }
 }
 
-/// A request to a route that concerns what [`Subject::plant`] registers.
+/// Builds a request path that refers to the data from [`Subject::seed`].
 fn target(path: &str, ids: &Ids) -> String {
     let parameter: &str = match path {
         "/v1/kv/*" => "kept/key",
@@ -185,7 +187,7 @@ fn target(path: &str, ids: &Ids) -> String {
     path.replace('*', parameter)
 }
 
-/// What is sent to a path, if that needs a body.
+/// The request body for a path, if it needs one.
 fn body(path: &str) -> &'static str {
     match path {
         REGISTER => {
@@ -211,9 +213,10 @@ fn body(path: &str) -> &'static str {
     }
 }
 
-/// Every route is asked twice: while there is nothing, and when there is something of every kind. Strangers must not notice.
+/// Calls every route twice: on an empty catalog, and after seeding data of every kind. An anonymous caller
+/// must see no difference.
 #[tokio::test]
-async fn no_route_tells_or_does_anything_without_a_token() {
+async fn no_route_reveals_or_changes_anything_without_a_token() {
     let subject = Subject::guarded().await;
     let nothing = "eeeeeeee-1111-4111-8111-111111111111";
     let nothing = Ids { session: nothing.to_owned(), query: nothing.to_owned() };
@@ -224,33 +227,36 @@ async fn no_route_tells_or_does_anything_without_a_token() {
     };
     let mut before = Vec::new();
     for route in routes() {
-        let strangers = subject.told_strangers(&route, &nothing).await;
-        let managers =
-            if has_to_show(&route) { Some(subject.told(MANAGEMENT, &route, &nothing).await) } else { None };
-        before.push((route, strangers, managers));
+        let anonymous = subject.observe_anonymously(&route, &nothing).await;
+        let managers = if has_to_show(&route) {
+            Some(subject.observe(MANAGEMENT, &route, &nothing).await)
+        } else {
+            None
+        };
+        before.push((route, anonymous, managers));
     }
-    let ids = subject.plant().await;
-    for (route, strangers, managers) in before {
+    let ids = subject.seed().await;
+    for (route, anonymous, managers) in before {
         let name = format!("{} {}", route.method, route.path);
-        let told = subject.told_strangers(&route, &ids).await;
-        assert!(!told.2.contains(ADDRESS), "{name}: {told:?}");
+        let observed = subject.observe_anonymously(&route, &ids).await;
+        assert!(!observed.2.contains(ADDRESS), "{name}: {observed:?}");
         if route.permission != Permission::Anyone && !decides_itself(&route) {
             let refusal = "Permission denied: anonymous token lacks permission";
-            assert!(told.0 == 403 && told.2.starts_with(refusal), "{name}: {told:?}");
-        } else if told.0 != 403 && route.path != EXECUTE {
-            assert_eq!(told, strangers, "{name} tells strangers that something is there");
+            assert!(observed.0 == 403 && observed.2.starts_with(refusal), "{name}: {observed:?}");
+        } else if observed.0 != 403 && route.path != EXECUTE {
+            assert_eq!(observed, anonymous, "{name} reveals the seeded data to anonymous callers");
         }
         if let Some(managers) = managers {
-            let told = subject.told(MANAGEMENT, &route, &ids).await;
-            assert_ne!(told, managers, "{name} shows nothing of what is planted: plant something for it");
+            let observed = subject.observe(MANAGEMENT, &route, &ids).await;
+            assert_ne!(observed, managers, "{name} shows none of the seeded data: add data for it to `seed`");
         }
     }
 }
 
 #[tokio::test]
-async fn without_a_token_a_write_that_names_something_unknown_does_not_reach_the_log() {
+async fn anonymous_write_to_an_unknown_object_does_not_reach_the_log() {
     let subject = Subject::guarded().await;
-    subject.plant().await;
+    subject.seed().await;
     let id = "eeeeeeee-1111-4111-8111-111111111111";
     let nameless = format!(r#"{{"Session":"{id}","Service":{{"Service":"kept"}}}}"#);
     let before = (subject.replica.load().index(), subject.consensus.orders.lock().len());
@@ -268,7 +274,7 @@ async fn without_a_token_a_write_that_names_something_unknown_does_not_reach_the
 }
 
 #[tokio::test]
-async fn a_list_has_what_the_token_may_read_and_says_that_there_is_more() {
+async fn lists_are_filtered_by_acls_and_set_the_filtered_header() {
     let subject = Subject::guarded().await;
     subject.grant("node_prefix \"\" { policy = \"read\" }\nservice \"web\" { policy = \"read\" }");
     for service in ["web", "db"] {
@@ -291,7 +297,7 @@ async fn a_list_has_what_the_token_may_read_and_says_that_there_is_more() {
 }
 
 #[tokio::test]
-async fn a_prepared_query_that_is_shown_is_not_called_hidden_because_of_another_one() {
+async fn readable_prepared_query_is_not_marked_as_filtered() {
     let subject = Subject::guarded().await;
     subject.grant("query \"web\" { policy = \"read\" }");
     let mut paths = vec!["/v1/query".to_owned()];
@@ -310,7 +316,7 @@ async fn a_prepared_query_that_is_shown_is_not_called_hidden_because_of_another_
 }
 
 #[tokio::test]
-async fn a_wait_ends_only_with_what_the_token_may_read_and_not_after_it_is_revoked() {
+async fn blocking_query_ignores_hidden_changes_and_fails_after_revocation() {
     let subject = Subject::guarded().await;
     subject.grant("service_prefix \"web\" { policy = \"read\" }\nkey_prefix \"web/\" { policy = \"read\" }");
     let service = |name: &str| {

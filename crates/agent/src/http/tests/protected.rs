@@ -1,4 +1,4 @@
-//! What a token may not read or change by a detour: during a wait, under another spelling of a name, or by an id.
+//! Tests that ACLs cannot be bypassed through a blocking query, another spelling of a name, or an id.
 
 use std::sync::atomic::Ordering;
 
@@ -15,8 +15,8 @@ const REGISTER: &str = "/v1/catalog/register";
 const ID: &str = "ffffffff-1111-4111-8111-111111111111";
 
 impl Subject {
-    /// What a blocking query of [`READER`] is answered after a change.
-    async fn told_after(&self, path: &str, change: TableCommand) -> (u16, String) {
+    /// Returns the response to a blocking query by [`READER`] when `change` is applied during the wait.
+    async fn response_after(&self, path: &str, change: TableCommand) -> (u16, String) {
         let index = self.send_as(READER.0, "GET", path, "").await.index();
         let blocked = format!("{path}?index={index}&wait=60s");
         let changing = async {
@@ -42,29 +42,29 @@ impl Subject {
 }
 
 #[tokio::test]
-async fn a_token_that_is_revoked_during_a_wait_gets_no_answer() {
+async fn token_revoked_during_a_blocking_query_gets_403() {
     for path in ["/v1/acl/tokens", "/v1/kv/web"] {
         let subject = Subject::guarded().await;
         subject.manage("PUT", "/v1/kv/web", "old").await;
         subject.grant("acl = \"write\"\nkey \"web\" { policy = \"read\" }");
         let revoke = AclTokenCommand::Delete { accessor_id: READER.1.to_owned() };
-        let told = subject.told_after(path, TableCommand::AclTokens(revoke)).await;
-        assert_eq!(told, (403, "ACL not found".to_owned()), "{path}");
+        let response = subject.response_after(path, TableCommand::AclTokens(revoke)).await;
+        assert_eq!(response, (403, "ACL not found".to_owned()), "{path}");
     }
 }
 
 #[tokio::test]
-async fn a_wait_ends_with_what_the_token_may_read_then() {
+async fn blocking_query_applies_policy_changes_made_during_the_wait() {
     let subject = Subject::guarded().await;
     subject.manage("PUT", "/v1/kv/web", "old").await;
     subject.grant("key \"web\" { policy = \"read\" }");
     let less = AclPolicyCommand::Update(Box::new(policy("key \"web\" { policy = \"deny\" }")));
-    let (status, text) = subject.told_after("/v1/kv/web", TableCommand::AclPolicies(less)).await;
+    let (status, text) = subject.response_after("/v1/kv/web", TableCommand::AclPolicies(less)).await;
     assert!(status == 403 && text.contains("lacks permission 'key:read' on \"web\""), "{status} {text}");
 }
 
 #[tokio::test]
-async fn a_node_is_protected_under_every_spelling_and_from_others_with_its_id() {
+async fn node_acl_is_not_bypassed_by_case_or_node_id() {
     let subject = Subject::guarded().await;
     let node = format!(r#"{{"Node":"db1","ID":"{ID}","Address":"10.0.0.1","Service":{{"Service":"db"}}}}"#);
     subject.manage("PUT", REGISTER, &node).await;
@@ -93,13 +93,13 @@ async fn a_node_is_protected_under_every_spelling_and_from_others_with_its_id() 
         );
         assert!(subject.state() == before, "{path} {body}");
     }
-    // What belongs to nobody else goes on to work.
+    // Writes to the caller's own node still work.
     let own = r#"{"Node":"mine","Address":"10.0.0.2"}"#;
     assert_eq!(subject.send_as(READER.0, "PUT", REGISTER, own).await.status, 200);
 }
 
 #[tokio::test]
-async fn what_an_agent_has_not_heard_of_yet_is_protected_too() {
+async fn acls_protect_objects_missing_from_a_lagging_replica() {
     let subject = Subject::guarded().await;
     let alive = r#"{"CheckID":"serfHealth","Name":"alive","Status":"passing"}"#;
     let node = |service: &str| {
@@ -112,7 +112,7 @@ async fn what_an_agent_has_not_heard_of_yet_is_protected_too() {
         "service \"other\" { policy = \"write\" }\nsession \"other\" { policy = \"write\" }\n\
          query \"other\" { policy = \"write\" }",
     );
-    // Whose the token is, the agent knows.
+    // Put the token into the agent's cache.
     subject.send_as(READER.0, "GET", "/v1/session/list", "").await;
     for (method, create, body, change) in [
         ("PUT", "/v1/session/create", r#"{"Node":"db1"}"#, "/v1/session/destroy/"),
@@ -134,16 +134,21 @@ async fn what_an_agent_has_not_heard_of_yet_is_protected_too() {
 }
 
 #[tokio::test]
-async fn a_stranger_does_not_hear_which_machine_reboots() {
+async fn anonymous_caller_does_not_learn_which_machine_is_rebooting() {
     let subject = Subject::guarded().await;
     subject.manage("PUT", REGISTER, r#"{"Node":"db1","Address":"10.0.0.1"}"#).await;
     assert_eq!(subject.ask_to_reboot(MANAGEMENT, "db1").await.status, 200);
-    let told = subject.ask_to_reboot("", "unknown").await;
-    assert!(told.status == 403 && !told.text().contains("db1"), "{} {}", told.status, told.text());
+    let response = subject.ask_to_reboot("", "unknown").await;
+    assert!(
+        response.status == 403 && !response.text().contains("db1"),
+        "{} {}",
+        response.status,
+        response.text()
+    );
 }
 
 #[tokio::test]
-async fn a_list_of_checks_is_called_filtered_only_if_it_lacks_one() {
+async fn check_list_is_marked_filtered_only_if_a_check_is_hidden() {
     let subject = Subject::guarded().await;
     subject.grant("node \"a\" { policy = \"read\" }");
     for (node, status) in [("a", "passing"), ("b", "critical")] {

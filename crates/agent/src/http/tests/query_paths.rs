@@ -1,4 +1,4 @@
-//! `/v1/query`.
+//! Tests of `/v1/query`.
 
 use corediscover_model::catalog::Command;
 use corediscover_model::protocol;
@@ -32,7 +32,7 @@ async fn create(subject: &Subject, body: &Value) -> String {
     created["ID"].as_str().unwrap().to_owned()
 }
 
-/// The nodes that a query finds, sorted unless their order matters.
+/// Executes a query and returns the node names, sorted if `sorted` is set.
 async fn execute(subject: &Subject, path: &str, sorted: bool) -> Vec<String> {
     let reply = subject.get(&format!("/v1/query/{path}")).await;
     assert_eq!(reply.status, 200, "{path}: {}", reply.text());
@@ -74,7 +74,7 @@ async fn a_query_finds_the_instances_that_its_definition_selects() {
 }
 
 #[tokio::test]
-async fn behind_a_proxy_the_neighbours_of_the_client_come_first() {
+async fn near_ip_sorts_by_the_x_forwarded_for_address() {
     let subject = start().await;
     let node = json!({"Node": "m", "Address": "10.0.0.9", "Service": {"Service": "web"}});
     subject.expect_put("/v1/catalog/register", &node.to_string(), 200, "true").await;
@@ -88,7 +88,7 @@ async fn behind_a_proxy_the_neighbours_of_the_client_come_first() {
 }
 
 #[tokio::test]
-async fn answers_have_consuls_shape() {
+async fn responses_have_the_consul_format() {
     let subject = start().await;
     let id =
         create(&subject, &json!({"Name": "No", "Service": {"Service": "none"}, "DNS": {"TTL": "7s"}})).await;
@@ -114,7 +114,7 @@ async fn answers_have_consuls_shape() {
 }
 
 #[tokio::test]
-async fn wrong_requests_get_consuls_texts() {
+async fn invalid_requests_get_the_consul_error_messages() {
     let subject = start().await;
     let unknown = "cccccccc-1111-4111-8111-111111111111";
     create(&subject, &json!({"Name": "a", "Service": {"Service": "web"}})).await;

@@ -1,4 +1,5 @@
-//! The FleetLock protocol with the requests that airlock and Zincati document, and the lock as operators see it.
+//! Tests of the FleetLock protocol, using the requests that airlock and Zincati document, and of the
+//! operator's view of the lock.
 
 use corediscover_model::catalog::tables::reboot_lock::{Grant, RebootLock, RebootLockCommand};
 use corediscover_model::catalog::{Command, Reply as Outcome, TableCommand};
@@ -7,7 +8,7 @@ use serde_json::Value;
 use super::{Reply, Subject};
 
 const HEADER: &str = "fleet-lock-protocol: true\r\n";
-/// The id of Zincati on n1, which says nothing about the machine.
+/// A request from Zincati on n1. Its id does not identify the machine.
 const ZINCATI: &str = r#"{"client_params": {"group": "default", "id": "c988d2509fdf5cdcbed39037c56406fb"}}"#;
 
 impl Subject {
@@ -19,7 +20,7 @@ impl Subject {
         client.read(false).await
     }
 
-    /// Asserts that a request is refused with this status and kind; returns the reason.
+    /// Asserts that a request is rejected with this status and kind, and returns the reason.
     async fn refused(&self, path: &str, header: &str, body: &str, status: u16, kind: &str) -> String {
         let reply = self.post(path, header, body).await;
         let said: Value = serde_json::from_slice(&reply.body).unwrap();
@@ -42,7 +43,7 @@ impl Subject {
 }
 
 #[tokio::test]
-async fn one_machine_reboots_at_a_time_and_is_back_when_its_services_are() {
+async fn lock_is_exclusive_and_released_only_after_services_recover() {
     let subject = Subject::start().await;
     subject.consensus.apply(&Command::Protocol { number: 2 }).unwrap();
     let other = r#"{"client_params": {"group": "workers", "node_uuid": "n2"}}"#;
@@ -77,7 +78,7 @@ async fn one_machine_reboots_at_a_time_and_is_back_when_its_services_are() {
 }
 
 #[tokio::test]
-async fn a_machine_that_does_not_come_back_keeps_the_lock_with_an_alarm() {
+async fn machine_that_stays_down_keeps_the_lock_and_raises_an_alarm() {
     let subject = Subject::start().await;
     subject.consensus.apply(&Command::Protocol { number: 2 }).unwrap();
     let services = [("web".to_owned(), 1)].into();
@@ -94,12 +95,12 @@ async fn a_machine_that_does_not_come_back_keeps_the_lock_with_an_alarm() {
 }
 
 #[tokio::test]
-async fn requests_that_do_not_follow_the_protocol_are_refused_with_the_reason() {
+async fn rejects_malformed_fleetlock_requests_with_the_reason() {
     let subject = Subject::start().await;
     for (header, body, part) in [
         ("", ZINCATI, "`fleet-lock-protocol: true` is missing"),
         ("fleet-lock-protocol: yes\r\n", ZINCATI, "`fleet-lock-protocol: true` is missing"),
-        (HEADER, "", "the body is no FleetLock request"),
+        (HEADER, "", "the body is not a valid FleetLock request"),
         (HEADER, "{}", "missing field `client_params`"),
         (HEADER, r#"{"client_params": {"group": "default"}}"#, "missing field `id`"),
         (HEADER, r#"{"client_params": {"group": "a b", "id": "1"}}"#, "`group` must"),

@@ -1,13 +1,13 @@
-//! `/v1/session`, and the locks of `/v1/kv`.
+//! Tests of `/v1/session` and of locks in `/v1/kv`.
 
 use super::Subject;
 
 const UNKNOWN: &str = "cccccccc-1111-4111-8111-111111111111";
-/// No UUID, and yet Consul looks for it.
+/// Not a UUID, but Consul still looks it up.
 const WITHOUT_HYPHENS: &str = "111111111111111111111111111111111111";
 
 impl Subject {
-    /// With this agent's node in the catalog, as sessions need it.
+    /// Starts a subject with this agent's node in the catalog, which sessions require.
     async fn with_node() -> Self {
         let subject = Self::start().await;
         let node =
@@ -68,7 +68,7 @@ async fn a_lock_has_one_holder() {
 }
 
 #[tokio::test]
-async fn refusals_have_consuls_texts() {
+async fn invalid_requests_get_the_consul_error_messages() {
     let subject = Subject::with_node().await;
     let no_uuid = "failed session lookup: index error: UUID must be 36 characters";
     let body = r#"{"TTL":"5s"}"#;

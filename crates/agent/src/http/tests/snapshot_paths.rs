@@ -1,4 +1,4 @@
-//! `/v1/snapshot`.
+//! Tests of `/v1/snapshot`.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ async fn restore(subject: &Subject, path: &str, file: &[u8]) -> Reply {
 }
 
 #[tokio::test]
-async fn a_restore_brings_back_every_row_and_ends_blocking_queries() {
+async fn restore_replaces_all_rows_and_wakes_blocking_queries() {
     let subject = Subject::start().await;
     subject.consensus.apply(&Command::Protocol { number: 2 }).unwrap();
     subject.expect_put("/v1/kv/a", "1", 200, "true").await;
@@ -31,7 +31,7 @@ async fn a_restore_brings_back_every_row_and_ends_blocking_queries() {
         }
         restore(&subject, "/v1/snapshot", &saved.body).await
     };
-    // The index of the key falls from 3 to 2.
+    // The key's index drops from 3 to 2.
     let (woken, restored) = tokio::join!(subject.get("/v1/kv/a?index=3&wait=60s"), restored);
     assert_eq!((restored.status, restored.text(), restored.header("Content-Type")), (200, "", None));
     assert_eq!(woken.index(), 2);
@@ -40,7 +40,7 @@ async fn a_restore_brings_back_every_row_and_ends_blocking_queries() {
 }
 
 #[tokio::test]
-async fn what_is_no_snapshot_is_refused_in_consuls_words_and_replaces_nothing() {
+async fn invalid_snapshot_gets_the_consul_error_and_changes_nothing() {
     let subject = Subject::start().await;
     subject.expect_put("/v1/kv/a", "1", 200, "true").await;
     for (path, body, want) in [

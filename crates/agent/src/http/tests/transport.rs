@@ -1,4 +1,4 @@
-//! Methods, paths, limits, timeouts, sockets and the stop.
+//! Tests of the HTTP transport: methods, paths, limits, timeouts, sockets and shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,11 +68,12 @@ async fn slow_request_headers_and_bodies_time_out() {
     let begin = std::time::Instant::now();
     let mut slow = subject.connect().await;
     slow.write("GET /v1/kv/a HTTP/1.1\r\nHost: t\r\nX: ").await;
-    let rest = tokio::time::timeout(DEADLINE, slow.read_to_end()).await.expect("it is closed");
+    let rest =
+        tokio::time::timeout(DEADLINE, slow.read_to_end()).await.expect("the server closes the connection");
     assert!(!rest.contains("200"), "{rest}");
     let mut slow = subject.connect().await;
     slow.write("PUT /v1/kv/a HTTP/1.1\r\nHost: t\r\nContent-Length: 9\r\n\r\nabc").await;
-    let reply = tokio::time::timeout(DEADLINE, slow.read(false)).await.expect("it is answered");
+    let reply = tokio::time::timeout(DEADLINE, slow.read(false)).await.expect("the server responds");
     assert_eq!((reply.status, reply.text()), (408, "Request body was not received in time"));
     assert_eq!(subject.replica.snapshot().kv_count(), 0);
     // The default timeouts are longer, so this shows that the configured ones apply.
@@ -80,7 +81,7 @@ async fn slow_request_headers_and_bodies_time_out() {
 }
 
 #[tokio::test]
-async fn the_request_header_timeout_counts_from_the_first_byte_and_not_while_idle() {
+async fn header_timeout_starts_at_the_first_byte() {
     let limits = Limits { head_deadline: Duration::from_millis(200), ..Limits::default() };
     let subject = Subject::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
     let mut patient = subject.connect().await;
@@ -107,7 +108,8 @@ async fn idle_connections_are_closed() {
     let limits = Limits { idle_deadline: Duration::from_millis(50), ..Limits::default() };
     let subject = Subject::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
     let mut idle = subject.connect().await;
-    let rest = tokio::time::timeout(DEADLINE, idle.read_to_end()).await.expect("it is closed");
+    let rest =
+        tokio::time::timeout(DEADLINE, idle.read_to_end()).await.expect("the server closes the connection");
     assert_eq!(rest, "");
 }
 
@@ -121,7 +123,7 @@ async fn bodies_have_a_size_limit() {
 }
 
 #[tokio::test]
-async fn clients_that_send_a_large_body_read_why_it_is_refused() {
+async fn client_sending_a_large_body_still_receives_the_error() {
     let access = Access { blocked: vec!["/v1/kv/secret".to_owned()], ..Access::default() };
     let subject = Subject::start_with(Settings { access, ..Settings::default() }, &[], false).await;
     let body = "x".repeat(1 << 20);
@@ -136,7 +138,7 @@ async fn clients_that_send_a_large_body_read_why_it_is_refused() {
     }
     let head = "Host: t\r\nExpect: 100-continue\r\nContent-Length: 9\r\n\r\n";
     client.write(&format!("PUT /v1/kv/secret HTTP/1.1\r\n{head}")).await;
-    assert_eq!(client.read(false).await.status, 403, "a client that asks first is not told to send it");
+    assert_eq!(client.read(false).await.status, 403, "the server rejects without 100 Continue");
 }
 
 #[tokio::test]
@@ -147,12 +149,13 @@ async fn request_headers_have_a_size_limit() {
     assert_eq!(reply.status, 404);
     let mut client = subject.connect().await;
     client.write(&format!("GET /v1/kv/a HTTP/1.1\r\nX: {}", "x".repeat(70_000))).await;
-    let answer = tokio::time::timeout(DEADLINE, client.read(false)).await.expect("it is refused");
+    let answer =
+        tokio::time::timeout(DEADLINE, client.read(false)).await.expect("the server rejects the request");
     assert_eq!(answer.status, 431);
 }
 
 #[tokio::test]
-async fn loopback_is_exempt_from_the_limit_for_each_client_but_not_from_the_total() {
+async fn loopback_is_exempt_from_the_per_client_limit_but_not_the_total() {
     let limits = Limits { connections_per_client: 2, connections: 4, ..Limits::default() };
     let subject = Subject::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
     let mut open = Vec::new();
@@ -162,8 +165,8 @@ async fn loopback_is_exempt_from_the_limit_for_each_client_but_not_from_the_tota
         open.push(client);
     }
     let mut fifth = subject.connect().await;
-    assert_eq!(fifth.send("GET", "/v1/kv/a", "").await.status, 404, "an idle connection is closed for it");
-    assert_eq!(open[0].read_to_end().await, "", "the oldest one");
+    assert_eq!(fifth.send("GET", "/v1/kv/a", "").await.status, 404, "an idle connection is evicted");
+    assert_eq!(open[0].read_to_end().await, "", "the oldest connection is evicted");
     // Blocking queries make all connections busy.
     open[0] = fifth;
     for client in &mut open {
@@ -176,7 +179,7 @@ async fn loopback_is_exempt_from_the_limit_for_each_client_but_not_from_the_tota
         let mut client = subject.connect().await;
         refused = client.read_to_end().await.starts_with("HTTP/1.1 429 ");
     }
-    assert!(refused, "the total has a limit");
+    assert!(refused, "the total limit applies");
     drop(open);
     let mut answered = false;
     let until = tokio::time::Instant::now() + DEADLINE;
@@ -189,8 +192,8 @@ async fn loopback_is_exempt_from_the_limit_for_each_client_but_not_from_the_tota
 }
 
 #[tokio::test]
-async fn a_full_port_cuts_off_no_answer_that_is_still_being_sent() {
-    // More than the kernel takes at once.
+async fn connection_limit_does_not_evict_a_response_in_progress() {
+    // Larger than the kernel's socket buffers.
     const LENGTH: usize = 32 << 20;
     let limits = Limits { connections: 2, ..Limits::default() };
     let subject = Subject::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
@@ -202,10 +205,11 @@ async fn a_full_port_cuts_off_no_answer_that_is_still_being_sent() {
     let mut log = subject.connect().await;
     log.write("GET /v1/agent/monitor HTTP/1.1\r\nHost: t\r\n\r\n").await;
     for client in [&download, &log] {
-        assert_eq!(client.stream.peek(&mut [0]).await.unwrap(), 1, "the answer has begun");
+        assert_eq!(client.stream.peek(&mut [0]).await.unwrap(), 1, "the response has started");
     }
     let mut third = subject.connect().await;
-    let refusal = tokio::time::timeout(DEADLINE, third.read_to_end()).await.expect("nobody gives way");
+    let refusal =
+        tokio::time::timeout(DEADLINE, third.read_to_end()).await.expect("the new connection is refused");
     assert!(refusal.starts_with("HTTP/1.1 429 "), "{refusal}");
     assert_eq!(download.read(false).await.body.len(), LENGTH);
     assert_eq!(subject.get("/v1/kv/none").await.status, 404, "the connection is idle after the download");
@@ -214,8 +218,8 @@ async fn a_full_port_cuts_off_no_answer_that_is_still_being_sent() {
 
 #[tokio::test]
 async fn a_unix_socket_serves_the_same_api() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("http.sock");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("http.sock");
     let address: Address = format!("unix://{}", path.display()).parse().unwrap();
     let subject = Subject::start_with(Settings::default(), std::slice::from_ref(&address), false).await;
     let mut client = Client::new(UnixStream::connect(&path).await.unwrap());
@@ -230,9 +234,9 @@ async fn a_unix_socket_serves_the_same_api() {
 }
 
 #[tokio::test]
-async fn the_socket_of_a_process_that_accepts_nothing_at_the_moment_is_not_replaced() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("http.sock");
+async fn does_not_replace_a_unix_socket_with_a_full_backlog() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("http.sock");
     let address: Address = format!("unix://{}", path.display()).parse().unwrap();
     let busy = Socket::new(Domain::UNIX, Type::STREAM, None).unwrap();
     busy.bind(&SockAddr::unix(&path).unwrap()).unwrap();
@@ -241,15 +245,15 @@ async fn the_socket_of_a_process_that_accepts_nothing_at_the_moment_is_not_repla
     while let Ok(stream) = UnixStream::connect(&path).await {
         waiting.push(stream);
     }
-    let error = bind(std::slice::from_ref(&address)).await.err().expect("it is in use");
+    let error = bind(std::slice::from_ref(&address)).await.err().expect("the socket is in use");
     assert!(format!("{error:#}").contains("another process listens on this socket"), "{error:#}");
     drop((busy, waiting));
     assert!(path.exists());
-    bind(std::slice::from_ref(&address)).await.expect("a socket that nobody listens on is replaced");
+    bind(std::slice::from_ref(&address)).await.expect("a stale socket is replaced");
 }
 
 #[tokio::test]
-async fn https_serves_the_same_api_and_tells_clients_that_do_not_speak_tls() {
+async fn https_serves_the_api_and_rejects_plain_http_with_a_message() {
     let subject = Subject::start().await;
     let connector = TlsConnector::from(Arc::new(tls::client(Trust::Anybody, None).unwrap()));
     let stream = TcpStream::connect(subject.https).await.unwrap();
@@ -260,12 +264,12 @@ async fn https_serves_the_same_api_and_tells_clients_that_do_not_speak_tls() {
     }
     let mut plain = Client::new(TcpStream::connect(subject.https).await.unwrap());
     plain.write("GET /v1/catalog/datacenters HTTP/1.1\r\nHost: t\r\n\r\n").await;
-    let told = plain.read_to_end().await;
-    assert!(told.ends_with("Client sent an HTTP request to an HTTPS server.\n"), "{told}");
+    let response = plain.read_to_end().await;
+    assert!(response.ends_with("Client sent an HTTP request to an HTTPS server.\n"), "{response}");
 }
 
 #[tokio::test]
-async fn a_stop_closes_idle_connections_and_answers_blocking_queries() {
+async fn shutdown_closes_idle_connections_and_ends_blocking_queries_with_503() {
     let subject = Subject::start().await;
     let mut idle = subject.connect().await;
     assert_eq!(idle.send("GET", "/v1/kv/a", "").await.status, 404);

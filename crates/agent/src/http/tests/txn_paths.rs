@@ -1,8 +1,8 @@
-//! `/v1/txn`.
+//! Tests of `/v1/txn`.
 
 use super::Subject;
 
-/// What Consul adds to the answer of a transaction that only reads.
+/// The fields that Consul adds to the response of a read-only transaction.
 const READ: &str =
     r#","Index":1,"LastContact":0,"KnownLeader":true,"ConsistencyLevel":"","NotModified":false,"Backend":0}"#;
 
@@ -15,7 +15,7 @@ fn failed(op: usize, what: &str) -> String {
 }
 
 #[tokio::test]
-async fn operations_see_those_before_them_and_take_effect_together() {
+async fn operations_see_earlier_operations_and_commit_atomically() {
     let subject = Subject::start().await;
     let body = format!(r#"[{},{{"KV":{{"Verb":"get","Key":"a"}}}}]"#, set("a", "MQ=="));
     let row = |value| {
@@ -78,7 +78,7 @@ async fn nodes_services_and_checks_are_registered_in_one_transaction() {
 }
 
 #[tokio::test]
-async fn a_service_may_come_back_as_an_agent_has_shown_it() {
+async fn accepts_a_service_in_the_agent_api_format() {
     let subject = Subject::start().await;
     let body = r#"[{"Node":{"Verb":"set","Node":{"Node":"n","Address":"10.0.0.1"}}},
         {"Service":{"Verb":"set","Node":"n","Service":{"Service":"web","ContentHash":"1f","Datacenter":"dc1"}}}]"#;
@@ -88,7 +88,7 @@ async fn a_service_may_come_back_as_an_agent_has_shown_it() {
 }
 
 #[tokio::test]
-async fn a_transaction_has_limits_and_a_form() {
+async fn rejects_oversized_and_malformed_transactions() {
     let subject = Subject::start().await;
     let many = |count| format!("[{}]", vec![set("a", ""); count].join(","));
     assert_eq!(subject.put("/v1/txn", &many(128)).await.status, 200);

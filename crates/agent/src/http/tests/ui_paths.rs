@@ -1,4 +1,4 @@
-//! `/ui`, and the paths that were made for it.
+//! Tests of `/ui` and the API endpoints added for it.
 
 use corediscover_model::history::Change;
 
@@ -6,7 +6,7 @@ use super::{Settings, Subject};
 use crate::http::UiAccess;
 
 #[tokio::test]
-async fn the_root_leads_to_the_page_which_may_only_talk_to_its_agent() {
+async fn root_redirects_to_the_ui_served_with_a_strict_csp() {
     let subject = Subject::start().await;
     for path in ["/", "/ui", "/ui/dc1/services", "/ui/dc1/services/web.v1/instances"] {
         let reply = subject.expect(path, 307, "").await;
@@ -30,7 +30,7 @@ async fn the_root_leads_to_the_page_which_may_only_talk_to_its_agent() {
 }
 
 #[tokio::test]
-async fn where_the_page_is_switched_off_the_answer_tells_how_to_get_it() {
+async fn disabled_ui_explains_how_to_enable_it() {
     let settings = Settings { ui: UiAccess::Nobody, ..Settings::default() };
     let subject = Subject::start_with(settings, &[], false).await;
     for (path, status) in [("/", 200), ("/ui/", 404), ("/ui/main.js", 404)] {
@@ -60,7 +60,7 @@ async fn a_service_is_summarised_with_the_health_of_its_instances() {
     };
     let before = r#""ChecksPassing":3,"ChecksWarning":0,"ChecksCritical":1,"InstancesPassing":1,"InstancesWarning":0,"InstancesCritical":1"#;
     let index = subject.expect("/v1/internal/ui/services", 200, &row(before)).await.index();
-    // A check alone changes no registration, and is waited for all the same.
+    // A check update alone changes no registration, but still wakes the blocking query.
     let path = format!("/v1/internal/ui/services?index={index}&wait=60s");
     let check =
         r#"{"Node":"n1","SkipNodeUpdate":true,"Check":{"CheckID":"c","Status":"warning","ServiceID":"w"}}"#;
@@ -89,7 +89,7 @@ async fn locked_keys_are_listed_without_their_values() {
 }
 
 #[tokio::test]
-async fn changes_are_listed_and_waited_for() {
+async fn history_lists_changes_and_supports_blocking_queries() {
     let subject = Subject::start().await;
     let empty = subject.expect("/v1/agent/history", 200, "[]").await;
     assert_eq!(empty.index(), 1);
@@ -101,6 +101,6 @@ async fn changes_are_listed_and_waited_for() {
     let (woken, ()) = tokio::join!(subject.get("/v1/agent/history?index=1&wait=60s"), add);
     let row = r#"[{"Index":1,"Time":"2026-01-02T03:04:05Z","Kind":"node","Node":"n1","Service":"","ServiceID":"","Check":"","From":"","To":"added","Text":""}]"#;
     assert_eq!((woken.text(), woken.index()), (row, 2));
-    // As after a restart of the agent: its own numbers are lower.
+    // After an agent restart, the client's index is higher than the agent's.
     subject.expect("/v1/agent/history?index=99&wait=60s", 200, row).await;
 }

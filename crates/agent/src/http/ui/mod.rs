@@ -1,6 +1,7 @@
-//! The web interface at `/ui/`: files in this program, whose scripts read the API as every other client does.
+//! The web UI at `/ui/`. Its files are embedded in the binary, and its scripts use the API like any other
+//! client.
 //!
-//! A new file of the page needs its line in [`FILES`].
+//! Each new file must be listed in [`FILES`].
 
 use std::net::IpAddr;
 
@@ -8,16 +9,16 @@ use hyper::StatusCode;
 
 use super::response::Answer;
 
-/// Consul's answer where it has no interface; it also tells how to get ours.
+/// Consul's response when its UI is disabled. The instructions also apply here.
 const DISABLED: &str = "Consul Agent: UI disabled. To enable, set ui_config.enabled=true in the agent configuration and restart.";
 
-/// Who gets the web interface.
+/// The clients that may load the web UI.
 ///
-/// Whoever reaches the API can do all that the interface does. So this protects nothing by itself; but an interface that
-/// answers a whole network invites people, and that is for the operator to decide.
+/// This is not a security boundary: anyone who can reach the API can do everything that the UI does. But a UI
+/// that is open to a whole network invites use, so the operator must opt in.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum UiAccess {
-    /// Nobody.
+    /// The UI is disabled.
     Nobody,
     /// Browsers on this machine, or with a tunnel to it.
     #[default]
@@ -27,7 +28,7 @@ pub enum UiAccess {
 }
 
 impl UiAccess {
-    /// Whether a client gets it; `None` is one at a Unix socket.
+    /// Whether a client may load the UI. `None` is a Unix socket client.
     fn admits(self, client: Option<IpAddr>) -> bool {
         match self {
             Self::Nobody => false,
@@ -37,7 +38,7 @@ impl UiAccess {
     }
 }
 
-/// A file of the page.
+/// An embedded UI file.
 struct File {
     name: &'static str,
     content_type: &'static str,
@@ -63,17 +64,17 @@ const FILES: &[File] = files! {
         "nodes.js" "search.js" "servers.js" "services.js" "sessions.js" "values.js" "words.js";
 };
 
-/// `/`: leads to the interface.
+/// Handles `/` by redirecting to the UI.
 pub(super) fn root(access: UiAccess, client: Option<IpAddr>) -> Answer {
     if access.admits(client) { to_index() } else { Answer::text(StatusCode::OK, DISABLED) }
 }
 
-/// `/ui` with what follows it: a file of the page.
+/// Serves a UI file. `rest` is the path after `/ui`.
 pub(super) fn file(access: UiAccess, client: Option<IpAddr>, method: &str, rest: &str) -> Answer {
     if !access.admits(client) {
         return Answer::text(StatusCode::NOT_FOUND, DISABLED);
     }
-    // Monitoring asks for the header alone.
+    // Monitoring tools send `HEAD`.
     if !["GET", "HEAD"].contains(&method) {
         return Answer::method_not_allowed(method, "GET,HEAD");
     }
@@ -84,13 +85,13 @@ pub(super) fn file(access: UiAccess, client: Option<IpAddr>, method: &str, rest:
     };
     match FILES.iter().find(|file| file.name == name) {
         Some(file) => Answer::page(file.content_type, file.bytes),
-        // Consul has a path for each view, to which bookmarks and dashboards lead.
+        // Consul has a path for each view, which bookmarks and dashboards may link to.
         None if name.contains('/') || !name.contains('.') => to_index(),
         None => super::not_found(),
     }
 }
 
-/// For now only: a browser would remember for ever where a permanent redirect leads.
+/// Redirects temporarily, because browsers cache a permanent redirect forever.
 fn to_index() -> Answer {
     Answer::moved_to("/ui/").status(StatusCode::TEMPORARY_REDIRECT)
 }
@@ -104,8 +105,8 @@ mod tests {
 
     #[test]
     fn every_file_of_the_page_is_served() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http/ui/page");
-        let found = std::fs::read_dir(folder).unwrap();
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http/ui/page");
+        let found = std::fs::read_dir(dir).unwrap();
         let found: BTreeSet<String> =
             found.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
         let served: BTreeSet<String> = FILES.iter().map(|file| file.name.to_owned()).collect();
@@ -113,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_setting_only_this_machine_gets_it() {
+    fn ui_is_limited_to_loopback_by_default() {
         for (client, want) in [
             (None, [false, true, true]),
             (Some("127.0.1.1"), [false, true, true]),

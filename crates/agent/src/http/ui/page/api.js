@@ -1,18 +1,18 @@
 // The agent's HTTP API: single requests, and data that is kept up to date by blocking queries.
 
-/** How long a blocking query waits. An agent that has gone without a word is noticed after this time. */
+/** The wait time of a blocking query. An agent that disappears silently is detected after this time. */
 const WAIT_SECONDS = 20;
-/** The agent adds up to a sixteenth to the wait, and needs time to answer. */
+/** The request timeout. The agent adds up to 1/16 of jitter to the wait, and needs time to respond. */
 const ANSWER_MS_MAX = WAIT_SECONDS * 1000 * 1.1 + 8000;
-/** Shortest time between two answers, so that a busy cluster does not keep the browser busy too. */
+/** Minimum interval between two responses, so that a busy cluster does not keep the browser busy too. */
 const PAUSE_MS = 250;
-/** Time between two attempts to reach an agent that does not answer. */
+/** Retry delay while the agent is unreachable. */
 const RETRY_MS = 1000;
 
-/** Statuses of a proxy that does not reach the agent, and of an agent that is stopping. */
+/** Statuses from a proxy that cannot reach the agent, or from an agent that is shutting down. */
 const AWAY = [502, 503, 504];
 
-/** An answer with an error status. Its message is the agent's text; a proxy's HTML says no more than the status. */
+/** An error response. The message is the response body, or just the status if the body is a proxy's HTML page. */
 class Refusal extends Error {
   constructor(status, text) {
     super((!/^\s*</.test(text) && text.trim()) || `status ${status}`);
@@ -24,33 +24,33 @@ class Refusal extends Error {
 const UNTIDY = /(^|\/)(\/|\.\.?(\/|$))/;
 
 /**
- * The path of a request; names in it are encoded: path`/v1/kv/${key}`.
- * Slashes are encoded only where they have to be, because many proxies refuse that.
+ * A template tag that builds a request path and encodes the names in it: path`/v1/kv/${key}`.
+ * Slashes are encoded only where necessary, because many proxies reject encoded slashes.
  */
 export function path(parts, ...names) {
   const encoded = names.map(name => {
-    if (name === '.' || name === '..') throw new Error(`A browser cannot ask for the name “${name}”: use the command line.`);
+    if (name === '.' || name === '..') throw new Error(`A browser cannot request the name “${name}”. Use the command line instead.`);
     const whole = encodeURIComponent(name);
     return UNTIDY.test(name) ? whole : whole.replaceAll('%2F', '/');
   });
   return String.raw({ raw: parts }, ...encoded);
 }
 
-/** Where the browser keeps the ACL token until the tab is closed. */
+/** The session storage key of the ACL token, which is kept until the tab is closed. */
 const KEPT = 'token';
 let token = sessionStorage.getItem(KEPT) ?? '';
 
-/** What is known about the connection to the agent. `changed` is called with it. */
+/** The state of the connection to the agent. `changed` is called on every change. */
 export const connection = {
   answers: true,
   since: 0,
   leader: true,
   contact: 0,
   hasToken: token !== '',
-  /** Whether ACLs have refused a request, and whether they did because there is no such token. */
+  /** Whether ACLs have denied a request, and whether the reason was an unknown token. */
   refuses: false,
   unknown: false,
-  /** Whether ACLs may have left something out of what the view shows. */
+  /** Whether ACLs may have filtered the data in the current view. */
   hides: false,
   changed() {},
 };
@@ -61,21 +61,22 @@ function note(facts) {
   if (changed) connection.changed(connection);
 }
 
-/** From now on requests have this ACL token; an empty one is none. */
+/** Sets the ACL token for later requests. An empty string clears it. */
 export function identify(text) {
-  // No secret has characters that a header cannot carry.
+  // Strip characters that are invalid in a header. No secret contains them.
   token = text.replace(/[^!-~]/g, '');
   sessionStorage.setItem(KEPT, token);
   note({ refuses: false, unknown: false, hides: false, hasToken: token !== '' });
 }
 
-/** The flags of a key have 64 bits, which JavaScript's numbers lack: they stay a text. */
+/** Quotes large KV flags. They have 64 bits, which JavaScript numbers cannot represent exactly. */
 const exact = json => json.replace(/"Flags": ?(\d{16,})/g, '"Flags":"$1"');
 
 /**
- * Sends a request; resolves to `{ data, index, status }`. A status of 400 and more is a `Refusal`, except 404 with `missing`.
+ * Sends a request and resolves to `{ data, index, status }`. Throws a `Refusal` for a status of 400 or higher,
+ * except for 404 if `missing` is given.
  *
- * The API is beside the folder of the page, also where a proxy has both under a path of its own.
+ * URLs are relative to the page's parent directory, so the UI also works behind a proxy that adds a path prefix.
  */
 export async function ask(url, { method = 'GET', body, signal, missing } = {}) {
   let answer, text;
@@ -94,14 +95,14 @@ export async function ask(url, { method = 'GET', body, signal, missing } = {}) {
     throw error;
   }
   const isDenied = answer.status === 403 && /^(Permission denied|ACL not found)/.test(text);
-  // A refusal also says that no leader is known, though nobody has looked for one.
+  // A denial always reports that there is no known leader, so ignore the header.
   const known = isDenied ? null : answer.headers.get('X-Consul-KnownLeader');
   const leader = known === null ? connection.leader : known === 'true';
   const contact = leader ? 0 : Number(answer.headers.get('X-Consul-LastContact') ?? connection.contact);
-  // Only who has a token is told that something was left out.
+  // The filtered header is only sent to callers with a token.
   const isPart = sent ? answer.headers.get('X-Consul-Results-Filtered-By-ACLs') === 'true'
     : answer.headers.get('X-Consul-Default-ACL-Policy') === 'deny';
-  // The answer to an earlier token says nothing about this one.
+  // A response to a request with a previous token says nothing about the current token.
   const rights = sent === token && {
     refuses: connection.refuses || isDenied,
     unknown: isDenied && text.startsWith('ACL not found'),
@@ -121,13 +122,14 @@ const pause = (ms, signal) => new Promise(done => {
 });
 
 /**
- * Keeps a view up to date until the function that it returns is called.
+ * Keeps a view up to date until the returned function is called.
  *
- * `load(wait, get)` reads the data. `wait(url)` is a blocking query: from its second call on it answers when something has
- * changed. `get(url)` answers at once. A load has one `wait` at most, a view two loads, and a hidden page asks nothing: a browser
- * has six connections to an agent for all its windows. Where nothing can be waited for, `every` is the time between two loads.
+ * `load(wait, get)` reads the data. `wait(url)` is a blocking query: from its second call on, it resolves when the data
+ * changes. `get(url)` resolves immediately. A browser allows six connections per agent across all its windows, so a load
+ * may have at most one `wait`, a view at most two loads, and a hidden page sends no requests. For data without blocking
+ * queries, `every` is the poll interval.
  *
- * All reads are stale ones: they are answered without a leader too, and `connection` tells how old they are.
+ * All reads are stale reads, so they work without a leader. `connection` reports how old the data is.
  */
 export function follow(load, show, { every = PAUSE_MS, failed = () => {} } = {}) {
   const stop = new AbortController();
@@ -144,7 +146,7 @@ export function follow(load, show, { every = PAUSE_MS, failed = () => {} } = {})
   const wait = async (url, options) => {
     const query = index > 0 ? `&index=${index}&wait=${WAIT_SECONDS}s` : '';
     const answer = await ask(stale(url) + query, { ...options, signal: asking.signal });
-    // After a restore, or an agent that has begun anew, the index is lower: then it is read from the start.
+    // The index goes down after a snapshot restore or an agent restart. Start over in that case.
     index = answer.index < index ? 0 : answer.index;
     return answer.data;
   };

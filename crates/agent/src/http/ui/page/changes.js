@@ -1,4 +1,4 @@
-// What has changed in the cluster, the latest first.
+// The change history view, newest first.
 
 import { follow } from './api.js';
 import { draw, h } from './dom.js';
@@ -8,10 +8,10 @@ import { clock, day, link, name, refusal, state } from './words.js';
 const INSTANCE = { added: ' has a new instance on ', removed: ' lost its instance on ', changed: ' changed on ' };
 const SERVER = {
   added: ' became a server',
-  nominated: ' is to become a server',
+  nominated: ' was nominated as a server',
   withdrawn: ' did not become a server',
 };
-/** Each kind of change as a sentence. */
+/** Formats each kind of change as a sentence. */
 const SENTENCES = {
   node: change => [link('node', change.Node), change.To === 'added' ? ' joined the catalog' : ' left the catalog'],
   instance: change => [link('service', change.Service), INSTANCE[change.To], link('node', change.Node)],
@@ -29,7 +29,7 @@ export function changes(main) {
   let wanted = '';
   const body = h('div');
   main.append(h('h1', null, 'Changes'),
-    searchBar(search('Find changes of a service, a node or a check', 'Service, node or check', '', text => {
+    searchBar(search('Find changes by service, node or check', 'Service, node or check', '', text => {
       wanted = text.trim().toLowerCase();
       render();
     })),
@@ -46,7 +46,7 @@ export function changes(main) {
     const days = Map.groupBy(found.toReversed(), change => day(new Date(change.Time)));
     draw(body,
       found.length === 0
-        && h('p', null, all.length > 0 ? 'Nothing like that has changed.' : 'Nothing has changed since this agent started.'),
+        && h('p', null, all.length > 0 ? 'No changes match your search.' : 'Nothing has changed since this agent started.'),
       [...days].map(([title, list]) =>
         h('section', { 'data-key': title }, h('h2', null, title), h('ol', { class: 'changes' }, list.map(row)))));
   }

@@ -1,8 +1,8 @@
-// Questions: before something is changed that cannot be taken back, and for a secret.
+// Modal dialogs: confirmation of irreversible changes, and entry of a secret.
 
 import { h } from './dom.js';
 
-/** Shows a question with its `field` and the button `yes`; resolves to whether that was chosen. The Escape key is a no. */
+/** Shows a dialog with `field` and the button `yes`. Resolves to whether `yes` was chosen. Escape cancels. */
 function shown(question, detail, field, yes) {
   return new Promise(done => {
     const choose = event => { event.preventDefault(); dialog.close('yes'); };
@@ -21,10 +21,10 @@ function shown(question, detail, field, yes) {
   });
 }
 
-/** Asks; resolves to whether `yes` was chosen. */
+/** Asks for confirmation. Resolves to whether `yes` was chosen. */
 export const confirmed = (question, detail, yes) => shown(question, detail, null, h('button', { class: 'danger' }, yes));
 
-/** Asks for a secret; resolves to it, or to nothing. */
+/** Prompts for a secret. Resolves to it, or to `undefined` if cancelled. */
 export async function secret(question, detail, yes) {
   const field = h('input', { type: 'password', autocomplete: 'off', 'aria-label': question });
   return await shown(question, detail, field, h('button', { class: 'primary' }, yes)) ? field.value : undefined;

@@ -1,30 +1,31 @@
-// Asks for any name, and shows what DNS answers and why: the chain of every instance, with the link that is missing.
+// The DNS view: shows the answer for any name, and for each instance the steps from registration to DNS and
+// which one fails.
 
 import { follow, path } from './api.js';
 import { draw, h } from './dom.js';
 import { command, facts, link, name, number, place, plain, refusal, socket, state } from './words.js';
 
-/** The explanation has no index to wait on. */
+/** The poll interval. The explain endpoint does not support blocking queries. */
 const EVERY_MS = 2000;
 const TYPES = ['ANY', 'A', 'AAAA', 'SRV', 'TXT', 'PTR', 'SOA', 'NS'];
 const STATES = { fine: 'passing', doubtful: 'warning', missing: 'critical' };
-const CODES = { NOERROR: 'the name exists', NXDOMAIN: 'there is no such name', REFUSED: 'not answered here' };
+const CODES = { NOERROR: 'the name exists', NXDOMAIN: 'there is no such name', REFUSED: 'this agent does not answer for it' };
 
-/** A sentence of the agent, in which names and commands are in backquotes. */
+/** Renders a sentence from the agent, with names and commands in backticks as code. */
 const sentence = text => text.split('`').map((part, at) => (at % 2 === 1 ? h('code', null, plain(part)) : part));
 
-const told = ({ Text, Output, Remedy }) => [
+const problem = ({ Text, Output, Remedy }) => [
   h('p', null, sentence(Text)),
   Output && h('pre', { tabindex: '0', 'aria-label': 'Output' }, Output),
-  Remedy && h('p', null, h('b', null, 'To do: '), sentence(Remedy)),
+  Remedy && h('p', null, h('b', null, 'Fix: '), sentence(Remedy)),
 ];
 
-/** The links in a row, what is wrong with one of them, and the others behind a line that opens. */
+/** Renders the steps in a row, then the problems, then all steps in a collapsed section. */
 const links = list => [
   h('ol', { class: 'chain' },
     list.map(({ Step, State }) => h('li', null, state(STATES[State] ?? 'quiet', Step === 'dns' ? 'DNS' : Step)))),
-  list.filter(({ State }) => State !== 'fine').map(told),
-  h('details', null, h('summary', null, 'Each link'),
+  list.filter(({ State }) => State !== 'fine').map(problem),
+  h('details', null, h('summary', null, 'All steps'),
     h('dl', { class: 'links' },
       list.map(({ Step, Text }) => h('div', null, h('dt', null, Step), h('dd', null, sentence(Text)))))),
 ];
@@ -40,9 +41,9 @@ const chain = found => h('li', { 'data-key': `${found.Node} ${found.ID}`, class:
   ]),
   h('div', null, links(found.Links)));
 
-/** What Docker knows, and no agent: on a terminal it is in the same explanation. */
+/** A hint about unregistered containers. Only Docker knows them, so only the CLI can include them in the explanation. */
 const elsewhere = asked => [
-  h('p', null, 'A container that is not registered is known to its machine alone. To be typed there, as root:'),
+  h('p', null, 'An unregistered container is only visible on its own machine. Run this there as root:'),
   // Any other name would have to be quoted for a shell.
   command(`corediscover explain ${/^\w[\w.-]*$/.test(asked) ? asked : 'NAME'}`),
 ];
@@ -86,9 +87,9 @@ export function dns(main, item = '', query) {
     },
     h('label', { for: 'asked' }, 'Name'), field,
     h('label', { for: 'type' }, 'Type'), choice,
-    h('button', { class: 'primary' }, 'Ask')),
+    h('button', { class: 'primary' }, 'Look up')),
     item ? '' : h('p', { class: 'quiet' },
-      'A DNS name, a service, a node, or the id of a container. Without a name: everything that is not in DNS.'),
+      'Enter a DNS name, service, node or container ID. Leave the field empty to list everything that is not in DNS.'),
     body);
   const asked = query.has('type') ? `?type=${encodeURIComponent(type)}` : '';
   return follow((_, get) => get(path`/v1/agent/explain/${item}` + asked), found => draw(body, explanation(found)),

@@ -1,13 +1,13 @@
-// Elements, and updates that keep what has not changed.
+// Creates DOM elements and updates them in place.
 //
-// Users' texts only become text nodes and attributes: nothing in the page parses HTML, and the Content-Security-Policy
-// forbids it.
+// User-supplied strings only become text nodes and attributes. Nothing in the page parses HTML, and the
+// Content-Security-Policy forbids it.
 
-/** The attribute of an element that stands for one that is in the page already and has not changed. */
+/** Marks a placeholder for an element that is already in the page and has not changed. */
 export const SAME = 'data-same';
 const HANDLERS = ['onclick', 'oninput', 'onchange', 'onsubmit', 'onkeydown', 'ontoggle'];
 
-/** Creates an element. Attributes that are undefined, null or false are left out, and so are such children. */
+/** Creates an element. Attributes that are undefined, null or false are omitted, as are such children. */
 export function h(tag, attributes, ...children) {
   const element = document.createElement(tag);
   for (const [name, value] of Object.entries(attributes ?? {})) {
@@ -23,7 +23,7 @@ export function h(tag, attributes, ...children) {
 
 /**
  * Replaces the children of `parent`. Elements that stay keep their focus, selection and scroll position, and `details` stay
- * open. A `data-key` ties an element to what it shows.
+ * open. A `data-key` identifies an element across updates.
  */
 export function draw(parent, ...children) {
   patchChildren(parent, h('div', null, ...children));
@@ -52,7 +52,7 @@ function patchChildren(old, next) {
   for (const child of [...old.children]) {
     const key = keyOf(child);
     if (key === undefined) continue;
-    // Before anything else, because an element that is moved loses the focus.
+    // Remove stale elements first, so that the others need not move: a moved element loses the focus.
     if (wanted.has(key)) known.set(key, child);
     else child.remove();
   }

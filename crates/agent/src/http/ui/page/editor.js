@@ -1,4 +1,4 @@
-// A text field for the value of a key.
+// The editor for a KV value.
 
 import { draw, h } from './dom.js';
 import { isJson, textOf, toBytes } from './values.js';
@@ -7,8 +7,8 @@ const ROWS_MIN = 6;
 const ROWS_MAX = 24;
 
 /**
- * A form for a value. `write(bytes)` sends it and resolves to whether it is written. `text` is what somebody has already made of
- * the value.
+ * Creates a form for a value. `write(bytes)` sends it and resolves to whether it was written. `text` is an optional
+ * unsaved draft.
  */
 export function editor(value, write, text) {
   const { text: read, end } = textOf(value);
@@ -27,7 +27,7 @@ export function editor(value, write, text) {
   field.value = text ?? read;
 
   function check() {
-    draw(hint, isJson(saved) && !isJson(field.value) && 'The value was JSON and is not any more.');
+    draw(hint, isJson(saved) && !isJson(field.value) && 'The value is no longer valid JSON.');
   }
 
   const form = h('form', {

@@ -1,16 +1,16 @@
-// The members of the cluster as gossip sees them.
+// The gossip view: the cluster's members and their states.
 
 import { follow } from './api.js';
 import { draw, h } from './dom.js';
 import { list } from './list.js';
 import { count, link, name, number, refusal, socket, state } from './words.js';
 
-/** Members have no index to wait on. */
+/** The poll interval. The members endpoint does not support blocking queries. */
 const EVERY_MS = 2000;
 const STATES = { 1: ['passing', 'alive'], 2: ['warning', 'leaving'], 3: ['quiet', 'left'], 4: ['critical', 'failed'] };
 const ORDER = [4, 2, 1, 3];
 
-/** The round trip between two network coordinates, in seconds. */
+/** Estimates the round-trip time between two network coordinates, in seconds. */
 function roundTrip(a, b) {
   const far = Math.hypot(...a.Vec.map((value, at) => value - b.Vec[at])) + a.Height + b.Height;
   const adjusted = far + a.Adjustment + b.Adjustment;
@@ -49,8 +49,8 @@ export function gossip(main) {
     const alive = members.filter(member => member.Status === 1).length;
     draw(said, `${number(alive)} of ${count(members.length, 'member')} alive`);
     draw(others, clusters.length > 0 && h('p', { class: 'error' },
-      'This agent is told to join machines that are in another cluster. ',
-      h('code', null, 'corediscover doctor'), ' names them and says what to do.'));
+      'This agent is configured to join machines that belong to another cluster. ',
+      h('code', null, 'corediscover doctor'), ' lists them and suggests a fix.'));
     members.sort((a, b) => ORDER.indexOf(a.Status) - ORDER.indexOf(b.Status) || (a.Name < b.Name ? -1 : 1));
     table.show(members);
   }, { every: EVERY_MS, failed: error => draw(others, refusal(error)) });

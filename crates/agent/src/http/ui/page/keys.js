@@ -1,4 +1,4 @@
-// Keys as a tree, and one key with its value.
+// The KV views: a tree of keys, and a single key with its value.
 
 import { ask, connection, follow, path } from './api.js';
 import { confirmed } from './dialog.js';
@@ -8,7 +8,7 @@ import { list } from './list.js';
 import { command, count, facts, hidden, link, name, number, place, plain, refusal } from './words.js';
 import { bytesOf, holds, isText, textOf } from './values.js';
 
-/** The folders above a key or a folder, as links. */
+/** Breadcrumb links to the folders above a key or folder. */
 function way(item) {
   const parts = item.split('/').slice(0, item.endsWith('/') ? -2 : -1);
   const steps = parts.map((part, at) => [' / ', link('keys', `${parts.slice(0, at + 1).join('/')}/`, part)]);
@@ -34,15 +34,15 @@ export function keys(main, prefix = '') {
     table.table.hidden = found.length === 0;
     draw(said, found.length > 0 && count(found.length, 'entry', 'entries'));
     draw(empty, found.length === 0 && (connection.hides ? hidden('keys') : h('section', { class: 'beginning' },
-      h('h2', null, prefix ? 'Nothing is in this folder' : 'There are no keys yet'),
-      h('p', null, 'Keys hold settings and locks that all machines share. From a terminal:'),
+      h('h2', null, prefix ? 'This folder is empty' : 'There are no keys yet'),
+      h('p', null, 'Keys hold settings and locks that all machines share. To create one from a terminal:'),
       command('corediscover kv put app/mode on'))));
     table.show(found);
   }, { failed: error => draw(empty, refusal(error)) });
   return () => { stop(); table.close(); };
 }
 
-/** What was typed for new keys and not saved, by folder. Who is asked for a token goes on with it. */
+/** Unsaved drafts of new keys, by folder. They survive the reload of the view after a token is entered. */
 const begun = new Map();
 
 export function newKey(main, prefix = '') {
@@ -63,7 +63,7 @@ export function newKey(main, prefix = '') {
       const { data: isNew } = await ask(`${path`/v1/kv/${key}`}?cas=0`, { method: 'PUT', body: bytes });
       isSaved = isNew;
       if (isNew) location.hash = place('key', key);
-      else draw(said, 'There is a key of this name already: ', link('key', key));
+      else draw(said, 'A key with this name already exists: ', link('key', key));
     } catch (error) {
       draw(said, error.message);
     }
@@ -73,11 +73,11 @@ export function newKey(main, prefix = '') {
   return () => { begun.set(prefix, isSaved ? undefined : { name: field.value, text: text() }); };
 }
 
-/** Texts that were not saved when their view was left, by key. */
+/** Unsaved drafts of existing keys, by key, kept when the user leaves the view. */
 const drafts = new Map();
 
 /**
- * One key. `base` is the entry that the text in the page was made from, and is written only if that is still the latest one.
+ * The view of one key. `base` is the entry being edited. A save succeeds only if `base` is still the latest entry.
  */
 export function key(main, item) {
   const head = h('div');
@@ -86,7 +86,7 @@ export function key(main, item) {
   const end = h('p');
   main.append(way(item), h('div', { class: 'bar' }, h('h1', null, name(item)), end), head, body, said);
   let base, latest, field;
-  /** While a value is sent, its own change is no conflict. */
+  /** Set during a save, so that the change from that save is not reported as a conflict. */
   let isSending = false;
   const isEdited = () => field?.isEdited() ?? false;
   const failed = what => error => draw(said, refusal(error, what));
@@ -96,24 +96,24 @@ export function key(main, item) {
     draw(said);
     const bytes = bytesOf(entry);
     field = isText(bytes) ? editor(bytes, write, text) : undefined;
-    // A link to the API would go without the token.
+    // Download from a blob, because a link to the API would not carry the token.
     const save = event => { event.currentTarget.href = URL.createObjectURL(new Blob([bytes])); };
-    body.replaceChildren(field?.form ?? h('p', null, `${count(bytes.length, 'byte')} that are no text. `,
+    body.replaceChildren(field?.form ?? h('p', null, `${count(bytes.length, 'byte')} of binary data. `,
       h('a', { href: '#', download: 'value', onclick: save }, 'Save as a file')));
   }
 
-  /** Resolves to whether it is written. */
+  /** Resolves to whether the value was written. */
   async function write(bytes) {
     const url = path`/v1/kv/${item}`;
     isSending = true;
     try {
       const { data: isWritten } = await ask(`${url}?cas=${base.ModifyIndex}&flags=${base.Flags}`, { method: 'PUT', body: bytes });
       [latest] = (await ask(url, { missing: [] })).data;
-      // Somebody else may have written right after it.
+      // Another client may have written right after this save.
       const isThere = isWritten && latest !== undefined && holds(latest, bytes);
       if (isThere) {
         base = latest;
-        // The view may have been left meanwhile.
+        // The user may have left the view in the meantime.
         if (drafts.has(item)) drafts.get(item).base = latest;
         draw(said, h('p', { class: 'done' }, 'Saved.'));
       } else conflict();
@@ -128,38 +128,38 @@ export function key(main, item) {
   }
 
   function conflict() {
-    // The button goes with the notice, and the focus back to the text.
+    // The button disappears with the notice, so move the focus back to the text field.
     const done = take => () => { take(); draw(said); field?.focus(); };
     const choice = (label, take) => h('button', { type: 'button', onclick: done(take) }, label);
     const keep = (label, entry) => choice(label, () => { base = entry; });
     if (!latest) {
-      draw(said, h('div', { class: 'conflict' }, h('p', null, 'Somebody else has deleted this key meanwhile.'),
-        keep('Keep mine, to create it again', { ...base, ModifyIndex: 0 })));
+      draw(said, h('div', { class: 'conflict' }, h('p', null, 'This key was deleted while you were editing it.'),
+        keep('Keep mine and recreate on save', { ...base, ModifyIndex: 0 })));
       return;
     }
     const bytes = bytesOf(latest);
     draw(said, h('div', { class: 'conflict' },
-      h('p', null, 'Somebody else has changed this key meanwhile. It is now:'),
+      h('p', null, 'This key was changed while you were editing it. The current value is:'),
       h('pre', { tabindex: '0', 'aria-label': 'Their value' },
-        isText(bytes) ? textOf(bytes).text : `${count(bytes.length, 'byte')} that are no text`),
+        isText(bytes) ? textOf(bytes).text : `${count(bytes.length, 'byte')} of binary data`),
       h('div', { class: 'buttons' },
         choice('Take theirs', () => show(latest)),
-        keep('Keep mine, to save it over theirs', latest))));
+        keep('Keep mine and overwrite on save', latest))));
   }
 
   async function remove() {
-    if (!await confirmed(`Delete ${plain(item)}?`, 'Its value is lost.', 'Delete')) return;
+    if (!await confirmed(`Delete ${plain(item)}?`, 'Its value will be lost.', 'Delete')) return;
     try {
       const { data: isDone } = await ask(`${path`/v1/kv/${item}`}?cas=${latest.ModifyIndex}`, { method: 'DELETE' });
       if (isDone) location.hash = place('keys', item.slice(0, item.lastIndexOf('/') + 1));
-      else draw(said, h('p', { class: 'error' }, 'Not deleted: somebody else has just changed it.'));
+      else draw(said, h('p', { class: 'error' }, 'Not deleted: the key has just been changed.'));
     } catch (error) {
       failed('Not deleted: ')(error);
     }
   }
 
   function tell(entry) {
-    // A server that lags behind may still tell the value from before the last write.
+    // A lagging server may still return the value from before the last write.
     if (entry && base && entry.CreateIndex === base.CreateIndex && entry.ModifyIndex < base.ModifyIndex) return;
     latest = entry;
     if (isSending) return;
@@ -168,9 +168,9 @@ export function key(main, item) {
       drafts.delete(item);
       show(draft.base, draft.text);
     }
-    // There is no entry with the index 0: `base` has it where the text is to create the key again.
+    // No entry has index 0. `base` uses 0 when the next save should recreate the key.
     if ((entry?.ModifyIndex ?? 0) !== (base?.ModifyIndex ?? 0)) {
-      // It is one's own text if the answer to saving it was lost.
+      // If the response to a save was lost, the new value is the user's own text and not a conflict.
       if (isEdited() && !(entry && holds(entry, field.bytes()))) conflict();
       else if (entry) show(entry);
       else base = undefined;

@@ -1,20 +1,20 @@
-// A table of any length: only the rows in sight are in the page.
+// A virtualized table: only the visible rows are in the DOM.
 
 import { SAME, draw, h } from './dom.js';
 
-/** Rows above and below the window that are kept, so that quick scrolling and the Tab key find them. */
+/** Extra rows rendered above and below the viewport, for fast scrolling and the Tab key. */
 const SPARE = 20;
-/** Until the first row is measured. */
+/** The assumed row height until the first row is measured. */
 const HEIGHT = 32;
 
 /**
- * `columns` are `[title, class]`; `cells(item)` gives the content of a row, whose first link the arrow keys go to; `key(item)`
- * tells items apart. All rows have the same height.
+ * `columns` are `[title, class]` pairs. `cells(item)` returns a row's content; the arrow keys focus its first link.
+ * `key(item)` identifies an item. All rows have the same height.
  */
 export function list(label, columns, cells, key) {
   let items = [];
   let height = HEIGHT;
-  /** The rows that are in the page, and their items by position. */
+  /** The range of rendered rows, and their items by position. */
   let first = 0;
   let end = 0;
   let drawn = new Map();
@@ -33,7 +33,7 @@ export function list(label, columns, cells, key) {
         : h('td', { class: kind }, content[at]))));
   }
 
-  /** The rows in sight, with `spare` more on each side. */
+  /** The range of visible rows, with `spare` more on each side. */
   function sight(spare) {
     const top = Math.floor(-body.getBoundingClientRect().top / height);
     const from = Math.max(0, Math.min(top, items.length) - spare);
@@ -45,7 +45,7 @@ export function list(label, columns, cells, key) {
     [first, end] = sight(SPARE);
     const shown = items.slice(first, end);
     const focused = body.contains(document.activeElement);
-    // They take the room of the rows that are not there.
+    // Spacer rows take the place of the rows that are not rendered.
     const space = name => h('tr', { 'data-key': name, 'aria-hidden': 'true' }, h('td'));
     draw(body, space('above'), shown.map((item, at) => row(item, first + at)), space('below'));
     drawn = new Map(shown.map((item, at) => [first + at, item]));

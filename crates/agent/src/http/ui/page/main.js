@@ -1,4 +1,4 @@
-// Starts the page: finds the view for an address, and tells how the agent is.
+// The UI's entry point: routes the URL to a view and shows the connection status.
 
 import { ask, connection, identify } from './api.js';
 import { draw, h } from './dom.js';
@@ -14,8 +14,8 @@ import { service, services } from './services.js';
 import { sessions } from './sessions.js';
 
 /**
- * Views by the first part of the address, with the entry of the navigation that they belong to. A view gets the page's main
- * element, the rest of the address and its query, and returns a function that ends it.
+ * Views by the first URL segment, with their navigation entry. A view receives the page's main element, the rest of the
+ * URL and its query, and returns a function that closes it.
  */
 const VIEWS = {
   services: [services, 'Services'],
@@ -67,14 +67,14 @@ function open(isFirst) {
   }
 }
 
-/** An agent that has not heard a leader since its start tells a greater number of milliseconds. */
+/** An agent that has had no leader contact since it started reports more milliseconds than this. */
 const AGE_MAX = 1e12;
-/** The agent's name and datacenter, once it has told them. */
+/** The agent's node name and datacenter, once loaded. */
 let self;
 
-/** Asks for the token of people who may see more. */
+/** Prompts for an ACL token and reloads the view. */
 async function enterToken() {
-  const text = await secret('ACL token', 'Its secret. The browser forgets it when this tab is closed.', 'Use this token');
+  const text = await secret('ACL token', 'Enter the token’s secret ID. The browser forgets it when this tab is closed.', 'Use this token');
   if (text === undefined) return;
   identify(text);
   self = undefined;
@@ -84,16 +84,16 @@ async function enterToken() {
 
 const tokenButton = text => h('button', { type: 'button', onclick: enterToken }, text);
 
-/** Says that a view may lack something, unless it is said already that the agent refuses. */
+/** Shows a notice that ACLs may have filtered the view, unless the access denied notice is already shown. */
 function tellPart({ hides, refuses, hasToken }) {
   draw(document.querySelector('#part'), hides && (hasToken
-    ? 'Your token does not see everything: ACLs hide a part.'
-    : !refuses && ['ACLs may hide a part of this. ', tokenButton('Enter a token…')]));
+    ? 'ACLs hide some results from your token.'
+    : !refuses && ['ACLs may hide some results. ', tokenButton('Enter a token…')]));
 }
 
 function tell(facts) {
   const { answers, since, leader, contact, refuses, unknown, hasToken } = facts;
-  const status = answers ? (leader ? 'live' : 'no leader') : 'no answer';
+  const status = answers ? (leader ? 'live' : 'no leader') : 'offline';
   draw(document.querySelector('#agent'),
     self && [name(self.NodeName), h('span', { class: 'quiet' }, ` ${plain(self.Datacenter)} `)],
     h('span', { class: `state ${answers && leader ? 'passing' : 'critical'}` }, status),
@@ -102,19 +102,19 @@ function tell(facts) {
   const trouble = document.querySelector('#trouble');
   if (!answers) {
     const time = new Date(since).toLocaleTimeString('en-GB');
-    draw(trouble, h('p', null, `The agent has not answered since ${time}. `,
-      'This page shows what it knew then, and goes on when the agent is back.'));
+    draw(trouble, h('p', null, `The agent has not responded since ${time}. `,
+      'This page shows the data from that time and will resume when the agent is back.'));
   } else if (!leader) {
     draw(trouble,
-      h('p', null, 'The cluster has no leader: nothing can be written, and this page shows the copy of its agent',
-        // Not read out each time that it changes.
+      h('p', null, 'The cluster has no leader: writes fail, and this page shows the agent’s local copy',
+        // Keep screen readers from announcing every change.
         contact < AGE_MAX && h('span', { 'aria-live': 'off' }, `, which is ${span(contact / 1000)} old`),
-        '. On one of the machines, this says what to do:'),
+        '. To diagnose the problem, run this on one of the machines:'),
       command('corediscover doctor'));
   } else if (hasToken && unknown) {
-    draw(trouble, h('p', null, 'The cluster does not know this token. ', tokenButton('Enter another token…')));
+    draw(trouble, h('p', null, 'This token does not exist in the cluster. ', tokenButton('Enter another token…')));
   } else if (refuses && !hasToken) {
-    draw(trouble, h('p', null, 'The agent has ACLs, and does not show everything to everybody. ',
+    draw(trouble, h('p', null, 'ACLs are enabled, and some data requires a token. ',
       tokenButton('Enter a token…')));
   } else draw(trouble);
 }
@@ -123,7 +123,7 @@ async function introduce() {
   try {
     self = (await ask('/v1/agent/self')).data.Config;
   } catch {
-    // The next change of the connection asks again.
+    // Retried on the next change of the connection state.
   }
   tell(connection);
 }
@@ -133,7 +133,7 @@ connection.changed = facts => {
   if (facts.answers && !self) introduce();
 };
 addEventListener('hashchange', () => open(false));
-// As a link it would lead to another view: the address after the # names the view.
+// Following the skip link would switch views, because the URL fragment selects the view.
 document.querySelector('.skip').addEventListener('click', event => {
   event.preventDefault();
   main.focus();

@@ -1,11 +1,11 @@
-// The machines in the catalog, and one machine with its services and checks.
+// The node views: all nodes in the catalog, and a single node with its services and checks.
 
 import { follow, path } from './api.js';
 import { draw, h } from './dom.js';
 import { list } from './list.js';
 import { checks, count, facts, link, name, number, refusal, state, tags, worst, worstFirst } from './words.js';
 
-/** Checks of the machine itself count, and not those of its services. */
+/** Whether a check belongs to the node itself rather than to a service. */
 const ofNode = check => !check.ServiceID;
 
 export function nodes(main) {
@@ -21,7 +21,7 @@ export function nodes(main) {
   main.append(h('h1', null, 'Nodes'), said, table.table);
 
   const stop = follow(async (wait, get) => {
-    // Its index rises with every node and check too.
+    // This endpoint's index also increases with every node and check change.
     const services = await wait('/v1/internal/ui/services');
     const [critical, warning, nodes] = await Promise.all(
       ['/v1/health/state/critical', '/v1/health/state/warning', '/v1/catalog/nodes'].map(url => get(url)));
@@ -44,10 +44,10 @@ export function nodes(main) {
 export function node(main, item) {
   const body = h('div');
   main.append(h('p', { class: 'path' }, h('a', { href: '#/nodes' }, 'Nodes')), h('h1', null, name(item)), body);
-  // Its index rises with services and checks alike.
+  // This endpoint's index increases with both service and check changes.
   return follow(wait => wait(path`/v1/internal/ui/node/${item}`, { missing: null }), found => {
     if (!found) {
-      draw(body, h('p', null, 'The catalog has no node of this name. ',
+      draw(body, h('p', null, 'The catalog has no node with this name. ',
         h('a', { href: '#/gossip' }, 'Gossip'), ' shows machines that have left.'));
       return;
     }

@@ -1,8 +1,8 @@
-// A field in which people type what they look for.
+// The search field.
 
 import { h } from './dom.js';
 
-/** `label` is for screen readers; `changed` gets the text with every letter. */
+/** `label` is for screen readers. `changed` is called with the text on every keystroke. */
 export const search = (label, placeholder, text, changed) =>
   h('label', { class: 'find' },
     h('span', { class: 'unseen' }, label),
@@ -15,6 +15,6 @@ export const search = (label, placeholder, text, changed) =>
       oninput: event => changed(event.target.value),
     }));
 
-/** A bar for such fields, which sends nothing. */
+/** A form for search fields that is never submitted. */
 export const searchBar = (...fields) =>
   h('form', { class: 'bar', role: 'search', onsubmit: event => event.preventDefault() }, fields);

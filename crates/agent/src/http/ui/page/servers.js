@@ -1,22 +1,22 @@
-// The servers that keep the log: who leads, who lags, and who replaces whom.
+// The servers view: the Raft leader, replication lag, and server replacements.
 
 import { follow } from './api.js';
 import { draw, h } from './dom.js';
 import { command, count, facts, link, name, number, refusal, span, state } from './words.js';
 
-/** The leader's report has no index to wait on. */
+/** The poll interval. The leader's report does not support blocking queries. */
 const EVERY_MS = 1500;
-/** A server that the leader has not heard for this long cannot write. It answers several times a second. */
+/** A server that has not responded to the leader for this long cannot write. It normally responds several times a second. */
 const CONTACT_MS_MAX = 10_000;
-const NONE_TO_SPARE = 'none: one more and nothing can be written';
+const NONE_TO_SPARE = 'none: one more failure stops all writes';
 const MODE = {
   auto: after => `A server that is dead for ${after} is replaced by a client.`,
-  propose: after => `For a server that is dead for ${after} a replacement is proposed.`,
+  propose: after => `A replacement is proposed for a server that is dead for ${after}.`,
   off: () => 'Dead servers are not replaced.',
 };
 
 const COLUMNS = [
-  ['Server'], ['Role'], ['State'], ['Entries behind', 'amount'], ['Last heard', 'amount wide'], ['Address', 'wide'],
+  ['Server'], ['Role'], ['State'], ['Entries behind', 'amount'], ['Last contact', 'amount wide'], ['Address', 'wide'],
 ];
 
 const heard = ({ Leader, LastContactMs: ms }) => {
@@ -27,7 +27,7 @@ const heard = ({ Leader, LastContactMs: ms }) => {
 
 function stateOf({ Leader, Up, LastContactMs, DeadForSeconds }) {
   if (!Up) return state('critical', DeadForSeconds ? `dead for ${span(DeadForSeconds)}` : 'dead');
-  if (!Leader && !(LastContactMs <= CONTACT_MS_MAX)) return state('warning', 'does not answer');
+  if (!Leader && !(LastContactMs <= CONTACT_MS_MAX)) return state('warning', 'not responding');
   return state('passing', 'up');
 }
 
@@ -52,10 +52,10 @@ function changes({ Mode, ReplaceAfter, Wanted, Servers, Pending, Proposal, Last,
     h('h2', null, 'Replacements'),
     h('p', null, MODE[Mode]?.(ReplaceAfter) ?? `Mode ${Mode}.`),
     Pending && h('p', { class: 'now' },
-      state('warning', 'Now'), ' ', link('node', Pending.Node), ` becomes a server: ${Pending.Purpose}.`),
+      state('warning', 'In progress'), ' ', link('node', Pending.Node), ` is becoming a server: ${Pending.Purpose}.`),
     Proposal && h('div', { class: 'now' },
-      h('p', null, state('warning', 'Proposed'), ' ', link('node', Proposal.New), ' in the place of ',
-        link('node', Proposal.Old), '. To do it:'),
+      h('p', null, state('warning', 'Proposed'), ' ', link('node', Proposal.New), ' to replace ',
+        link('node', Proposal.Old), '. To apply this, run:'),
       command('corediscover operator servers replace')),
     !Pending && voters < Wanted && Reason && h('p', { class: 'now' }, state('warning', 'Not possible'), ` ${Reason}`),
     Last && h('p', null, 'Last: ', link('node', Last.New),
@@ -74,7 +74,7 @@ export function servers(main) {
     try {
       return await fresh(get);
     } catch (error) {
-      // Without a leader this agent still knows who the servers are.
+      // Without a leader, this agent can still list the servers.
       return { error, known: await get('/v1/operator/raft/configuration') };
     }
   }, ({ report, health, error, known }) => {
@@ -92,8 +92,8 @@ export function servers(main) {
       facts([
         ['Leader', leader && link('node', leader.Node)],
         ['Term', number(health.Servers[Object.keys(health.Servers)[0]]?.LastTerm ?? 0)],
-        ['Voters', `${number(voters)} of ${number(report.Wanted)} wanted`],
-        ['May fail', spare > 0 ? number(spare) : state('warning', voters > 1 ? NONE_TO_SPARE : 'none: there is one server')],
+        ['Voters', `${number(voters)} of ${number(report.Wanted)} desired`],
+        ['Failure tolerance', spare > 0 ? number(spare) : state('warning', voters > 1 ? NONE_TO_SPARE : 'none: there is only one server')],
       ]),
       table(report.Servers),
       changes(report));

@@ -1,4 +1,4 @@
-// The services of the cluster, and one service with its instances.
+// The service views: all services in the cluster, and a single service with its instances.
 
 import { connection, follow, path } from './api.js';
 import { draw, h } from './dom.js';
@@ -8,14 +8,14 @@ import {
   checks, command, count, facts, hidden, link, name, number, place, refusal, socket, state, tags, worst, worstFirst,
 } from './words.js';
 
-/** No instance passes: down. Some do not: degraded. */
+/** A service is down if all its instances are critical, and degraded if some are not passing. */
 const healthOf = ({ InstanceCount, InstancesPassing, InstancesWarning }) => {
   if (InstancesPassing === InstanceCount) return 'passing';
   return InstancesPassing + InstancesWarning === 0 ? 'critical' : 'warning';
 };
 const WORD = { passing: 'passing', warning: 'degraded', critical: 'down' };
 const ORDER = ['critical', 'warning', 'passing'];
-/** Names of nodes in a row; the others are counted. */
+/** The number of node names shown in a row. The rest are counted. */
 const NODES_SHOWN = 3;
 
 function cells(service) {
@@ -29,17 +29,17 @@ function cells(service) {
   ];
 }
 
-/** What a new cluster needs first. */
+/** Getting-started hints for an empty cluster. */
 function beginning(nodes) {
   return h('section', { class: 'beginning' },
     h('h2', null, 'Nothing is registered yet'),
-    h('p', null, 'A container that publishes a port is a service, where the registrator runs:'),
+    h('p', null, 'On a machine that runs the registrator, a container that publishes a port becomes a service:'),
     command('docker run -d -P redis'),
-    h('p', null, 'Everything else can register itself at the agent of its machine:'),
+    h('p', null, 'Other programs can register with their local agent:'),
     command(`curl -X PUT -d '{"Name": "web", "Port": 80}' ${new URL('../v1/agent/service/register', location)}`),
     nodes < 3 && [
       h('p', null, `The cluster has ${count(nodes, 'machine')}; with three it survives the loss of one. `,
-        'This makes a cluster of machines that you reach by SSH:'),
+        'To form a cluster from machines that you can reach over SSH:'),
       command('corediscover fleet --user core --accept-new up ADDRESS ADDRESS ADDRESS'),
     ]);
 }
@@ -93,7 +93,7 @@ export function services(main, _, query) {
   return () => { stop(); table.close(); };
 }
 
-/** Metadata by which the registrator names the container of an instance. */
+/** The metadata key in which the registrator stores an instance's container name. */
 const CONTAINER = 'corediscover-container';
 
 function instance({ Node: node, Service: service, Checks: own }) {
@@ -117,7 +117,7 @@ export function service(main, item) {
   return follow(wait => wait(path`/v1/health/service/${item}`), found => {
     const passing = found.filter(({ Checks }) => worst(Checks) === 'passing').length;
     draw(head, found.length > 0 && h('p', null, `${number(passing)} of ${count(found.length, 'instance')} healthy. `,
-      h('a', { href: place('dns', item) }, 'What DNS answers')));
+      h('a', { href: place('dns', item) }, 'Show the DNS answer')));
     draw(body, found.length > 0
       ? h('ul', { class: 'cards' }, worstFirst(found, ({ Checks }) => Checks).map(instance))
       : h('p', null, 'No instance of this service is registered. ', h('a', { href: place('dns', item) }, 'Why not?')));

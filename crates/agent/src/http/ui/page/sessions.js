@@ -1,4 +1,4 @@
-// Sessions, and the locks on keys that they hold.
+// The sessions view: sessions and the KV locks that they hold.
 
 import { ask, connection, follow, path } from './api.js';
 import { confirmed } from './dialog.js';
@@ -17,13 +17,13 @@ export function sessions(main, item) {
 
   async function end(session) {
     const detail = session.Behavior === 'delete'
-      ? 'The keys that it has locked are deleted.'
-      : 'Its locks are released. The program that holds them may still run.';
+      ? 'The keys that it has locked will be deleted.'
+      : 'Its locks will be released. The program that holds them may keep running.';
     if (!await confirmed(`End the session ${plain(session.Name || session.ID)}?`, detail, 'End session')) return;
     try {
       await ask(path`/v1/session/destroy/${session.ID}`, { method: 'PUT' });
     } catch (refusal) {
-      draw(error, `Not ended: ${refusal.message}`);
+      draw(error, `Could not end the session: ${refusal.message}`);
     }
   }
 
@@ -33,9 +33,9 @@ export function sessions(main, item) {
       ['Holds', locks.length > 0 ? locks.map((lock, at) => [at > 0 && ', ', link('key', lock.Key)]) : 'no lock'],
       ['Node', link('node', session.Node)],
       ['ID', name(session.ID)],
-      ['Renewed within', session.TTL && name(session.TTL)],
-      ['Needs the checks', needed(session).map((check, at) => [at > 0 && ', ', name(check)])],
-      ['At its end', session.Behavior === 'delete' ? 'its keys are deleted' : 'its keys are released'],
+      ['TTL', session.TTL && name(session.TTL)],
+      ['Required checks', needed(session).map((check, at) => [at > 0 && ', ', name(check)])],
+      ['When it ends', session.Behavior === 'delete' ? 'its keys are deleted' : 'its keys are released'],
       ['Lock delay', session.LockDelay > 0 && span(session.LockDelay / 1e9)],
     ]),
     h('div', null, h('button', { type: 'button', class: 'danger', onclick: () => end(session) }, 'End session…')));
@@ -53,14 +53,14 @@ export function sessions(main, item) {
     else if (connection.hides) draw(body, hidden('sessions'));
     else {
       draw(body, h('section', { class: 'beginning' }, h('h2', null, 'There are no sessions'),
-        h('p', null, 'A session holds locks on keys, so that one program at a time does something. ',
-          'This runs a command on one machine only:'),
+        h('p', null, 'A session holds locks on keys, so that only one program at a time performs a task. ',
+          'To run a command on only one machine at a time:'),
         command('corediscover lock jobs/backup ./backup.sh')));
     }
   }
 
   const failed = refusal => draw(error, refusal.message);
-  // A lock changes no session, and a session without a lock no key: each has an index of its own.
+  // Sessions and locks change independently and have separate indexes, so each needs its own blocking query.
   const stops = [
     follow(wait => wait('/v1/session/locks'), rows => { locks = Map.groupBy(rows, lock => lock.Session); render(); }, { failed }),
     follow(wait => wait('/v1/session/list'), rows => { found = rows; render(); }, { failed }),

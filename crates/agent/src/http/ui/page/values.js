@@ -1,18 +1,18 @@
-// Values of keys are bytes. This decides which of them can be edited as text without losing any.
+// KV values are bytes. These functions decide whether a value can be edited as text without loss.
 
 const READER = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 export const bytesOf = entry => Uint8Array.from(atob(entry.Value ?? ''), letter => letter.charCodeAt(0));
 
-/** Whether a key has this value. */
+/** Whether an entry has this value. */
 export const holds = (entry, bytes) => {
   const own = bytesOf(entry);
   return own.length === bytes.length && own.every((byte, at) => byte === bytes[at]);
 };
 
 /**
- * The text of a value as a text field has it, whose lines end in a line feed. `end` is what they end in in the value; undefined
- * if that differs from line to line.
+ * Decodes a value for a text field, which normalizes line endings to LF. `end` is the value's own line ending, or
+ * undefined if the endings are mixed.
  */
 export function textOf(bytes) {
   const value = READER.decode(bytes);
@@ -21,7 +21,7 @@ export function textOf(bytes) {
   return { text, end: text.replaceAll('\n', end) === value && !text.includes('\r') ? end : undefined };
 }
 
-/** Whether a text field gives back the same bytes. */
+/** Whether the bytes survive a round trip through a text field. */
 export function isText(bytes) {
   try {
     return !bytes.includes(0) && textOf(bytes).end !== undefined;
@@ -32,7 +32,7 @@ export function isText(bytes) {
 
 export const toBytes = (text, end) => new TextEncoder().encode(text.replaceAll('\n', end));
 
-/** Whether a text is a JSON object or list. */
+/** Whether a string is a JSON object or array. */
 export function isJson(text) {
   try {
     return typeof JSON.parse(text) === 'object';

@@ -1,11 +1,11 @@
-// How names, states and times are written, everywhere in the page.
+// Formatting of names, states and times, shared by all views.
 
 import { h } from './dom.js';
 
-/** Characters that are not seen, or that change the order of others: controls, bidirectional marks, zero-width ones. */
+/** Invisible or reordering characters: control characters, bidirectional marks and zero-width characters. */
 const UNSEEN = /[\u0000-\u001f\u007f-\u009f\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g;
 
-/** A name as it can be read: characters that are not seen are spelled out. */
+/** Makes a name readable by escaping invisible characters. */
 export function plain(name) {
   const code = character => character.charCodeAt(0).toString(16).toUpperCase().padStart(4, '0');
   const shown = String(name).replace(UNSEEN, found => `⟨U+${code(found)}⟩`);
@@ -15,7 +15,7 @@ export function plain(name) {
 /** A name or an address. */
 export const name = text => h('span', { class: 'name' }, plain(text));
 
-/** The address of a view of this page. */
+/** The URL fragment of a view. */
 export function place(view, item, query = {}) {
   const given = Object.entries(query).filter(([, value]) => value);
   const path = item === undefined ? view : `${view}/${encodeURIComponent(item).replaceAll('%2F', '/')}`;
@@ -26,8 +26,8 @@ export function place(view, item, query = {}) {
 export const link = (view, item, text = item) => h('a', { class: 'name', href: place(view, item) }, plain(text));
 
 /**
- * The state of a check, an instance or a machine: a shape in its colour, and its word. `hidden` leaves the word to screen
- * readers.
+ * Renders the state of a check, instance or node as a coloured shape with a label. With `hidden`, the label is only
+ * available to screen readers.
  */
 export const state = (kind, word = kind, hidden = false) =>
   h('span', { class: `state ${kind}` }, h('span', { class: hidden ? 'unseen' : null }, word));
@@ -45,7 +45,7 @@ export const count = (value, noun, nouns = `${noun}s`) => `${number(value)} ${va
 
 const SPANS = [[86400, 'd'], [3600, 'h'], [60, 'min'], [1, 's']];
 
-/** Seconds as people say them: “40 s”, “3 min”, “2 h”. */
+/** Formats seconds in the largest whole unit: “40 s”, “3 min”, “2 h”. */
 export function span(seconds) {
   const [length, unit] = SPANS.find(([length]) => seconds >= length) ?? [1, 's'];
   return `${Math.floor(seconds / length)} ${unit}`;
@@ -58,7 +58,7 @@ export const day = date => DAY.format(date);
 
 const WORST = ['passing', 'warning', 'critical'];
 
-/** The state of an instance or a machine: the worst of its checks. Maintenance is a critical check, and says more. */
+/** The state of an instance or node: the worst of its checks. Maintenance is a critical check, but is reported by name. */
 export function worst(checks) {
   if (checks.some(({ CheckID }) => CheckID === '_node_maintenance' || CheckID.startsWith('_service_maintenance:'))) {
     return 'maintenance';
@@ -68,13 +68,13 @@ export function worst(checks) {
 
 const RANK = ['critical', 'maintenance', 'warning', 'passing'];
 
-/** A list with the worst first. `checksOf` gives the checks of an item. */
+/** Sorts a list with the worst state first. `checksOf` returns the checks of an item. */
 export function worstFirst(list, checksOf) {
   const rank = item => RANK.indexOf(worst(checksOf(item)));
   return list.toSorted((a, b) => rank(a) - rank(b));
 }
 
-/** Checks: the failing ones with all they say, the others behind a line that opens. */
+/** Renders failing checks with their notes and output, and passing checks in a collapsed section. */
 export function checks(list) {
   const failing = worstFirst(list.filter(({ Status }) => Status !== 'passing'), check => [check]);
   const passing = list.filter(({ Status }) => Status === 'passing');
@@ -91,15 +91,15 @@ export function checks(list) {
   ];
 }
 
-/** Names and values, as a list of definitions. */
+/** Renders name-value pairs as a definition list. */
 export const facts = pairs => h('dl', { class: 'facts' }, pairs.filter(pair => pair && pair[1])
   .map(([term, ...values]) => h('div', null, h('dt', null, term), h('dd', null, values))));
 
-/** What the agent has refused, in its words. */
+/** Renders an error message from the agent. */
 export const refusal = (error, before = '') => h('p', { class: 'error' }, before, error.message);
 
-/** In place of the advice for an empty list, where ACLs may have made it so. */
-export const hidden = what => h('p', null, `There are no ${what} that you may see.`);
+/** Shown instead of the getting-started hints when ACLs may be the reason that a list is empty. */
+export const hidden = what => h('p', null, `There are no ${what} that you have permission to see.`);
 
-/** A command to type, on a line of its own. */
+/** Renders a shell command on its own line. */
 export const command = text => h('pre', { class: 'command', tabindex: '0', 'aria-label': 'Command' }, text);
