@@ -1,5 +1,5 @@
-//! Limits on the connections of a port: so many for each client, so many in total. When the port is full, an idle
-//! connection is closed for a new one.
+//! Per-client and total limits on the connections to a port. When the port is full, an idle connection is
+//! closed to make room for a new one.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,19 +12,19 @@ use tokio_util::sync::CancellationToken;
 /// The address of a client. Unix sockets have none; their connections count as one client's.
 pub(super) type Client = Option<IpAddr>;
 
-/// For clients without a limit of their own.
+/// The limit for clients that have no per-client limit.
 pub(super) const ALL: usize = usize::MAX;
 
 /// All connections of one port.
 #[derive(Clone, Default)]
-pub(super) struct Connections(Arc<Mutex<Taken>>);
+pub(super) struct Connections(Arc<Mutex<SlotTable>>);
 
 #[derive(Default)]
-struct Taken {
-    /// An ordered map: the simulation needs the same order each time.
+struct SlotTable {
+    /// Ordered, because the simulation needs deterministic iteration.
     of: BTreeMap<Client, Held>,
     count: usize,
-    /// Counts up whenever a connection becomes idle.
+    /// Sequence number, incremented whenever a connection becomes idle.
     turn: u64,
 }
 
@@ -36,11 +36,11 @@ struct Held {
     idle: BTreeMap<u64, Arc<CancellationToken>>,
 }
 
-/// The right to one open connection; dropping it frees the slot.
+/// A permit for one open connection. Dropping it frees the slot.
 pub(super) struct Slot {
     connections: Connections,
     client: Client,
-    /// The turn in which it became idle, or [`BUSY`]. Changes only while `connections` is locked.
+    /// The `turn` at which the connection became idle, or [`BUSY`]. Changes only while `connections` is locked.
     idle_since: AtomicU64,
     requests: AtomicU64,
     /// See [`Slot::answered`].
@@ -49,11 +49,12 @@ pub(super) struct Slot {
     closed: Arc<CancellationToken>,
 }
 
-/// Turns begin with 1.
+/// Never a valid `turn`, which starts at 1.
 const BUSY: u64 = 0;
 
 impl Connections {
-    /// Admits a connection of `client`, which may have `share` of them, while all clients together may have `total`.
+    /// Admits a connection from `client`, subject to the per-client limit `share` and the overall limit
+    /// `total`.
     ///
     /// When the port is full, an idle connection of the client with the most connections is closed, if that client has
     /// more than this one. So one client that hoards connections cannot lock out the others.
@@ -65,8 +66,8 @@ impl Connections {
         self.admit_locked(&mut taken, client, total)
     }
 
-    /// As [`Connections::admit`], but a client at its limit loses its oldest idle connection instead of being refused. It
-    /// may not know of that connection any more, for example after a power loss.
+    /// Like [`Connections::admit`], but a client at its limit loses its oldest idle connection instead of
+    /// being refused. The client may have forgotten that connection, for example after a power loss.
     pub(super) fn admit_replacing_idle(
         &self,
         client: Client,
@@ -80,7 +81,7 @@ impl Connections {
         self.admit_locked(&mut taken, client, total)
     }
 
-    fn admit_locked(&self, taken: &mut Taken, client: Client, total: usize) -> Option<Arc<Slot>> {
+    fn admit_locked(&self, taken: &mut SlotTable, client: Client, total: usize) -> Option<Arc<Slot>> {
         if taken.count >= total {
             let own = taken.held_by(client);
             // Only clients with more connections than this one lose any.
@@ -110,7 +111,7 @@ impl Connections {
     }
 }
 
-impl Taken {
+impl SlotTable {
     fn next_turn(&mut self) -> u64 {
         self.turn += 1;
         self.turn
@@ -120,7 +121,7 @@ impl Taken {
         self.of.get(&client).map_or(0, |held| held.count)
     }
 
-    /// The same, only among the clients for which `should` holds.
+    /// Closes an idle connection of the client that has the most connections among those that match `should`.
     fn close_an_idle_one(&mut self, should: impl Fn(Client, usize) -> bool) -> bool {
         let idle =
             self.of.iter().filter(|(client, held)| !held.idle.is_empty() && should(**client, held.count));
@@ -147,12 +148,11 @@ impl Taken {
 }
 
 impl Slot {
-    /// The client's address.
     pub(super) fn client(&self) -> Client {
         self.client
     }
 
-    /// A request has arrived: the connection is busy.
+    /// Marks the connection as busy when a request arrives.
     pub(super) fn begin(&self) {
         let mut taken = self.connections.0.lock();
         let idle_since = self.idle_since.swap(BUSY, Ordering::AcqRel);
@@ -160,11 +160,11 @@ impl Slot {
             held.idle.remove(&idle_since);
         }
         self.requests.fetch_add(1, Ordering::AcqRel);
-        // A pipelined request can begin before the answer to the last one is sent.
+        // A pipelined request can begin before the previous response is sent.
         self.is_answered.store(false, Ordering::Release);
     }
 
-    /// The answer is sent: the connection is idle.
+    /// Marks the connection as idle once the response is sent.
     pub(super) fn end(&self) {
         let mut taken = self.connections.0.lock();
         let turn = taken.next_turn();
@@ -177,19 +177,19 @@ impl Slot {
         }
     }
 
-    /// All of the answer is ready to be sent. The connection is idle after the next [`Slot::flushed`].
+    /// Records that the whole response is buffered. The connection becomes idle at the next [`Slot::flushed`].
     pub(super) fn answered(&self) {
         self.is_answered.store(true, Ordering::Release);
     }
 
-    /// All that was ready is sent.
+    /// Records that all buffered data has been sent.
     pub(super) fn flushed(&self) {
         if self.is_answered.swap(false, Ordering::AcqRel) {
             self.end();
         }
     }
 
-    /// Whether a request is being answered. An idle connection may have received a part of the next one.
+    /// Whether a request is in progress. An idle connection may have received part of the next request.
     pub(super) fn is_busy(&self) -> bool {
         self.idle_since.load(Ordering::Acquire) == BUSY
     }
@@ -227,7 +227,7 @@ mod tests {
 
     use super::{Client, Connections, Slot};
 
-    #[allow(clippy::unnecessary_wraps, reason = "what `admit` takes")]
+    #[allow(clippy::unnecessary_wraps, reason = "`admit` takes an `Option`")]
     fn at(number: u8) -> Client {
         Some(IpAddr::from([10, 0, 0, number]))
     }
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_begins_before_the_last_answer_is_sent_keeps_the_connection_busy() {
+    fn pipelined_request_keeps_the_connection_busy() {
         let connections = Connections::default();
         let slot = connections.admit(at(1), 1, 1).unwrap();
         slot.begin();

@@ -1,4 +1,4 @@
-//! The discovery agent. Its parts only know each other through [`handle`]; this module builds and starts them.
+//! The discovery agent. Its components interact only through [`handle`]; this module builds and starts them.
 
 pub mod acl;
 pub mod checks;
@@ -51,17 +51,17 @@ use self::startup::assembly::Sockets;
 /// Timeout for asking a known machine for its cluster.
 const PROBE_WAIT: Duration = Duration::from_secs(2);
 
-/// How this agent finds or founds its cluster.
+/// How this agent finds or bootstraps its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "an agent has one of them")]
 pub enum Birth {
-    /// As the flags `-bootstrap`, `-bootstrap-expect` and `-join` say.
+    /// Through gossip, according to the flags `-bootstrap`, `-bootstrap-expect` and `-join`.
     ByGossip,
     /// As `corediscover bootstrap` decided through etcd.
     Decided {
         /// The only cluster that it may join, if known.
         cluster: Option<ClusterId>,
-        /// The permission to found the cluster.
+        /// The bootstrap certificate, which permits this agent to form the cluster.
         initial: Option<Certificate>,
         /// The cluster's keys, if the store has them.
         keys: Option<KeyRing>,
@@ -71,13 +71,13 @@ pub enum Birth {
 /// The state that an agent reports to the code that started it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AgentState {
-    /// The cluster's id, once its founding was committed to the log.
+    /// The cluster's id, once its bootstrap entry is committed.
     pub formed: Option<ClusterId>,
     /// Whether this agent is the leader.
     pub leader: bool,
     /// The clusters that this one was recovered from, the latest last.
     pub predecessors: Vec<ClusterId>,
-    /// The cluster's keys.
+    /// The cluster's keyring.
     pub ring: Option<Arc<KeyRing>>,
 }
 
@@ -93,7 +93,7 @@ pub struct Agent {
     sockets: Sockets,
     /// Keeps other agents from using the data directory.
     _lock: Option<Box<dyn Held>>,
-    /// Removed when the agent ends.
+    /// Removed when the agent stops.
     _pid_file: Option<PidFile>,
 }
 
@@ -111,7 +111,7 @@ impl Agent {
         self.state.clone()
     }
 
-    /// Where a ring of cluster keys can be offered that came from a store.
+    /// The agent's encryption keys, to which a keyring from a bootstrap store can be offered.
     pub fn keys(&self) -> ClusterKeys {
         self.keys.clone()
     }
@@ -155,8 +155,8 @@ impl Agent {
     }
 }
 
-/// Whether the machine with this data directory has ever stopped being a server. If so, its role no longer depends on
-/// its flags or its birth certificate.
+/// Whether the machine with this data directory has ever stopped being a server. If so, its flags and
+/// bootstrap certificate do not determine its role.
 ///
 /// # Errors
 /// If the directory cannot be read.
@@ -164,8 +164,8 @@ pub fn was_server(data_dir: &std::path::Path) -> anyhow::Result<bool> {
     role::disk::is_past_first_life(&HostDisk, data_dir)
 }
 
-/// Asks the machines at `addresses` (with or without RPC port) for their cluster. `None` if none of those that answer
-/// is in a cluster that has committed an entry.
+/// Queries the machines at `addresses` (with or without RPC port) for their cluster. Returns `None` if no
+/// responding machine is in a cluster that has committed an entry.
 ///
 /// # Errors
 /// If an address is invalid.
@@ -177,11 +177,11 @@ pub async fn probe(addresses: &[String], port: u16) -> anyhow::Result<Option<Clu
         let connection = match rpc::Connection::open(address, &asker, &tasks.spawner()).await {
             Ok(connection) => connection,
             Err(rpc::RpcError::Unproven { needed, cluster: Some(cluster), .. }) => {
-                tracing::info!(%address, %cluster, "a known machine is in a cluster, but refused this one: {needed}");
+                tracing::info!(%address, %cluster, "a known machine is in a cluster, but rejected this machine: {needed}");
                 return Ok(Some(cluster));
             }
             Err(error) => {
-                tracing::debug!(%address, %error, "a known machine does not answer");
+                tracing::debug!(%address, %error, "a known machine does not respond");
                 continue;
             }
         };
@@ -210,13 +210,13 @@ mod tests {
     use super::config::{Dialect, Fragment, parse_file};
     use super::{Agent, Birth, Settings, Source};
 
-    /// Only ends a test that hangs.
+    /// Only limits a test that hangs.
     const DEADLINE: Duration = Duration::from_mins(1);
     /// Shorter than a server waits for another machine to take its place.
     const LEAVE_MAX: Duration = Duration::from_secs(10);
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_lone_agent_leaves_without_waiting_and_answers_when_it_has_left() {
+    async fn single_agent_leaves_promptly_and_responds_once_it_has_left() {
         let text =
             r#"{"bind_addr": "127.0.0.1", "ports": {"http": 0, "dns": -1, "server": 0, "serf_lan": 0}}"#;
         let folder = tempfile::tempdir().unwrap();
@@ -243,7 +243,8 @@ mod tests {
         };
         let both = async { tokio::join!(agent.run_until(std::future::pending()), leaving) };
         let begin = std::time::Instant::now();
-        let (ended, answer) = tokio::time::timeout(DEADLINE, both).await.expect("it waits for nobody");
+        let (ended, answer) =
+            tokio::time::timeout(DEADLINE, both).await.expect("the agent leaves without waiting");
         histories::soak::at_most("leaving a cluster of one agent", begin.elapsed(), LEAVE_MAX);
         ended.unwrap();
         assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Pause between two checks.
+/// Polling interval.
 const LOOK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Waits until `probe` returns true; panics with `what` after `patience`, measured by tokio's clock.

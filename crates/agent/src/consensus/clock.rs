@@ -1,9 +1,9 @@
-//! Keeps openraft's clock off while nothing depends on it.
+//! Disables openraft's tick timer (its "clock") while nothing depends on it.
 //!
-//! Openraft looks at its clock five times per heartbeat: as the leader, to send the next one, and otherwise to see whether the
-//! leader has been silent for so long that this server must ask for votes. On an idle server that is most of the work. So the
-//! clock of a server that hears its leader is off, and a leader that writes nothing gets its heartbeats from here. The only server
-//! of a cluster needs none.
+//! Openraft ticks five times per heartbeat interval: on the leader to send the next heartbeat, and on other
+//! servers to check for an election timeout. On an idle server, that is most of the work. So ticks are
+//! disabled on a follower that is in contact with its leader, and this module triggers the heartbeats of an
+//! idle leader. A single-server cluster needs no heartbeats.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,29 +16,33 @@ use tokio::time::{Instant, sleep_until};
 use super::state::ServerState;
 use super::timing::{ELECTION_MAX, HEARTBEAT, HEARTBEAT_QUIET};
 
-/// When to look again if nothing depends on time. Its length does not matter, since a change of the servers wakes the task.
+/// Wake-up interval when no timeout is pending. The value is arbitrary, since a membership change wakes the
+/// task.
 const IDLE: Duration = Duration::from_hours(1);
-/// Time between heartbeats from here: [`HEARTBEAT`], shortened to a period of [`next_tick`].
+/// Interval of the heartbeats that this module triggers: [`HEARTBEAT`], rounded down to a period of
+/// [`next_tick`].
 const TICK: Duration = Duration::from_millis(128);
 
 impl ServerState {
-    /// A message of the leader was accepted that had arrived at this time.
+    /// Records the arrival time of an accepted message from the leader.
     pub(super) fn heard_leader(&self, arrived: Instant) {
-        // The clock's task looks by itself when the leader may have become silent. Heartbeats put that off while the process is
-        // awake anyway; writes are too many for it.
+        // The clock task wakes up by itself when the leader may have timed out. Heartbeats notify it so that
+        // it postpones that wake-up while the process is awake anyway. Writes are too frequent to notify it
+        // each time.
         self.heard.send_if_modified(|heard| {
             let before = heard.replace(arrived);
             before.is_some_and(|before| arrived.saturating_duration_since(before) > TICK / 2)
         });
     }
 
-    /// The leader lets another server ask for votes: if that one fails, this server may have to do so at once.
+    /// Prepares for a leadership transfer to another server. If that server's election fails, this one may
+    /// have to start its own at once.
     pub(super) fn expect_election(&self) {
         self.heard.send_replace(None);
     }
 
-    /// Turns the clock on and off until the server stops.
-    pub(super) async fn mind_the_clock(self: Arc<Self>) {
+    /// Enables and disables openraft's ticks until the server stops.
+    pub(super) async fn manage_ticks(self: Arc<Self>) {
         let mut changes = self.raft.server_metrics();
         let mut heard = self.heard.subscribe();
         // Openraft starts with its clock on.
@@ -63,7 +67,8 @@ impl ServerState {
                 (on, end_about(pause))
             };
             self.raft.runtime_config().tick(on);
-            // Heartbeats from here wait behind writes, so while there are many, they are left to openraft.
+            // Heartbeats triggered here queue behind writes, so openraft sends them itself while writes are
+            // frequent.
             let left_to_openraft = was_on && on;
             if leads && !is_alone && !left_to_openraft && self.raft.trigger().heartbeat().await.is_err() {
                 // Raft has stopped, which the main loop reports.
@@ -80,8 +85,9 @@ impl ServerState {
     }
 }
 
-/// Whether the clock of a server that does not lead must be on, and when to look again. `silence`: how long ago it heard its
-/// leader, if it has one. It may ask for votes after [`ELECTION_MAX`] and a further random time.
+/// Returns whether a non-leader needs ticks, and the delay until the next check. `silence` is the time since
+/// the last contact with the leader, if there is one. An election may start after [`ELECTION_MAX`] plus a
+/// random delay.
 fn follow(silence: Option<Duration>) -> (bool, Duration) {
     let rest = silence.map_or(Duration::ZERO, |silence| ELECTION_MAX.saturating_sub(silence));
     if rest.is_zero() { (true, HEARTBEAT) } else { (false, rest) }
@@ -95,13 +101,13 @@ mod tests {
     use crate::consensus::timing::ELECTION_MIN;
 
     #[test]
-    fn the_clock_is_on_before_a_silent_leader_may_be_replaced() {
+    fn ticks_are_enabled_before_the_election_timeout() {
         assert_eq!(follow(None), (true, HEARTBEAT), "an election may be under way");
         let mut silence = HEARTBEAT;
         while let (false, pause) = follow(Some(silence)) {
             silence += pause.max(Duration::from_millis(1));
         }
-        // Openraft's first look at its clock is up to a fifth of a heartbeat later.
+        // Openraft's first tick comes up to a fifth of a heartbeat interval later.
         assert!(silence + HEARTBEAT / 5 < ELECTION_MAX + ELECTION_MIN, "{silence:?}");
     }
 }

@@ -1,7 +1,8 @@
-//! Lets the next entry carry the news of a commit while writes follow each other closely.
+//! Piggybacks the commit index on the next entry while writes arrive in quick succession.
 //!
-//! Raft tells each follower of a commit by a request without entries, and the next entry waits for its answer. For a client that
-//! writes one thing after the other, as for a lock, that doubles the requests. A lone write is told at once.
+//! Raft notifies each follower of a commit with an empty `AppendEntries` request, and the next entry waits
+//! for the response. For a client that writes sequentially, as a lock does, that doubles the number of
+//! requests. The commit of an isolated write is sent at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +28,8 @@ struct Requests<S> {
     expected_until: Option<Instant>,
 }
 
-/// The same requests, without the notices that a later request makes unnecessary. `urgent` ends the wait for that one.
+/// Filters out commit notices that a later request supersedes. `urgent` cancels the wait for that later
+/// request.
 pub(super) fn merged<S>(input: S, urgent: Arc<Notify>) -> impl Stream<Item = Request> + Send + Unpin + 'static
 where
     S: Stream<Item = Request> + Send + Unpin + 'static,
@@ -44,7 +46,7 @@ impl<S: Stream<Item = Request> + Unpin> Requests<S> {
         if request.entries.is_empty()
             && let Some(until) = self.expected_until.take()
         {
-            // A later request begins at the same place of the log, and its commit is no older.
+            // A later request starts at the same log position, and its commit index is at least as high.
             tokio::select! {
                 biased;
                 later = self.input.next() => request = later.unwrap_or(request),
@@ -74,10 +76,10 @@ mod tests {
     use super::{Request, merged};
     use crate::consensus::types::{Entry, LogId, Vote};
 
-    /// At which millisecond a request is made or sent, whether it has an entry, and its commit.
+    /// The time of a request in milliseconds, whether it has an entry, and its commit index.
     type Sent = (u64, bool, u64);
 
-    /// What a follower gets of these requests, if a read waits for it at `urgent_at`.
+    /// Returns the requests that the follower receives if a read starts waiting for it at `urgent_at`.
     async fn sent(made: &'static [Sent], urgent_at: u64) -> Vec<Sent> {
         let begin = Instant::now();
         let at = move |milliseconds| sleep_until(begin + Duration::from_millis(milliseconds));
@@ -101,13 +103,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_commits_of_single_writes_are_told_at_once() {
+    async fn commits_of_isolated_writes_are_sent_immediately() {
         let made = &[(0, true, 0), (0, false, 1), (9, true, 1), (9, false, 2), (20, true, 2)];
         assert_eq!(sent(made, 99).await, made);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn in_a_series_only_the_last_commit_has_a_request_of_its_own() {
+    async fn only_the_last_commit_of_a_series_gets_its_own_request() {
         let made = &[(0, true, 0), (1, true, 1), (1, false, 2), (2, true, 2), (2, false, 3), (20, true, 3)];
         let series = [(0, true, 0), (1, true, 1), (2, true, 2)];
         assert_eq!(sent(made, 99).await, [&series[..], &[(4, false, 3), (20, true, 3)]].concat());

@@ -27,25 +27,25 @@ pub(super) fn open_data(settings: &Settings, identity: &Identity) -> anyhow::Res
     let store = SnapshotStore::on(Arc::clone(disk), &directory.snapshots())?;
     let mut log = open_log(disk, &directory.log())?;
     let cluster = if log.is_empty() {
-        // Raft never began here, so the cluster that this start was given counts, not one that was planned before.
-        ensure!(store.load()?.is_none(), "{} holds a snapshot, but its raft log is gone", data.display());
+        // Raft never ran here, so the cluster id given at this start overrides any that was saved earlier.
+        ensure!(store.load()?.is_none(), "{} holds a snapshot, but its Raft log is missing", data.display());
         identity.cluster()
     } else {
-        let owner = directory.owner()?.with_context(|| {
-            format!("{} holds a raft log, but not the file that says whose it is", data.display())
-        })?;
+        let owner = directory
+            .owner()?
+            .with_context(|| format!("{} holds a Raft log, but its owner.json is missing", data.display()))?;
         check_node(&owner, identity, data)?;
         match (owner.cluster, identity.cluster()) {
             (Some(theirs), Some(ours)) if theirs != ours => {
                 if !log.is_unborn() {
                     return Err(anyhow::anyhow!(
-                        "the raft log in {} is of cluster {theirs}, and this machine was told to be in {ours}",
+                        "the Raft log in {} belongs to cluster {theirs}, but this machine is configured for cluster {ours}",
                         data.display()
                     ))
-                    .hint("a machine is in one cluster for ever; to move it, start with an empty data directory");
+                    .hint("to move a machine to another cluster, start it with an empty data directory");
                 }
-                // The birth of that cluster was given up before a leader wrote anything, so nothing is lost.
-                tracing::info!(old = %theirs, new = %ours, "removing the raft log of a cluster that never formed");
+                // That cluster's bootstrap was abandoned before a leader wrote anything, so nothing is lost.
+                tracing::info!(old = %theirs, new = %ours, "removing the Raft log of a cluster that never formed");
                 log.close();
                 let folder = directory.log();
                 disk.remove_folder(&folder).with_context(|| format!("cannot remove {}", folder.display()))?;
@@ -66,7 +66,7 @@ pub(super) fn open_data(settings: &Settings, identity: &Identity) -> anyhow::Res
     Ok((Some(directory), log, store))
 }
 
-/// Opens the log in a folder that no other process uses.
+/// Opens the log in a directory that no other process uses.
 ///
 /// # Errors
 /// See [`Log::open`].
@@ -84,10 +84,10 @@ fn check_node(owner: &Owner, identity: &Identity, data: &Path) -> anyhow::Result
         return Ok(());
     }
     Err(anyhow::anyhow!(
-        "the raft log in {} is that of node {:016x}, and this is node {:016x}",
+        "the Raft log in {} belongs to node {:016x}, but this is node {:016x}",
         data.display(),
         owner.node,
         identity.node()
     ))
-    .hint("a data directory cannot be given to another machine; start this one with an empty one")
+    .hint("a data directory cannot be moved to another machine; start with an empty data directory")
 }

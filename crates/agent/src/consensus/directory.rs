@@ -1,4 +1,5 @@
-//! The folder `raft` in the data directory. It belongs to one node of one cluster, and one process at a time may use it.
+//! The `raft` subdirectory of the data directory. It belongs to one node of one cluster, and one process at a
+//! time may use it.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -18,29 +19,31 @@ use serde::{Deserialize, Serialize};
 use super::types::NodeId;
 use crate::rpc::{Connection, Identity, RpcError};
 
-/// Name of the folder in the data directory.
+/// Name of the subdirectory in the data directory.
 pub const FOLDER: &str = "raft";
 const OWNER_FILE: &str = "owner.json";
 const OWNER_FORMAT: Format = Format::new(1);
-/// Attempts to reach the machine that a folder may have been copied from: a packet may be lost.
+/// Number of attempts to reach the machine that the directory may have been copied from, since a packet may
+/// be lost.
 const LOOKS: usize = 2;
 
 /// The content of the owner file: the node and the cluster that the data belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Owner {
-    /// The raft id of the node. The data must never be used under another id.
+    /// The node's Raft id. The data must never be used under another id.
     pub(super) node: NodeId,
     /// The cluster, once there is one.
     pub(super) cluster: Option<ClusterId>,
     /// The last RPC address of the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) address: Option<SocketAddr>,
-    /// The address of the original, once this folder is known to be a copy. A copy must never be used.
+    /// The address of the original server, once this directory is known to be a copy. A copy must never be
+    /// used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) copy_of: Option<SocketAddr>,
 }
 
-/// The folder `raft`, locked by this process.
+/// The `raft` directory, locked by this process.
 #[derive(Debug)]
 pub(super) struct Directory {
     disk: Arc<dyn Disk>,
@@ -49,7 +52,7 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// Creates and locks the folder.
+    /// Creates and locks the directory.
     ///
     /// # Errors
     /// When another process holds it.
@@ -57,7 +60,7 @@ impl Directory {
         Self::open_folder(disk, &data.join(FOLDER))
     }
 
-    /// As [`Directory::open`], with the folder itself.
+    /// Like [`Directory::open`], but takes the path of the `raft` directory itself.
     ///
     /// # Errors
     /// When another process holds it.
@@ -69,12 +72,12 @@ impl Directory {
         Ok(Self { disk: Arc::clone(disk), folder: folder.to_owned(), _lock: lock })
     }
 
-    /// The folder of log segments.
+    /// The directory of the log segments.
     pub(super) fn log(&self) -> PathBuf {
         self.folder.join("log")
     }
 
-    /// The folder of snapshots.
+    /// The directory of the snapshots.
     pub(super) fn snapshots(&self) -> PathBuf {
         self.folder.join("snapshots")
     }
@@ -99,7 +102,7 @@ impl Directory {
         let known = self.owner()?;
         let address = known.as_ref().and_then(|known| known.address);
         let owner = Owner { node, cluster, address, copy_of: None };
-        // Nothing is written without a change: a server must be able to start on a full disk.
+        // Skip the write if nothing changed: a server must be able to start on a full disk.
         if known.as_ref() == Some(&owner) {
             return Ok(());
         }
@@ -117,13 +120,14 @@ fn write(disk: &dyn Disk, folder: &Path, owner: &Owner) -> anyhow::Result<()> {
     write_atomic_on(disk, &folder.join(OWNER_FILE), &OWNER_FORMAT.encode(owner)?, MODE_PRIVATE)
 }
 
-/// Refuses a raft folder that was copied from a machine that is still running: two servers with one raft id could both be
-/// elected. The refusal is permanent, even after the original has died, because the copy lacks what the original wrote since.
+/// Rejects a `raft` directory that was copied from a machine that is still running: two servers with the same
+/// Raft id could both be elected. The rejection is permanent, even after the original has died, because the
+/// copy lacks the original's later writes.
 ///
 /// The check is needed only when the address of this machine has changed, and it contacts only the previous address.
 ///
 /// # Errors
-/// When the original answers at its address, or did so once.
+/// When the original responds at its address, or did at an earlier start.
 pub async fn refuse_copy(
     disk: &dyn Disk,
     data: &Path,
@@ -145,12 +149,12 @@ pub async fn refuse_copy(
             before
         }
     };
-    let text = format!("{} is a copy of that of the server at {original}", folder.display());
+    let text = format!("{} is a copy of the Raft directory of the server at {original}", folder.display());
     Err(anyhow::anyhow!(text))
-        .hint("two machines cannot be one server: start this one with an empty data directory and a name of its own")
+        .hint("two machines cannot share a Raft id; start this one with an empty data directory and its own node name")
 }
 
-/// Whether the server with this raft id answers at `address`.
+/// Whether the server with this Raft id responds at `address`.
 async fn answers_as(address: SocketAddr, node: NodeId, asker: &Identity, spawner: &Spawner) -> bool {
     for _ in 0..LOOKS {
         match Connection::open(address, asker, spawner).await {
@@ -158,7 +162,7 @@ async fn answers_as(address: SocketAddr, node: NodeId, asker: &Identity, spawner
                 connection.close();
                 return connection.peer().node == node;
             }
-            // It lives, and tells this much to a machine without the right key.
+            // A server reveals its id even to a peer that lacks the right encryption key.
             Err(RpcError::Unproven { node: theirs, .. }) => return theirs == node,
             Err(error) => tracing::info!(%address, %error, "no server at this server's previous address"),
         }
@@ -166,7 +170,8 @@ async fn answers_as(address: SocketAddr, node: NodeId, asker: &Identity, spawner
     false
 }
 
-/// The raft id of the owner of the raft folder `folder`, read without locking it; `None` when there is no owner.
+/// Reads the Raft id of the owner of the `raft` directory `folder` without locking it. Returns `None` if
+/// there is no owner.
 ///
 /// # Errors
 /// When the owner file is damaged.
@@ -174,7 +179,7 @@ pub fn owner_of(disk: &dyn Disk, folder: &Path) -> anyhow::Result<Option<NodeId>
     Ok(read_owner(disk, &folder.join(OWNER_FILE))?.map(|owner| owner.node))
 }
 
-/// Writes the owner file of a raft folder that is not in use yet.
+/// Writes the owner file of a `raft` directory that is not in use yet.
 ///
 /// # Errors
 /// When it cannot be written.
@@ -228,7 +233,7 @@ mod tests {
 
     const ELSEWHERE: &str = "127.81.0.3:1";
 
-    /// A server that runs and has noted its address in its data directory.
+    /// Starts a server that has saved its address in its data directory.
     async fn original(data: &Path, link: Link) -> (Tasks, SocketAddr) {
         let directory = Directory::open(&disk(), data).unwrap();
         directory.set_owner(7, None).unwrap();
@@ -242,34 +247,37 @@ mod tests {
         (tasks, address)
     }
 
-    /// Starts a machine without a key with this data directory.
+    /// Runs the startup check on this data directory, as a machine without an encryption key.
     async fn start(data: &Path, here: SocketAddr) -> anyhow::Result<()> {
         let identity = Identity::new(7, "two", None);
         refuse_copy(&*disk(), data, here, &identity, &Tasks::default().spawner()).await
     }
 
     #[tokio::test]
-    async fn a_copied_data_directory_is_refused_for_ever_but_a_moved_machine_starts() {
+    async fn copied_data_directory_is_rejected_permanently_but_a_moved_machine_starts() {
         let data = tempfile::tempdir().unwrap();
         let (original, before) = original(data.path(), Link::default()).await;
-        start(data.path(), before).await.expect("where it was");
+        start(data.path(), before).await.expect("the address is unchanged");
         let elsewhere = ELSEWHERE.parse().unwrap();
         let error = start(data.path(), elsewhere).await.unwrap_err();
         let report = corediscover_host::hint::report(&error);
-        assert!(report.contains(&format!("is a copy of that of the server at {before}")), "{report}");
+        assert!(
+            report.contains(&format!("is a copy of the Raft directory of the server at {before}")),
+            "{report}"
+        );
         assert!(report.contains("empty data directory"), "{report}");
         original.run_until(async {}).await.unwrap();
-        start(data.path(), elsewhere).await.expect_err("also when its original is gone");
+        start(data.path(), elsewhere).await.expect_err("still rejected after the original stopped");
 
         let other = tempfile::tempdir().unwrap();
         let directory = Directory::open(&disk(), other.path()).unwrap();
         directory.set_owner(7, None).unwrap();
         directory.note_address(before).unwrap();
-        start(other.path(), elsewhere).await.expect("nobody is where it was");
+        start(other.path(), elsewhere).await.expect("no server is at the previous address");
     }
 
     #[tokio::test]
-    async fn a_copy_is_refused_although_it_lacks_the_key_of_its_original() {
+    async fn copy_is_rejected_even_without_the_encryption_key_of_the_original() {
         let data = tempfile::tempdir().unwrap();
         let keys = ClusterKeys::default();
         let ring = KeyRing::new(ClusterKey::new(&[1; 32]).unwrap());
@@ -278,6 +286,6 @@ mod tests {
         let (_original, _) = original(data.path(), link).await;
         let error = start(data.path(), ELSEWHERE.parse().unwrap()).await.unwrap_err();
         let report = corediscover_host::hint::report(&error);
-        assert!(report.contains("is a copy of that of the server"), "{report}");
+        assert!(report.contains("is a copy of the Raft directory of the server"), "{report}");
     }
 }

@@ -1,6 +1,7 @@
 //! Recently applied commands, for the replicas that follow this server.
 //!
-//! Only commands of the discovery part are kept: keys stay on the servers. A follower that lags too far gets a snapshot instead.
+//! Only discovery commands (nodes, services and checks) are kept; KV entries stay on the servers. A follower
+//! that lags too far gets a snapshot instead.
 
 use std::collections::VecDeque;
 
@@ -12,17 +13,17 @@ use tokio::sync::watch;
 const COMMANDS_MAX: usize = 8192;
 /// Maximum number of bytes of the commands kept.
 const BYTES_MAX: usize = 4 << 20;
-/// Maximum number of commands in one answer.
+/// Maximum number of commands in one batch.
 const COMMANDS_TOGETHER_MAX: usize = 512;
-/// A snapshot is used again while it is this many times longer than the commands after it. A follower reads a row of a snapshot much
-/// faster than it applies the commands that led to it.
+/// A cached snapshot is reused while it is at least this many times larger than the commands after it. A
+/// follower loads a snapshot row much faster than it applies the commands that produced it.
 const SNAPSHOT_PER_COMMANDS: usize = 8;
 
 /// An applied command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct AppliedCommand {
     pub(super) index: u64,
-    /// The protocol number that a follower must speak to read it.
+    /// The minimum protocol version that a follower needs to decode the command.
     pub(super) protocol: u32,
     pub(super) bytes: Bytes,
 }
@@ -30,15 +31,15 @@ pub(super) struct Told {
 /// The feed; one writer (the state machine), many readers.
 pub(super) struct Feed {
     ring: Mutex<Ring>,
-    /// Index of the last command of the discovery part.
+    /// Index of the last discovery command.
     discovery: watch::Sender<u64>,
-    /// Held by who makes a snapshot for followers.
+    /// Held while a snapshot for followers is being built.
     pub(super) making_snapshot: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
 struct Ring {
-    commands: VecDeque<Told>,
+    commands: VecDeque<AppliedCommand>,
     bytes: usize,
     /// Commands up to this index have been dropped.
     floor: u64,
@@ -48,11 +49,11 @@ struct Ring {
     snapshot: Option<(u64, Bytes)>,
 }
 
-/// The answer to a follower that asks for newer commands.
+/// The result of a follower's request for newer commands.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Missed {
+pub(super) enum CatchUp {
     /// The next commands, and the index up to which they are complete.
-    Commands(Vec<Told>, u64),
+    Commands(Vec<AppliedCommand>, u64),
     /// Some of the missing commands have been dropped: the follower needs a snapshot.
     TooMuch,
 }
@@ -69,7 +70,7 @@ impl Default for Feed {
 
 impl Feed {
     /// Adds the commands of the entries that were applied up to `index`.
-    pub(super) fn push(&self, commands: impl IntoIterator<Item = Told>, index: u64) {
+    pub(super) fn push(&self, commands: impl IntoIterator<Item = AppliedCommand>, index: u64) {
         let mut ring = self.ring.lock();
         let mut last = None;
         for command in commands {
@@ -96,10 +97,10 @@ impl Feed {
     }
 
     /// The commands after index `have`.
-    pub(super) fn since(&self, have: u64) -> Missed {
+    pub(super) fn since(&self, have: u64) -> CatchUp {
         let ring = self.ring.lock();
         if have < ring.floor {
-            return Missed::TooMuch;
+            return CatchUp::TooMuch;
         }
         let start = ring.commands.partition_point(|command| command.index <= have);
         let commands: Vec<_> = ring.commands.range(start..).take(COMMANDS_TOGETHER_MAX).cloned().collect();
@@ -108,7 +109,7 @@ impl Feed {
             Some(last) if !complete => last.index,
             _ => ring.index,
         };
-        Missed::Commands(commands, upto)
+        CatchUp::Commands(commands, upto)
     }
 
     /// Commands up to this index have been dropped.
@@ -116,12 +117,12 @@ impl Feed {
         self.ring.lock().floor
     }
 
-    /// Watches the index of the last command of the discovery part.
+    /// Watches the index of the last discovery command.
     pub(super) fn discovery(&self) -> watch::Receiver<u64> {
         self.discovery.subscribe()
     }
 
-    /// That index now.
+    /// The index of the last discovery command.
     pub(super) fn last_discovery(&self) -> u64 {
         *self.discovery.borrow()
     }
@@ -131,7 +132,8 @@ impl Feed {
         self.discovery.receiver_count()
     }
 
-    /// The snapshot kept for followers, unless commands after it have been dropped, or are many for its size.
+    /// The cached snapshot for followers, unless later commands have been dropped or are large relative to
+    /// its size.
     pub(super) fn snapshot(&self) -> Option<(u64, Bytes)> {
         let ring = self.ring.lock();
         let (index, bytes) = ring.snapshot.as_ref().filter(|(index, _)| *index >= ring.floor)?;
@@ -150,31 +152,31 @@ impl Feed {
 mod tests {
     use bytes::Bytes;
 
-    use super::{COMMANDS_MAX, Feed, Missed, Told};
+    use super::{AppliedCommand, COMMANDS_MAX, CatchUp, Feed};
 
-    fn told(index: u64, text: &'static str) -> Told {
-        Told { index, protocol: 1, bytes: Bytes::from(text) }
+    fn told(index: u64, text: &'static str) -> AppliedCommand {
+        AppliedCommand { index, protocol: 1, bytes: Bytes::from(text) }
     }
 
     #[test]
-    fn a_follower_gets_the_missing_commands_or_is_told_that_it_lags_too_far() {
+    fn follower_gets_the_missing_commands_unless_it_lags_too_far() {
         let feed = Feed::default();
         feed.push([told(3, "a"), told(7, "b")], 9);
-        assert_eq!(feed.since(0), Missed::Commands(vec![told(3, "a"), told(7, "b")], 9));
-        assert_eq!(feed.since(3), Missed::Commands(vec![told(7, "b")], 9));
-        assert_eq!(feed.since(9), Missed::Commands(vec![], 9));
-        assert_eq!(*feed.discovery().borrow(), 7, "entries without discovery wake nobody");
+        assert_eq!(feed.since(0), CatchUp::Commands(vec![told(3, "a"), told(7, "b")], 9));
+        assert_eq!(feed.since(3), CatchUp::Commands(vec![told(7, "b")], 9));
+        assert_eq!(feed.since(9), CatchUp::Commands(vec![], 9));
+        assert_eq!(*feed.discovery().borrow(), 7, "only discovery commands notify followers");
         let many = (10..).take(COMMANDS_MAX).map(|at| told(at, "c"));
         feed.push(many, 10 + COMMANDS_MAX as u64);
-        assert_eq!(feed.since(3), Missed::TooMuch);
-        assert!(matches!(feed.since(7), Missed::Commands(commands, 521) if commands.len() == 512));
+        assert_eq!(feed.since(3), CatchUp::TooMuch);
+        assert!(matches!(feed.since(7), CatchUp::Commands(commands, 521) if commands.len() == 512));
         feed.restart(90_000);
-        assert_eq!((feed.since(89_999), feed.floor()), (Missed::TooMuch, 90_000));
-        assert_eq!(feed.since(90_000), Missed::Commands(vec![], 90_000));
+        assert_eq!((feed.since(89_999), feed.floor()), (CatchUp::TooMuch, 90_000));
+        assert_eq!(feed.since(90_000), CatchUp::Commands(vec![], 90_000));
     }
 
     #[test]
-    fn a_snapshot_is_kept_until_much_has_changed() {
+    fn snapshot_is_reused_until_later_commands_outgrow_it() {
         let feed = Feed::default();
         let snapshot = Bytes::from(vec![0; 80]);
         feed.push([told(1, "what the snapshot has")], 1);

@@ -10,30 +10,31 @@ use corediscover_model::pace;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use super::feed::Missed;
+use super::feed::CatchUp;
 use super::state::ServerState;
 use crate::rpc::encode;
 use crate::rpc::messages::FollowEvent;
 
 /// Time between keep-alive events.
 const ALIVE_PAUSE: Duration = Duration::from_millis(512);
-/// The same in a large cluster: half of the silence after which a follower gives up.
+/// Time between keep-alive events in a large cluster: half of the follower's idle timeout.
 const ALIVE_PAUSE_LARGE: Duration = Duration::from_millis(1024);
-/// The pause after commands were sent, for each follower of this server: each write costs work on all of them, so many writes
-/// are sent together. A write after a quiet moment is sent at once.
+/// Delay after sending commands, per follower of this server. Each write costs work on every follower, so
+/// writes are batched. A write after an idle period is sent at once.
 const FOLLOWER_PACE: Duration = Duration::from_micros(300);
-/// Longest pause while few machines write: a registration is then known everywhere within a quarter of a second.
+/// Maximum delay under a light write load, so that a registration is visible everywhere within 250 ms.
 const PAUSE_MAX: Duration = Duration::from_millis(150);
-/// Where two events in a row have this many commands, many machines write all the time, as when a large cluster starts.
+/// Two consecutive events with this many commands indicate a heavy write load, as when a large cluster starts.
 const COMMANDS_OF_MANY: usize = 4;
-/// How many times longer the pause is then. A start of hundreds of machines takes less time so, and a fresh read at a client may
-/// wait for 0.6 s.
+/// Multiplier of the delay under a heavy write load. It lets hundreds of machines start faster, but a fresh
+/// read on a client may wait for 0.6 s.
 const PAUSES_OF_MANY: u32 = 4;
 /// Bytes of a snapshot in one event.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Sends the changes that the follower lacks, then each new one, until the follower disconnects. `speaks` is its
-/// protocol number: commands that it cannot read are left out, so that agents of an earlier release stay connected.
+/// Sends the changes that the follower lacks, then each new one, until the follower disconnects. `speaks` is
+/// its protocol version: commands that it cannot decode are omitted, so that agents of an earlier release
+/// stay connected.
 pub(super) async fn stream(
     state: Arc<ServerState>,
     have: Option<u64>,
@@ -42,7 +43,7 @@ pub(super) async fn stream(
 ) -> anyhow::Result<()> {
     let mut discovery = state.feed.discovery();
     let send = async |event: &FollowEvent| -> anyhow::Result<()> {
-        events.send(encode(event)?).await.map_err(|_| anyhow::anyhow!("the follower is gone"))
+        events.send(encode(event)?).await.map_err(|_| anyhow::anyhow!("the follower disconnected"))
     };
     let mut alive = true;
     let mut have = have;
@@ -51,19 +52,19 @@ pub(super) async fn stream(
     let mut alive_at = Instant::now();
     loop {
         discovery.borrow_and_update();
-        let missed = have.map_or(Missed::TooMuch, |have| state.feed.since(have));
+        let missed = have.map_or(CatchUp::TooMuch, |have| state.feed.since(have));
         match missed {
-            Missed::TooMuch if !shows_all(&state) => {
+            CatchUp::TooMuch if !shows_all(&state) => {
                 tokio::select! {
                     biased;
                     changed = discovery.changed() => changed?,
-                    // The replica changes a moment after the feed and does not wake this task, so look again.
+                    // The replica is updated just after the feed and does not wake this task, so poll.
                     () = sleep_until(next_tick(ALIVE_PAUSE)) => {}
                     () = events.closed() => return Ok(()),
                 }
                 continue;
             }
-            Missed::TooMuch => {
+            CatchUp::TooMuch => {
                 let (index, bytes) = snapshot(&state).await?;
                 let total = bytes.len() as u64;
                 for start in (0..bytes.len()).step_by(PIECE_BYTES) {
@@ -73,7 +74,7 @@ pub(super) async fn stream(
                 have = Some(index);
                 continue;
             }
-            Missed::Commands(commands, upto) => {
+            CatchUp::Commands(commands, upto) => {
                 have = have.max(Some(upto));
                 if !commands.is_empty() {
                     let given = commands.len();
@@ -95,7 +96,7 @@ pub(super) async fn stream(
         }
         let is_large = state.replica.load().node_count() > pace::MEMBERS_WITHOUT_PAUSE;
         let alive_pause = if is_large { ALIVE_PAUSE_LARGE } else { ALIVE_PAUSE };
-        // Where something changes all the time, the stream is never idle.
+        // Under constant writes the stream is never idle, so keep-alives are also sent on a timer.
         if alive || alive_at.elapsed() >= alive_pause {
             let event = FollowEvent::Alive { index: have.unwrap_or(0), freshness: state.freshness() };
             send(&event).await?;
@@ -124,9 +125,9 @@ fn shows_all(state: &ServerState) -> bool {
     shown.cluster().is_some() && shown.index() >= state.feed.floor()
 }
 
-/// A snapshot of the discovery part that the commands in the feed continue.
+/// Returns a snapshot of the discovery data from which the commands in the feed continue.
 async fn snapshot(state: &ServerState) -> anyhow::Result<(u64, Bytes)> {
-    // Followers that come at the same time share one.
+    // Concurrent followers share one snapshot.
     let _making = state.feed.making_snapshot.lock().await;
     if let Some(kept) = state.feed.snapshot() {
         return Ok(kept);

@@ -1,7 +1,8 @@
-//! The log and the snapshot of the first release stay readable for ever; a newer format is refused.
+//! Tests that the log and snapshot formats of the first release stay readable, and that a newer format is
+//! rejected.
 //!
 //! `tests/fixtures/format-1/raft` was written by [`write`] and must never be written again. When the format changes,
-//! write the new one to a folder of its own:
+//! write the new one to its own directory:
 //! `COREDISCOVER_FIXTURES=tests/fixtures/format-N/raft cargo test --lib format_tests`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +26,7 @@ use super::types::{Entry, LogId, Peer, Proposal, SnapshotMeta, StoredMembership,
 use crate::rpc::{decode, encode};
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1/raft");
-/// So small that the entries fill two segments.
+/// Small enough that the entries fill two segments.
 const SEGMENT_BYTES: u64 = 2048;
 
 fn disk() -> Arc<dyn Disk> {
@@ -202,7 +203,7 @@ fn fixture() -> (tempfile::TempDir, PathBuf) {
 }
 
 #[tokio::test]
-async fn the_log_and_the_snapshot_of_the_first_release_are_read() {
+async fn reads_the_log_and_snapshot_of_the_first_release() {
     let (_folder, raft) = fixture();
     check(&raft).await;
 }
@@ -219,7 +220,7 @@ async fn the_current_format_is_written_and_read_back() {
 }
 
 fn refused<T>(opened: anyhow::Result<T>, path: &Path) {
-    let Err(error) = opened else { panic!("{} of a newer format is read", path.display()) };
+    let Err(error) = opened else { panic!("{} of a newer format was accepted", path.display()) };
     let report = corediscover_host::hint::report(&error);
     for word in [&*path.display().to_string(), "format 2", "this program reads 1", "hint: ", "newer version"]
     {
@@ -228,7 +229,7 @@ fn refused<T>(opened: anyhow::Result<T>, path: &Path) {
 }
 
 #[test]
-fn a_newer_format_of_log_snapshot_and_owner_is_refused_with_the_file_and_advice() {
+fn newer_log_snapshot_and_owner_formats_are_rejected_with_path_and_hint() {
     let (_folder, raft) = fixture();
     let directory = Directory::open_folder(&disk(), &raft).unwrap();
     let patch = |path: &Path, change: &dyn Fn(&mut Vec<u8>)| {

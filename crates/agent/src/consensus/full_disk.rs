@@ -1,11 +1,12 @@
-//! What a server does when its disk is full: it hands over leadership, refuses writes that it cannot store, and reports
-//! the cause.
+//! Handles a full disk: the server transfers leadership, rejects writes that it cannot store, and reports the
+//! cause.
 //!
-//! Raft itself never sees the error, because it stops for good when its storage fails. Entries that raft has accepted
-//! wait in the log, in order, and are acknowledged when there is space again. To keep that queue short, large writes
-//! are refused here, before they reach raft, while there is still space for raft's own records (see `log/room.rs`). A
-//! leader that cannot write hands over to another server; a follower that cannot write is treated like a slow one.
-//! Reads continue, and the server recovers by itself as soon as there is space.
+//! Raft itself never sees the error, because it shuts down permanently when its storage fails. Entries that
+//! Raft has accepted wait in the log, in order, and are acknowledged when there is space again. To keep that
+//! queue short, large writes are rejected here, before they reach Raft, while there is still space for Raft's
+//! own records (see `log/room.rs`). A leader that cannot write transfers leadership; a follower that cannot
+//! write is treated like a slow one. Reads continue, and the server recovers by itself as soon as there is
+//! space.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,16 +24,16 @@ use super::write::Write;
 use crate::handle::{ConsensusStatus, NoLeader, ProposeError, ReadMode};
 use crate::rpc::{Method, RemoteError, decode};
 
-/// Longest command, in bytes, that counts as small: a registration with its checks. Small writes are accepted as long
-/// as a little space is left, so that running services can still be found.
+/// Maximum size in bytes of a small command, such as a registration with its checks. Small writes are
+/// accepted as long as a little space is left, so that service discovery keeps working.
 const SMALL_BYTES_MAX: usize = 8 << 10;
-/// Maximum lag, in entries, of a server that may take over: it receives the missing entries in a moment.
+/// Maximum lag, in entries, of a server that may take over leadership. It can catch up that far almost at once.
 const LAG_ENTRIES_MAX: u64 = 64;
 /// How long another server may take to report whether it has space.
 const STATUS_WAIT: Duration = Duration::from_millis(500);
 /// How long a server without space waits for another leader before it stands for election itself.
 const STAND_BACK: Duration = Duration::from_secs(2);
-/// How long raft may take to answer a message of the leader while a record waits for space.
+/// Timeout for Raft's response to a message from the leader while a record waits for space.
 const STUCK_WAIT: Duration = Duration::from_millis(500);
 
 /// How the leader treats a write.
@@ -44,7 +45,7 @@ enum Admission {
     Refuse,
 }
 
-/// Decides whether a leader takes a write; `alone` means that no other server can take over.
+/// Decides whether a leader accepts a write. `alone` means that no other server can take over.
 fn admission(room: Room, alone: bool, small: bool) -> Admission {
     match room {
         Room::Enough => Admission::Take,
@@ -54,13 +55,13 @@ fn admission(room: Room, alone: bool, small: bool) -> Admission {
     }
 }
 
-/// Another voter, as the leader knows it.
+/// The leader's view of another voter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Other {
     id: NodeId,
     /// The last index that its log shares with the leader's.
     matched: Option<u64>,
-    /// Whether it reports enough space; `None` when it does not answer.
+    /// Whether it reports enough space; `None` if it does not respond.
     has_room: Option<bool>,
 }
 
@@ -78,25 +79,25 @@ fn stands(room: Room, only_voter: bool, leaderless: Duration) -> bool {
     room == Room::Enough || only_voter || leaderless >= STAND_BACK
 }
 
-/// The message for operators.
+/// The full-disk message for operators, or `None` if there is enough space.
 fn text(space: &Space, name: &str, folder: &str) -> Option<String> {
     let what = match space.room {
         Room::Enough => return None,
-        Room::Low => "it leaves the lead to others and takes small writes only",
-        Room::Full => "it leaves the lead to others and takes no writes",
-        Room::Stuck => "it leaves the lead to others, and writes wait",
+        Room::Low => "it avoids leadership and accepts only small writes",
+        Room::Full => "it avoids leadership and accepts no writes",
+        Room::Stuck => "it avoids leadership, and writes are blocked",
     };
     let why = space.why.as_deref().unwrap_or("no space left");
     Some(format!(
-        "the disk of server {name} is full ({why}): {what}; nothing acknowledged is lost; make room in {folder}"
+        "the disk of server {name} is full ({why}): {what}; no acknowledged write is lost; free up space in {folder}"
     ))
 }
 
-/// What [`ServerState::mind_the_room`] remembers between calls.
+/// State that [`ServerState::handle_disk_space`] keeps between calls.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
     leaderless: Option<Instant>,
-    /// Whether this server leaves elections to others.
+    /// Whether this server refrains from starting elections.
     stands_back: bool,
 }
 
@@ -120,7 +121,7 @@ impl ServerState {
         text(&self.space.borrow(), self.identity.name(), &self.folder)
     }
 
-    /// Whether this leader takes a write.
+    /// Checks whether this leader can accept a write.
     pub(super) fn admit_write(&self, write: &Write) -> Result<(), ProposeError> {
         let room = self.room();
         if room == Room::Enough {
@@ -134,7 +135,7 @@ impl ServerState {
         }
     }
 
-    /// Whether this follower takes the entries of a leader. Entries of raft itself are always taken.
+    /// Checks whether this follower can accept the leader's entries. Raft's own entries are always accepted.
     pub(super) fn admit_entries(&self, rpc: &AppendEntriesRequest<TypeConfig>) -> Result<(), RemoteError> {
         if self.room() >= Room::Full && rpc.entries.iter().any(|entry| weight(entry) > 0) {
             return Err(RemoteError::Unavailable(self.refusal()));
@@ -142,7 +143,7 @@ impl ServerState {
         Ok(())
     }
 
-    /// Whether this server takes part in an election: its vote must be written to disk at once.
+    /// Checks whether this server can vote, which requires an immediate write to disk.
     pub(super) fn admit_vote(&self) -> Result<(), RemoteError> {
         if self.room() == Room::Stuck { Err(RemoteError::Unavailable(self.refusal())) } else { Ok(()) }
     }
@@ -152,7 +153,7 @@ impl ServerState {
         if self.room() == Room::Enough { Ok(()) } else { Err(RemoteError::Unavailable(self.refusal())) }
     }
 
-    /// The leader, if fresh reads must go there because this server has no space and falls behind.
+    /// The leader, if fresh reads must be forwarded to it because this server is out of space and falls behind.
     pub(super) fn read_instead(&self, mode: ReadMode) -> Option<Leader> {
         if mode == ReadMode::Stale || self.room() < Room::Full {
             return None;
@@ -170,16 +171,19 @@ impl ServerState {
         Err(RemoteError::Unavailable(text))
     }
 
-    /// Waits for raft's answer to a leader, but only briefly while a record waits for space.
-    pub(super) async fn patiently<T>(&self, answer: impl Future<Output = T>) -> Result<T, RemoteError> {
+    /// Waits for Raft's response to the leader, with a short timeout while a record waits for space.
+    pub(super) async fn timeout_if_stuck<T>(
+        &self,
+        answer: impl Future<Output = T>,
+    ) -> Result<T, RemoteError> {
         if self.room() != Room::Stuck {
             return Ok(answer.await);
         }
         tokio::time::timeout(STUCK_WAIT, answer).await.map_err(|_| RemoteError::Unavailable(self.refusal()))
     }
 
-    /// Reacts to the space on the disk: updates the message for operators, and leaves leadership to others if needed.
-    pub(super) fn mind_the_room(self: &Arc<Self>, watch: &mut Watch) {
+    /// Reacts to the free disk space: updates the message for operators, and gives up leadership if needed.
+    pub(super) fn handle_disk_space(self: &Arc<Self>, watch: &mut Watch) {
         let room = self.room();
         let text = self.storage_text();
         self.storage.send_if_modified(|present| {
@@ -193,7 +197,7 @@ impl ServerState {
         let leaderless = watch.leaderless.get_or_insert_with(Instant::now).elapsed();
         let only_voter = self.raft.voter_ids().count() <= 1;
         let stands = stands(room, only_voter, leaderless);
-        // Only when it changes: right after the start elections are off for another reason (see `start.rs`).
+        // Only on a change: right after startup, elections are disabled for another reason (see `start.rs`).
         if std::mem::replace(&mut watch.stands_back, !stands) == stands {
             self.raft.runtime_config().elect(stands);
         }
@@ -212,10 +216,13 @@ impl ServerState {
         let to = successor(&others, last);
         self.alone.store(to.is_none(), Ordering::Relaxed);
         if let Some(to) = to {
-            tracing::warn!(to = format!("{to:016x}"), "the disk is full: handing the lead over");
+            tracing::warn!(
+                to = format!("{to:016x}"),
+                "transferring Raft leadership because the disk is full"
+            );
             let server = Server { state: Arc::clone(&self) };
             if let Err(error) = server.transfer_leadership(Some(to)).await {
-                tracing::warn!("the lead was not handed over: {error:#}");
+                tracing::warn!("cannot transfer Raft leadership: {error:#}");
             }
         }
         self.handing_over.store(false, Ordering::Relaxed);
@@ -254,14 +261,14 @@ mod tests {
     use crate::consensus::log::{Room, Space};
 
     #[test]
-    fn a_leader_without_space_refuses_writes_only_when_no_other_server_can_lead() {
+    fn full_leader_rejects_writes_only_if_no_other_server_can_lead() {
         for small in [true, false] {
             assert_eq!(admission(Room::Enough, true, small), Admission::Take);
         }
         assert_eq!(
             admission(Room::Low, true, true),
             Admission::Take,
-            "what runs is found as long as possible"
+            "registrations are accepted for as long as possible"
         );
         assert_eq!(admission(Room::Low, false, false), Admission::Later);
         assert_eq!(admission(Room::Low, true, false), Admission::Refuse);
@@ -295,11 +302,11 @@ mod tests {
     }
 
     #[test]
-    fn the_message_names_the_server_the_cause_and_the_remedy() {
+    fn message_names_the_server_the_cause_and_the_fix() {
         assert_eq!(text(&Space::default(), "m1", "/data"), None);
         let space = Space { room: Room::Full, why: Some("No space left on device".into()) };
         let text = text(&space, "m1", "/data/raft").unwrap();
-        for word in ["m1", "No space left on device", "takes no writes", "make room in /data/raft"] {
+        for word in ["m1", "No space left on device", "accepts no writes", "free up space in /data/raft"] {
             assert!(text.contains(word), "{text}");
         }
     }

@@ -59,7 +59,7 @@ pub fn messages(bytes: &[u8]) {
         let mut estimator = Estimator::new(1);
         for time in [Duration::from_millis(1), Duration::from_secs(9)] {
             let is_valid = estimator.update("other", &other, time).map_or(true, Coordinate::is_valid);
-            assert!(is_valid, "no other agent moves this one out of range");
+            assert!(is_valid, "a peer cannot make the coordinate invalid");
         }
     }
     apply(bytes);
@@ -76,7 +76,7 @@ fn apply(bytes: &[u8]) {
     catalog.apply(1, &command);
     catalog.apply(2, &command);
     let saved = catalog.to_bytes(Depth::Full).expect("a catalog can be written");
-    let read = Catalog::from_bytes(&saved).expect("what we write we read");
+    let read = Catalog::from_bytes(&saved).expect("a saved catalog can be loaded");
     assert_eq!(read.to_bytes(Depth::Full).ok(), Some(saved));
 }
 
@@ -93,7 +93,7 @@ pub fn snapshot(bytes: &[u8]) {
     }
     if let Ok(catalog) = Catalog::from_bytes(bytes) {
         let saved = catalog.to_bytes(Depth::Full).expect("a catalog can be written");
-        let again = Catalog::from_bytes(&saved).expect("what we write we read");
+        let again = Catalog::from_bytes(&saved).expect("a saved catalog can be loaded");
         assert_eq!(again.to_bytes(Depth::Full).ok(), Some(saved));
     }
 }

@@ -1,8 +1,9 @@
-//! How long this server knows that no other one can lead, so that default reads need not ask raft one by one.
+//! The leader lease, which lets default-mode reads skip a leadership check with Raft for each read.
 //!
-//! A server refuses its vote to others for [`ELECTION_MAX`] after it heard from the leader. Raft confirms that a majority
-//! heard from this leader less than [`AGE_MAX`] ago, so for [`KNOWN`] after that question no other server can be elected.
-//! Only this server can change that: by its own vote for another one, and by handing over the lead. Both pause the lease.
+//! A server denies its vote to other candidates for [`ELECTION_MAX`] after it last heard from the leader.
+//! Raft confirms that a majority heard from this leader less than [`AGE_MAX`] ago, so no other server can be
+//! elected for [`KNOWN`] after the confirmation was requested. Only this server can break that guarantee, by
+//! voting for another server or by transferring leadership. Both pause the lease.
 
 use std::time::Duration;
 
@@ -11,42 +12,43 @@ use tokio::time::Instant;
 
 use super::timing::ELECTION_MAX;
 
-/// How long a confirmation counts. One question in this time costs nothing, and it leaves room for lost heartbeats.
+/// How long a confirmation is valid. One request per period is negligible, and the period leaves room for
+/// lost heartbeats.
 const KNOWN: Duration = Duration::from_millis(100);
-/// How old the last answers of a majority may be when raft confirms that this server leads.
+/// Maximum age of a majority's last acknowledgements when Raft confirms this server's leadership.
 pub(super) const AGE_MAX: Duration = ELECTION_MAX.saturating_sub(KNOWN);
 
-/// What this server knows of its lead.
+/// This server's leader lease.
 #[derive(Default)]
 pub(super) struct Lease(Mutex<State>);
 
 #[derive(Default)]
 struct State {
     until: Option<Instant>,
-    /// Pauses that have not ended.
+    /// Number of active pauses.
     paused: usize,
-    /// Counts the beginnings and ends of pauses.
+    /// Incremented whenever a pause starts or ends.
     turns: u64,
 }
 
-/// When raft was asked for a confirmation.
+/// Records when a confirmation was requested from Raft.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Asked {
+pub(super) struct LeaseRequest {
     at: Instant,
     turn: u64,
 }
 
-/// Until it is dropped, and for confirmations that were asked for before that, there is no lease.
+/// A guard that suspends the lease. Confirmations requested before the guard is dropped are ignored.
 pub(super) struct Pause<'a>(&'a Lease);
 
 impl Lease {
-    /// To be called before raft is asked.
-    pub(super) fn asked(&self) -> Asked {
-        Asked { at: Instant::now(), turn: self.0.lock().turns }
+    /// Call this before requesting a confirmation from Raft.
+    pub(super) fn asked(&self) -> LeaseRequest {
+        LeaseRequest { at: Instant::now(), turn: self.0.lock().turns }
     }
 
-    /// Raft has confirmed that this server leads.
-    pub(super) fn confirm(&self, asked: Asked) {
+    /// Renews the lease after Raft has confirmed this server's leadership.
+    pub(super) fn confirm(&self, asked: LeaseRequest) {
         let mut state = self.0.lock();
         if state.paused == 0 && state.turns == asked.turn {
             state.until = Some(asked.at + KNOWN);
@@ -59,13 +61,13 @@ impl Lease {
         until.is_some_and(|until| Instant::now() < until)
     }
 
-    /// Whether a read has had the lease confirmed within about this time.
+    /// Whether a read renewed the lease within approximately the last `time`.
     pub(super) fn was_used_within(&self, time: Duration) -> bool {
         let until = self.0.lock().until;
         until.is_some_and(|until| Instant::now() < until + time)
     }
 
-    /// Ends the lease, because this server is about to allow that another one leads.
+    /// Suspends the lease, because this server is about to let another server become the leader.
     pub(super) fn pause(&self) -> Pause<'_> {
         let mut state = self.0.lock();
         state.until = None;
@@ -88,7 +90,7 @@ mod tests {
     use super::{KNOWN, Lease};
 
     #[tokio::test(start_paused = true)]
-    async fn a_confirmation_counts_from_the_question_and_for_a_short_time() {
+    async fn lease_is_measured_from_the_time_of_the_request() {
         let lease = Lease::default();
         assert!(!lease.holds());
         let asked = lease.asked();
@@ -100,7 +102,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_pause_ends_the_lease_and_what_was_asked_before_its_end_does_not_count() {
+    async fn pause_revokes_the_lease_and_invalidates_earlier_requests() {
         let lease = Lease::default();
         let before = lease.asked();
         lease.confirm(before);

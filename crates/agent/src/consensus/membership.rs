@@ -1,4 +1,4 @@
-//! Changes of raft's membership, for the leader's stewardship of the servers. One at a time: raft refuses a second.
+//! Raft membership changes for autopilot. Raft allows only one change at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -25,7 +25,7 @@ const TRANSFER_WAIT: Duration = Duration::from_millis(500);
 const CAUGHT_UP_ENTRIES: u64 = 64;
 
 impl Server {
-    /// Uses the addresses of the other servers from gossip, or those in raft's configuration where gossip has none.
+    /// Takes the addresses of the other servers from gossip, falling back to the Raft configuration.
     pub fn follow_addresses(&self, members: watch::Receiver<MemberList>) {
         self.state.channels.follow(members);
     }
@@ -35,7 +35,7 @@ impl Server {
     /// # Errors
     /// When this server does not lead, or another change is in progress.
     pub async fn add_learner(&self, id: NodeId, peer: Peer) -> anyhow::Result<()> {
-        within(self.state.raft.add_learner(id, peer, false)).await.context("cannot take in a server")
+        within(self.state.raft.add_learner(id, peer, false)).await.context("cannot add a server as a learner")
     }
 
     /// Raft's configuration as the leader sees it, and whether a joint change is in progress.
@@ -65,20 +65,20 @@ impl Server {
         (servers.collect(), membership.get_joint_config().len() > 1)
     }
 
-    /// The index of the last entry in this server's log now. Raft may have taken further ones already: see
-    /// [`Server::last_log_index`].
+    /// The index of the last entry currently in this server's log. Raft may already have accepted later
+    /// entries: see [`Server::last_log_index`].
     pub fn log_end(&self) -> u64 {
         self.state.log.last_index()
     }
 
-    /// The index of the last entry in this server's log, applied or not. Raft answers after all earlier requests,
-    /// including those whose sender no longer waits, so their entries are counted.
+    /// The index of the last entry in this server's log, applied or not. Raft handles this query after all
+    /// earlier requests, including abandoned ones, so their entries are included.
     ///
     /// # Errors
-    /// When raft has stopped.
+    /// When Raft has stopped.
     pub async fn last_log_index(&self) -> anyhow::Result<u64> {
         let last = self.state.raft.with_raft_state(|state| state.log_ids.last().map(|last| last.index)).await;
-        Ok(last.context("raft has stopped")?.unwrap_or(0))
+        Ok(last.context("Raft has stopped")?.unwrap_or(0))
     }
 
     /// Whether this server is a voter in the last membership that it knows to be committed.
@@ -89,8 +89,8 @@ impl Server {
         metrics.committed_membership_config.membership().voter_ids().any(|voter| voter == id)
     }
 
-    /// Whether this server is in contact with its cluster: as the leader it recently had answers from a majority,
-    /// otherwise it recently heard from the leader.
+    /// Whether this server is in contact with its cluster: a leader recently heard from a majority, and any
+    /// other server recently heard from the leader.
     pub fn is_in_touch(&self) -> bool {
         if !self.state.leader.borrow().as_ref().is_some_and(|leader| leader.here) {
             return self.state.freshness().known_leader;
@@ -110,22 +110,24 @@ impl Server {
         let change = ChangeMembers::AddVoterIds(BTreeSet::new());
         within(self.state.raft.change_membership(change, false))
             .await
-            .context("cannot finish a change of servers")
+            .context("cannot finish a Raft membership change")
     }
 
     /// Makes a learner a voter.
     ///
     /// # Errors
-    /// When this server does not lead, or `id` is no learner.
+    /// When this server does not lead, or `id` is not a learner.
     pub async fn promote(&self, id: NodeId) -> anyhow::Result<()> {
         let change = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
-        within(self.state.raft.change_membership(change, false)).await.context("cannot make a server a voter")
+        within(self.state.raft.change_membership(change, false))
+            .await
+            .context("cannot promote a server to voter")
     }
 
     /// Replaces a voter by a learner, in one joint change (I4).
     ///
     /// # Errors
-    /// When this server does not lead, or `new` is no learner.
+    /// When this server does not lead, or `new` is not a learner.
     pub async fn replace_voter(&self, old: NodeId, new: NodeId) -> anyhow::Result<()> {
         let change = ChangeMembers::Batch(vec![
             ChangeMembers::AddVoterIds(BTreeSet::from([new])),
@@ -166,20 +168,20 @@ impl Server {
         if !leaders.borrow().as_ref().is_some_and(|leader| leader.here) {
             return Ok(());
         }
-        // Whoever was chosen may have been removed meanwhile.
+        // The chosen server may have been removed in the meantime.
         let is_voter = |id: &NodeId| self.state.raft.voter_ids().any(|voter| voter == *id);
         let Some(target) = to.or_else(|| self.best_successor()).filter(is_voter) else { return Ok(()) };
         let _no_lease = self.state.lease.pause();
-        self.state.raft.trigger().transfer_leader(target).await.context("raft has stopped")?;
+        self.state.raft.trigger().transfer_leader(target).await.context("Raft has stopped")?;
         let other = leaders.wait_for(|leader| leader.as_ref().is_some_and(|leader| !leader.here));
         let changed = tokio::time::timeout(TRANSFER_WAIT, other).await.map(|changed| changed.map(drop));
         if changed.is_err() && self.state.raft.voter_ids().count() <= 1 {
-            // Raft would wait for ever for the other one, who is no voter any more.
-            self.state.raft.trigger().elect(false).await.context("raft has stopped")?;
+            // Raft would otherwise wait forever for the target, which is not a voter any more.
+            self.state.raft.trigger().elect(false).await.context("Raft has stopped")?;
         }
         changed
-            .with_context(|| format!("nobody took the lead within {TRANSFER_WAIT:?}"))?
-            .context("raft has stopped")?;
+            .with_context(|| format!("no server took over leadership within {TRANSFER_WAIT:?}"))?
+            .context("Raft has stopped")?;
         Ok(())
     }
 
@@ -195,7 +197,8 @@ impl Server {
 }
 
 impl ServerState {
-    /// Whether a server is at `address`, according to raft's configuration or to gossip, which learns of a move first.
+    /// Whether a server is at `address`, according to the Raft configuration or to gossip, which learns of a
+    /// move first.
     pub(super) fn knows_server_at(&self, address: IpAddr) -> bool {
         let metrics = self.raft.server_metrics();
         let configured = {
@@ -211,6 +214,6 @@ async fn within<T, E: std::error::Error + Send + Sync + 'static>(
 ) -> anyhow::Result<()> {
     tokio::time::timeout(CHANGE_WAIT, change)
         .await
-        .with_context(|| format!("no majority took the change within {CHANGE_WAIT:?}"))??;
+        .with_context(|| format!("the membership change was not committed within {CHANGE_WAIT:?}"))??;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The replicated log of the servers: openraft on our own log, with writes, fresh reads and membership changes.
+//! Raft consensus among the servers: openraft on a custom log, with writes, fresh reads and membership changes.
 //!
 //! Only this module uses openraft. Other agents reach it over RPC, and this agent through
 //! [`crate::handle::Consensus`]. Which machines should be servers is decided elsewhere.

@@ -1,4 +1,4 @@
-//! Raft's messages to the other servers, over the agents' RPC.
+//! The Raft transport: sends Raft messages to the other servers over the agent RPC protocol.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -29,14 +29,15 @@ use super::commit_notices;
 use super::types::{NodeId, Peer, SnapshotMeta, TypeConfig, Vote};
 use crate::rpc::{Channel, Identity, Method, RpcError, decode, encode};
 
-/// Longest wait for the answer to appended entries, which the other server sends after its fdatasync. Then the
+/// Timeout for the response to `AppendEntries`, which the follower sends after its fdatasync. On timeout the
 /// connection is reset. Longer than a write on a slow disk, shorter than an election.
 const APPEND_WAIT: Duration = Duration::from_millis(500);
 /// Bytes of a snapshot in one message: a heartbeat never waits for more than this.
 const SNAPSHOT_PIECE_BYTES: usize = 1 << 20;
-/// Longest wait for the answer to one piece; the last piece is answered when the snapshot is installed.
+/// Timeout for the response to one snapshot piece. The response to the last piece is sent once the snapshot
+/// is installed.
 const SNAPSHOT_PIECE_WAIT: Duration = Duration::from_secs(30);
-/// Pauses before an unreachable server is tried again.
+/// Retry delays for an unreachable server.
 const BACKOFF: [Duration; 4] = [
     Duration::from_millis(20),
     Duration::from_millis(50),
@@ -44,7 +45,7 @@ const BACKOFF: [Duration; 4] = [
     Duration::from_millis(200),
 ];
 
-/// Channels to the other servers, shared between raft and forwarded requests.
+/// Channels to the other servers, shared between Raft and forwarded requests.
 pub(super) struct Channels {
     identity: Arc<Identity>,
     spawner: Spawner,
@@ -56,8 +57,8 @@ pub(super) struct Channels {
     urgent: Arc<Notify>,
 }
 
-/// The addresses of the servers according to gossip. Raft's configuration learns a new address only from a leader:
-/// without gossip, servers could not elect one after a majority of them has changed addresses.
+/// The addresses of the servers according to gossip. The Raft configuration learns a new address only from a
+/// leader, so without gossip the servers could not elect one after a majority of them has changed addresses.
 #[derive(Default)]
 struct AddressBook {
     members: Option<watch::Receiver<MemberList>>,
@@ -65,7 +66,8 @@ struct AddressBook {
 }
 
 impl AddressBook {
-    /// The address of a live server. A wrong one does no harm: the server that answers there must prove to be `node`.
+    /// The address of a live server. A wrong address is harmless: the server there must prove that it is
+    /// `node`.
     fn find(&mut self, node: NodeId, identity: &Identity) -> Option<SocketAddr> {
         #[cfg(test)]
         if histories::mutants::is(histories::mutants::Mutant::AddressesNotFollowed) {
@@ -86,7 +88,8 @@ impl AddressBook {
                     && server.cluster.as_ref().is_none_or(|cluster| identity.is_of(cluster))
             });
             let mut ours: Vec<ServerMember> = ours.collect();
-            // One with a new name is there twice until its old name is forgotten. The last one counts.
+            // A renamed server is listed twice until gossip forgets its old name. The alive entry takes
+            // precedence.
             ours.sort_by_key(|server| server.status == MemberStatus::Alive);
             self.known = ours.iter().map(|server| (server.id, server.address)).collect();
         }
@@ -105,7 +108,7 @@ impl Channels {
         })
     }
 
-    /// Sends the notices of commits that are held back, because a read at a follower waits for them.
+    /// Flushes the delayed commit notices, because a read on a follower is waiting for them.
     pub(super) fn tell_commits_now(&self) {
         self.urgent.notify_waiters();
     }
@@ -129,7 +132,11 @@ impl Channels {
             let address = self.book.lock().find(*node, &self.identity);
             let moved = address.is_some_and(|address| address != channel.address());
             if moved {
-                tracing::debug!(from = %channel.address(), to = ?address, "a server has moved");
+                tracing::debug!(
+                    from = %channel.address(),
+                    to = address.map(tracing::field::display),
+                    "a server's address has changed"
+                );
                 channel.abandon();
             }
             !moved
@@ -220,7 +227,7 @@ pub(super) struct SnapshotPiece {
     pub(super) bytes: Bytes,
 }
 
-/// The answer to a piece: `None` until the last one.
+/// The response to a piece: `None` until the last one.
 pub(super) type SnapshotAnswer = Option<SnapshotResponse<TypeConfig>>;
 
 type AppendResults<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
@@ -253,7 +260,7 @@ impl Network {
                     channel.reset().await;
                 }
                 if matches!(error, RpcError::Refused(_)) {
-                    tracing::warn!(address = %channel.address(), %error, "a server refuses us");
+                    tracing::warn!(address = %channel.address(), %error, "another server rejected this server's Raft connection");
                 }
                 Err(unreachable(&error))
             }
@@ -325,7 +332,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
                     return Ok(answer);
                 }
                 if end == total {
-                    let text = "the last piece of a snapshot was not answered";
+                    let text = "the response to the last snapshot piece has no result";
                     return Err(StreamingError::Network(NetworkError::from_string(text)));
                 }
                 offset = end;
@@ -365,7 +372,7 @@ mod tests {
     use super::Channels;
     use crate::rpc::Identity;
 
-    /// The server with the raft id 2 according to gossip.
+    /// The gossip member for the server with Raft id 2.
     fn server(name: &str, address: SocketAddr, status: MemberStatus) -> Member {
         let tags = [("role", "consul"), ("rid", "2"), ("port", "8300"), ("id", "i"), ("dc", "dc1")];
         Member {
@@ -383,7 +390,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_with_a_new_name_and_address_is_found_there() {
+    async fn renamed_server_is_found_at_its_new_address() {
         let [old, new] = ["127.0.0.1:8300", "127.0.0.2:8300"].map(|text| text.parse::<SocketAddr>().unwrap());
         let tasks = Tasks::default();
         let seen = [server("new", new, MemberStatus::Alive), server("old", old, MemberStatus::Left)];
@@ -395,7 +402,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_has_moved_away_and_back_is_asked_again() {
+    async fn server_that_moves_away_and_back_gets_a_working_channel() {
         let [here, there] =
             ["127.0.0.1:8300", "127.0.0.2:8300"].map(|text| text.parse::<SocketAddr>().unwrap());
         let tasks = Tasks::default();
@@ -411,7 +418,7 @@ mod tests {
             }
         })
         .await
-        .expect("who waits there hears of it");
+        .expect("the channel to the old address is abandoned");
         gossip.send_replace(seen_at(here));
         let again = channels.to(2, &peer);
         assert_eq!((again.address(), again.is_abandoned()), (here, false));

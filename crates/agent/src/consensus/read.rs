@@ -15,7 +15,7 @@ use crate::handle::{Freshness, NoLeader, ReadMode, ServerRead, Topic, blocking};
 use crate::rpc::messages::{ReadIndex, ReadIndexAnswer, ReadIndexQuestion, ServerReadAnswer};
 use crate::rpc::{Method, RpcError, decode, encode, server_read};
 
-/// How long the leader may take for a read index, which asks a majority once.
+/// Timeout for a read index from the leader, which takes one round trip to a majority.
 const READ_WAIT: Duration = Duration::from_secs(2);
 
 impl Server {
@@ -58,7 +58,7 @@ impl ServerState {
             () = self.replaced(leader, Duration::ZERO) => Err(RpcError::Lost("it was replaced".to_owned())),
         };
         let answer = asked.map_err(|error| {
-            tracing::debug!(leader = %leader.peer.name, %error, "the leader gave no read index");
+            tracing::debug!(leader = %leader.peer.name, %error, "cannot get a read index from the leader");
             NoLeader
         })?;
         decode::<ReadIndexAnswer>(&answer).map_err(|_| NoLeader)?.map(|read| read.index)
@@ -82,12 +82,14 @@ impl ServerState {
             self.lease.confirm(asked);
             return Ok(index);
         }
-        // The last answers of a majority may be older and still recent enough for this one read.
+        // The majority's last acknowledgements may be too old to renew the lease but recent enough for this
+        // one read.
         self.ask_raft(ReadPolicy::LeaseRead.into()).await
     }
 
-    /// The read index of a default read, if it is known without asking anybody: no other server can lead, and this one
-    /// shows all that is in its log. What is not in its log was not acknowledged, and no other agent can show it.
+    /// The read index for a default-mode read, if no request is needed to know it: the lease is valid, and
+    /// the replica has applied the whole log. An entry that is not in this log was never acknowledged, and no
+    /// other agent can have applied it.
     fn read_index_at_once(&self, mode: ReadMode) -> Option<ReadIndex> {
         if mode == ReadMode::Consistent || !self.lease.holds() {
             return None;
@@ -100,7 +102,7 @@ impl ServerState {
     async fn ask_raft(&self, option: LinearizerOption) -> Result<u64, NoLeader> {
         let asked = tokio::time::timeout(READ_WAIT, self.raft.get_read_linearizer(option)).await;
         let linearizer = asked.map_err(|_| NoLeader)?.map_err(|error| {
-            tracing::debug!(%error, "no read index");
+            tracing::debug!(%error, "cannot get a read index from Raft");
             NoLeader
         })?;
         Ok(linearizer.read_log_id().index())
@@ -115,7 +117,7 @@ impl ServerState {
             Some(leader) if leader.here => {
                 let answered = self.raft.metrics().borrow_watched().last_quorum_acked;
                 let last_contact = answered.map_or(Duration::MAX, |at| at.elapsed());
-                // A majority may have answered since the last look.
+                // A majority may have responded since the last check.
                 Freshness { known_leader: last_contact < LEADER_SILENCE_MAX, last_contact }
             }
             leader => {
@@ -128,7 +130,7 @@ impl ServerState {
         }
     }
 
-    /// Waits until the replica is as fresh as `mode` asks.
+    /// Waits until the replica is as fresh as `mode` requires.
     pub(super) async fn barrier(&self, mode: ReadMode) -> Result<Freshness, NoLeader> {
         if mode != ReadMode::Stale {
             self.fresh_index(mode).await?;
@@ -136,7 +138,7 @@ impl ServerState {
         Ok(self.freshness())
     }
 
-    /// As [`Self::read_index`]; reads that wait for the leader at the same time ask it together.
+    /// Like [`Self::read_index`], but concurrent reads share one request to the leader.
     pub(super) async fn fresh_index(&self, mode: ReadMode) -> ReadIndexAnswer {
         if let Some(read) = self.read_index_at_once(mode) {
             return Ok(read);
@@ -177,7 +179,7 @@ impl ServerState {
         Ok((answer, self.freshness()))
     }
 
-    /// Reads at the leader, because this server cannot keep up.
+    /// Forwards a read to the leader, because this server cannot keep up.
     async fn read_at(&self, leader: &Leader, read: &ServerRead) -> ServerReadAnswer {
         let wait = read.blocking.map_or(Duration::ZERO, |blocking| blocking.wait) + HOLD;
         let channel = &*self.channels.to(leader.id, &leader.peer);

@@ -1,5 +1,6 @@
-//! Messages and log entries recorded from servers of release 0.1 (`tests/fixtures/protocol-1`). This version must read
-//! them and write the same bytes for the same values. Also checks the times that all releases of a protocol must share.
+//! Compatibility tests with messages and log entries recorded from release 0.1 (`tests/fixtures/protocol-1`).
+//! This version must decode them and encode the same values to the same bytes. Also checks the timeouts that
+//! all releases of a protocol version must share.
 
 use std::time::Duration;
 
@@ -73,7 +74,7 @@ fn votes_and_transfers_are_sent_in_the_format_of_the_first_release() {
 }
 
 #[test]
-fn snapshots_are_read_and_an_earlier_release_reads_ours() {
+fn snapshots_are_compatible_with_the_first_release_in_both_directions() {
     let piece: SnapshotPiece = value("rpc/raft-snapshot");
     assert_eq!(
         (piece.vote, piece.offset, piece.total),
@@ -149,7 +150,7 @@ fn commands_are_logged_in_the_format_of_the_first_release() {
 }
 
 #[test]
-fn commands_and_snapshots_of_protocol_2_are_read_and_written_as_they_were() {
+fn commands_and_snapshots_keep_the_format_of_protocol_2() {
     let coordinate = Coordinate {
         vec: [0.01, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, -0.002],
         error: 0.25,
@@ -234,7 +235,7 @@ fn commands_and_snapshots_of_protocol_2_are_read_and_written_as_they_were() {
 }
 
 #[test]
-fn commands_about_acls_are_read_and_written_as_they_were() {
+fn acl_commands_keep_the_format_of_protocol_2() {
     let id = "aaaaaaaa-1111-4111-8111-111111111111".to_owned();
     let places = vec!["dc1".to_owned()];
     let grants = Grants {
@@ -291,14 +292,14 @@ fn the_acl_policy_keeps_the_format_of_protocol_3() {
     assert_eq!((catalog.protocol(), catalog.table::<AclEnforcement>().policy), (3, policy));
 }
 
-/// All releases in a cluster must use the same times: a leader answers reads without asking anybody for as long as the
-/// other servers, by their own clocks, elect no other leader.
+/// All releases in a cluster must use the same timeouts: the leader serves reads locally for as long as the
+/// other servers' election timeouts guarantee that no other leader is elected.
 #[test]
-fn heartbeat_election_and_lease_times_belong_to_the_protocol() {
+fn heartbeat_election_and_lease_times_are_fixed_by_the_protocol() {
     let times = match protocol::CURRENT {
         1..=3 => [130, 160, 400],
         later => {
-            panic!("protocol {later}: do servers of protocol {} have times that fit? Add its line", later - 1)
+            panic!("protocol {later}: check that its timeouts suit protocol {}, then add it here", later - 1)
         }
     };
     assert_eq!([HEARTBEAT, ELECTION_MIN, ELECTION_MAX], times.map(Duration::from_millis));

@@ -1,4 +1,4 @@
-//! The main loop of a running server: watches the leader, the health of raft, the space on the disk and the size of the log.
+//! The main loop of a server: monitors the leader, Raft's health, free disk space and the size of the log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,9 +25,9 @@ use crate::telemetry::{RAFT_CANDIDATE, RAFT_LAST_CONTACT, RAFT_LEADER};
 
 /// Bytes of commands in the log, and so in memory, above which it is compacted regardless of the number of entries.
 const LOG_BYTES_MAX: usize = 64 << 20;
-/// Time between checks of raft's health and of the log's size.
+/// Time between checks of Raft's health and of the log's size.
 const LOOK_PAUSE: Duration = Duration::from_millis(512);
-/// Pause before the birth of a cluster is proposed again.
+/// Delay before the cluster's bootstrap entry is proposed again.
 const BIRTH_RETRY: Duration = Duration::from_millis(50);
 impl ServerState {
     pub(super) async fn run(self: Arc<Self>) -> anyhow::Result<()> {
@@ -39,7 +39,7 @@ impl ServerState {
         let mut space = self.space.clone();
         let ended = loop {
             self.see_leader();
-            self.mind_the_room(&mut room);
+            self.handle_disk_space(&mut room);
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break Ok(()),
@@ -56,14 +56,14 @@ impl ServerState {
         };
         self.store.close();
         if self.space.borrow().room == Room::Stuck {
-            // Raft may be waiting for a record that waits for space.
+            // Raft may be blocked on a record that is waiting for disk space.
             self.log.give_up();
         }
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "raft did not stop cleanly");
+            tracing::warn!(%error, "Raft did not stop cleanly");
         }
         let log = self.log.clone();
-        self.platform.blocking(move || log.close()).await.context("the log did not close")?;
+        self.platform.blocking(move || log.close()).await.context("cannot close the Raft log")?;
         #[cfg(test)]
         self.log.written().await;
         *self.directory.lock() = None;
@@ -72,12 +72,12 @@ impl ServerState {
 
     fn health(&self) -> anyhow::Result<()> {
         let state = self.raft.metrics().borrow_watched().running_state.clone();
-        state.context("raft has stopped").hint(
-            "if the disk is broken, replace it and start the agent again: what was acknowledged is on the other servers",
+        state.context("Raft has stopped").hint(
+            "if the disk is broken, replace it and restart the agent; acknowledged writes are safe on the other servers",
         )
     }
 
-    /// Measures how long ago a majority last answered this leader. A server that is alone waits for nobody.
+    /// Measures the time since a majority last responded to this leader. Does not apply to a single voter.
     fn measure_contact(&self) {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -90,13 +90,13 @@ impl ServerState {
         self.is_cut_off.store(is_cut_off, Ordering::Relaxed);
     }
 
-    /// Counts an election in which this server stands.
+    /// Counts an election in which this server is a candidate.
     fn count_candidacy(&self) {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let term = metrics.vote.leader_id.term;
         let stands = matches!(metrics.state, RaftRole::Candidate | RaftRole::Leader);
-        // A short candidacy may be seen only when it has been won.
+        // A short candidacy may only be observed once it has been won.
         if stands && self.stood_in.fetch_max(term, Ordering::Relaxed) < term {
             RAFT_CANDIDATE.count();
         }
@@ -120,28 +120,37 @@ impl ServerState {
         });
         let leads = now.as_ref().is_some_and(|leader| leader.here);
         if changed {
-            tracing::info!(leader = now.as_ref().map(|leader| leader.peer.name.as_str()), "leader");
+            if let Some(leader) = &now {
+                tracing::info!(leader = leader.peer.name.as_str(), "the cluster has a new Raft leader");
+            } else {
+                tracing::info!("the cluster has no known Raft leader");
+            }
         }
         if changed && leads {
             RAFT_LEADER.count();
-            self.spawner.start_short("cluster birth", Arc::clone(self).give_birth());
+            self.spawner.start_short("cluster bootstrap", Arc::clone(self).record_bootstrap());
         }
     }
 
-    /// Records the birth of the cluster in the log, unless an earlier leader has done so.
-    async fn give_birth(self: Arc<Self>) {
+    /// Writes the cluster's bootstrap entry to the log, unless an earlier leader has done so.
+    async fn record_bootstrap(self: Arc<Self>) {
         loop {
             let leads = self.leader.borrow().as_ref().is_some_and(|leader| leader.here);
             let (true, Some(cluster_id)) = (leads, self.identity.cluster()) else { return };
-            match self.try_birth(cluster_id).await {
+            match self.try_record_bootstrap(cluster_id).await {
                 Ok(()) => return,
-                Err(error) => tracing::debug!(error = format!("{error:#}"), "the cluster is not born yet"),
+                Err(error) => {
+                    tracing::debug!(
+                        error = format!("{error:#}"),
+                        "cannot record the cluster's bootstrap yet"
+                    );
+                }
             }
             tokio::time::sleep(BIRTH_RETRY).await;
         }
     }
 
-    async fn try_birth(&self, cluster_id: ClusterId) -> anyhow::Result<()> {
+    async fn try_record_bootstrap(&self, cluster_id: ClusterId) -> anyhow::Result<()> {
         self.read_index(ReadMode::Default, Instant::now() + ELECTION_MAX).await?;
         if self.replica.load().cluster().is_none() {
             self.propose_here(Write::new(&Command::ClusterBorn { cluster_id })?).await?;
@@ -149,7 +158,7 @@ impl ServerState {
         Ok(())
     }
 
-    /// Compacts a log of few but large entries: raft's own policy only counts entries.
+    /// Compacts a log of few but large entries, because Raft's own snapshot policy only counts entries.
     async fn compact(&self, last: &mut Option<LogId>) {
         if self.log.bytes() <= LOG_BYTES_MAX {
             return;
@@ -167,7 +176,7 @@ impl ServerState {
             None => Ok(()),
         };
         if let Err(error) = begun.and(purged) {
-            tracing::warn!(%error, "the log cannot be compacted");
+            tracing::warn!(%error, "cannot compact the Raft log");
         }
     }
 }

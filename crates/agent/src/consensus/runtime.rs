@@ -1,5 +1,5 @@
-//! The async runtime of raft in tests: tokio, but random numbers come from the simulation on this thread, if there is
-//! one, and tasks end with the simulated process that started them.
+//! Raft's async runtime in tests: tokio, except that random numbers come from this thread's simulation, if
+//! there is one, and tasks stop with the simulated process that spawned them.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -14,10 +14,10 @@ use rand::TryRng;
 #[derive(Debug)]
 pub(crate) struct Runtime;
 
-/// Random numbers of the simulation, or real ones.
-pub(crate) struct Chance;
+/// The simulation's RNG, or the real one outside a simulation.
+pub(crate) struct TestRng;
 
-impl TryRng for Chance {
+impl TryRng for TestRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -44,7 +44,7 @@ impl AsyncRuntime for Runtime {
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + Send> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = Chance;
+    type ThreadLocalRng = TestRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
@@ -84,8 +84,8 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::is_panic(error)
     }
 
-    fn thread_rng() -> Chance {
-        Chance
+    fn thread_rng() -> TestRng {
+        TestRng
     }
 
     fn new(_threads: usize) -> Self {

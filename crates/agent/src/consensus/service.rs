@@ -50,7 +50,7 @@ impl Service {
                 let rpc = decode::<openraft::raft::AppendEntriesRequest<TypeConfig>>(&body)?;
                 state.admit_entries(&rpc)?;
                 let arrived = Instant::now();
-                let answer = raft(state.patiently(state.raft.append_entries(rpc)).await?)?;
+                let answer = raft(state.timeout_if_stuck(state.raft.append_entries(rpc)).await?)?;
                 if let openraft::raft::AppendEntriesResponse::HigherVote(_) = answer {
                 } else {
                     *state.contact.lock() = Some(Instant::now());
@@ -60,7 +60,7 @@ impl Service {
             }
             Method::RaftVote => {
                 state.admit_vote()?;
-                // The lease ends before the other server hears of the vote.
+                // Suspend the lease before the candidate learns of the vote.
                 let _no_lease = state.lease.pause();
                 encode(&raft(state.raft.vote(decode(&body)?).await)?)
             }
@@ -132,7 +132,7 @@ impl Service {
                 }
                 _ => {
                     return Err(RemoteError::Failed(
-                        "the pieces of the snapshot do not fit together".to_owned(),
+                        "the pieces of the snapshot arrived out of sequence".to_owned(),
                     ));
                 }
             }

@@ -1,4 +1,5 @@
-//! A server in a simulation: the log is written by a task instead of a thread, and tests can look at raft's state.
+//! Simulation support for a server: the log writer runs as a task instead of a thread, and tests can inspect
+//! Raft's state.
 
 use std::sync::Arc;
 
@@ -13,12 +14,12 @@ use super::state::{Server, ServerState};
 use super::types::{LogId, NodeId};
 use crate::handle::ReadMode;
 
-/// Bytes of the first segment: small, so that even short histories fill several segments.
+/// Size of the first segment in bytes. Small, so that even short simulation runs fill several segments.
 const SEGMENT_BYTES_FIRST: u64 = 32 << 10;
 /// Maximum bytes of a segment.
 const SEGMENT_BYTES_MAX: u64 = 64 << 10;
 
-/// The state of raft, for the checks of the simulation.
+/// The state of Raft, for the checks of the simulation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RaftView {
     pub(crate) id: NodeId,
@@ -29,7 +30,7 @@ pub(crate) struct RaftView {
     pub(crate) applied: u64,
 }
 
-/// A log whose writer ends with the simulated process.
+/// Opens a log whose writer stops with the simulated process.
 pub(super) fn open_log(settings: LogSettings) -> anyhow::Result<Log> {
     let disk = settings.disk.clone();
     let sizes = LogSettings { first_bytes: SEGMENT_BYTES_FIRST, max_bytes: SEGMENT_BYTES_MAX, ..settings };
@@ -39,7 +40,7 @@ pub(super) fn open_log(settings: LogSettings) -> anyhow::Result<Log> {
 }
 
 impl ServerState {
-    /// Whether a planted fault withholds the result of this committed write from its writer.
+    /// Whether an injected fault withholds the result of this committed write from the caller.
     pub(super) fn leaves_untold(&self, written: LogId) -> bool {
         if !mutants::is(Mutant::ReadsForgetTheUntold) {
             return false;
@@ -52,7 +53,8 @@ impl ServerState {
         untold
     }
 
-    /// With the same fault, the catalog that a leader uses for a default read: as of the last write whose writer got a result.
+    /// Under the same fault, the catalog that a leader uses for a default-mode read: the state after the last
+    /// write whose result was returned.
     pub(super) fn only_told(&self, mode: ReadMode) -> Option<Arc<Catalog>> {
         let leads = self.leader.borrow().as_ref().is_some_and(|leader| leader.here);
         if !mutants::is(Mutant::ReadsForgetTheUntold) || mode != ReadMode::Default || !leads {

@@ -32,7 +32,7 @@ const FILE_UNFINISHED: &str = "catalog.snapshot.new";
 /// Time between attempts to write a snapshot while the disk is full.
 const ROOM_PAUSE: Duration = Duration::from_secs(1);
 const ADVICE: &str =
-    "if other servers live, move this server's data directory away and let it join again as a new machine";
+    "if other servers are running, move this server's data directory away and let it rejoin as a new machine";
 
 /// Where the last snapshot is kept: a file, or memory for `-dev`.
 #[derive(Clone)]
@@ -60,7 +60,7 @@ impl SnapshotStore {
     /// Keeps the snapshot in a file of `folder`, which is created.
     ///
     /// # Errors
-    /// When the folder cannot be created.
+    /// When the directory cannot be created.
     #[cfg(any(test, feature = "testing"))]
     pub(super) fn in_folder(folder: &Path) -> anyhow::Result<Self> {
         Self::on(Arc::new(corediscover_host::disk::HostDisk), folder)
@@ -69,34 +69,39 @@ impl SnapshotStore {
     /// As [`SnapshotStore::in_folder`], on any disk.
     ///
     /// # Errors
-    /// When the folder cannot be created.
+    /// When the directory cannot be created.
     pub(super) fn on(disk: Arc<dyn Disk>, folder: &Path) -> anyhow::Result<Self> {
         let shown = folder.display();
-        disk.create_folder(folder).with_context(|| format!("cannot create the folder {shown}"))?;
+        disk.create_folder(folder).with_context(|| format!("cannot create the directory {shown}"))?;
         disk.remove(&folder.join(FILE_UNFINISHED))
             // After a process was killed, the kernel may show a file name that is not on the disk yet. Sync it, because
-            // raft relies on the snapshot.
+            // Raft relies on the snapshot.
             .and_then(|()| disk.sync_folder(folder))
-            .with_context(|| format!("cannot prepare the folder {shown}"))?;
+            .with_context(|| format!("cannot prepare the directory {shown}"))?;
         let place = Some(Place { disk, folder: folder.to_owned() });
         Ok(Self { place, memory: Arc::default(), saved: Arc::default(), closed: CancellationToken::new() })
     }
 
-    /// Whether a snapshot of this size fits on the disk now, beside the present one.
+    /// Whether a snapshot of this size fits on the disk alongside the current one.
     pub(super) fn fits(&self, bytes: u64) -> bool {
         self.place.as_ref().is_none_or(|place| disk::may_fit(&*place.disk, &place.folder, bytes))
     }
 
-    /// Makes a snapshot that waits for space fail, because the server stops.
+    /// Fails any snapshot that is waiting for disk space. Called when the server shuts down.
     pub(super) fn close(&self) {
         self.closed.cancel();
     }
 
-    /// Makes a snapshot durable. On a full disk it waits for space, because raft stops for good when its storage fails.
+    /// Makes a snapshot durable. On a full disk it waits for space, because Raft shuts down permanently when
+    /// its storage fails.
     ///
     /// # Errors
     /// When the disk reports another error, or the server stops.
-    pub(super) async fn save_patiently(&self, meta: &SnapshotMeta, catalog: &Bytes) -> io::Result<()> {
+    pub(super) async fn save_when_space_allows(
+        &self,
+        meta: &SnapshotMeta,
+        catalog: &Bytes,
+    ) -> io::Result<()> {
         let mut told = false;
         loop {
             let (meta, catalog) = (meta.clone(), catalog.clone());
@@ -104,7 +109,7 @@ impl SnapshotStore {
             match saved {
                 Err(error) if disk::is_full(&error) => {
                     if !std::mem::replace(&mut told, true) {
-                        tracing::warn!("there is no room for a snapshot; it waits: {error}");
+                        tracing::warn!("not enough disk space for a Raft snapshot, retrying: {error}");
                     }
                 }
                 saved => return saved,
@@ -112,7 +117,7 @@ impl SnapshotStore {
             tokio::select! {
                 biased;
                 () = tokio::time::sleep(ROOM_PAUSE) => {}
-                () = self.closed.cancelled() => return Err(io::Error::other("the server stops")),
+                () = self.closed.cancelled() => return Err(io::Error::other("the server is stopping")),
             }
         }
     }
@@ -196,7 +201,7 @@ pub(super) fn decode(bytes: Bytes) -> anyhow::Result<(SnapshotMeta, Bytes)> {
         ensure!(bytes.len() >= HEADER_BYTES && bytes[0..8] == MAGIC, "it is not a snapshot (offset 0)");
         ensure!(
             crc32fast::hash(&bytes[16..]) == number(12),
-            "it is damaged: the checksum of what follows offset 16 is wrong"
+            "it is damaged: the checksum of the data from offset 16 is wrong"
         );
         let meta_end = HEADER_BYTES + number(16) as usize;
         ensure!(meta_end <= bytes.len(), "it is damaged at offset 16: the header is too long");
@@ -227,7 +232,7 @@ mod tests {
     use crate::consensus::types::{LogId, SnapshotMeta};
 
     #[tokio::test(start_paused = true)]
-    async fn a_snapshot_waits_for_space_while_the_old_one_stays() {
+    async fn saving_waits_for_space_and_keeps_the_old_snapshot() {
         let disk = SimulatedDisk::new(1);
         let store = SnapshotStore::on(Arc::new(disk.clone()), Path::new("/data/snapshots")).unwrap();
         let meta = |index| SnapshotMeta {
@@ -240,7 +245,7 @@ mod tests {
         let new = Bytes::from(vec![1; 1000]);
         {
             let second = meta(2);
-            let saving = store.save_patiently(&second, &new);
+            let saving = store.save_when_space_allows(&second, &new);
             tokio::pin!(saving);
             tokio::select! {
                 saved = &mut saving => panic!("{saved:?}"),
@@ -253,9 +258,9 @@ mod tests {
         assert_eq!(store.load().unwrap().unwrap(), (meta(2), new.clone()));
         disk.set(|faults| faults.capacity = Some(500));
         let third = meta(3);
-        let saving = store.save_patiently(&third, &new);
+        let saving = store.save_when_space_allows(&third, &new);
         store.close();
-        assert!(saving.await.unwrap_err().to_string().contains("the server stops"));
+        assert!(saving.await.unwrap_err().to_string().contains("the server is stopping"));
     }
 
     #[tokio::test(start_paused = true)]
@@ -263,14 +268,14 @@ mod tests {
         let disk = SimulatedDisk::new(1);
         let store = SnapshotStore::on(Arc::new(disk.clone()), Path::new("/data/snapshots")).unwrap();
         disk.set(|faults| faults.free_unknown = true);
-        assert!(store.fits(1000), "writing it will tell");
+        assert!(store.fits(1000), "unknown free space counts as enough");
         let snapshot = Bytes::from(vec![1; 1000]);
-        store.save_patiently(&SnapshotMeta::default(), &snapshot).await.unwrap();
+        store.save_when_space_allows(&SnapshotMeta::default(), &snapshot).await.unwrap();
         assert_eq!(store.load().unwrap().unwrap().1, snapshot);
     }
 
     #[test]
-    fn a_snapshot_survives_and_every_flipped_byte_is_noticed() {
+    fn snapshot_round_trips_and_every_flipped_byte_is_detected() {
         let folder = tempfile::tempdir().unwrap();
         let store = SnapshotStore::in_folder(folder.path()).unwrap();
         assert!(store.load().unwrap().is_none());

@@ -1,4 +1,4 @@
-//! Starting a server: opens its data and starts raft.
+//! Starts a server: opens its data and starts Raft.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -35,14 +35,14 @@ pub struct Settings {
     pub disk: Arc<dyn Disk>,
     /// Randomness and threads.
     pub platform: Arc<dyn Platform>,
-    /// The data directory; none keeps everything in memory (`-dev`).
+    /// The data directory. `None` keeps everything in memory (`-dev`).
     pub data: Option<PathBuf>,
-    /// Name, RPC address and incarnation of this machine. The raft id is the [`Identity`]'s.
+    /// Name, RPC address and incarnation of this machine. The Raft id is the [`Identity`]'s.
     pub peer: Peer,
 }
 
 impl Server {
-    /// Opens the data and starts raft. A server that was never in a cluster waits for [`Server::initialize`] or for a
+    /// Opens the data and starts Raft. A server that was never in a cluster waits for [`Server::initialize`] or for a
     /// leader that adds it. From now on `router` passes requests to it.
     ///
     /// # Errors
@@ -59,11 +59,12 @@ impl Server {
         let feed = Arc::new(Feed::default());
         let machine = StateMachine::open(store.clone(), Arc::clone(&replica), Arc::clone(&feed))?;
         let channels = Channels::new(Arc::clone(&identity), spawner.clone());
-        let config = Arc::new(raft_config().validate().context("the timing of elections is inconsistent")?);
+        let config =
+            Arc::new(raft_config().validate().context("the Raft election timeouts are inconsistent")?);
         let networks = Networks(Arc::clone(&channels));
         let raft = Raft::new(identity.node(), config, networks, log.clone(), machine)
             .await
-            .context("cannot start raft")?;
+            .context("cannot start Raft")?;
         let votes_from = Instant::now() + silence_after_start(&raft).await?;
         start_elections(&raft, votes_from, settings.platform.random_share(), &spawner);
         let stop = spawner.stop_token();
@@ -116,13 +117,13 @@ impl Server {
         });
         state.see_leader();
         spawner.start("consensus", Arc::clone(&state).run());
-        spawner.start_short("the clock of raft", Arc::clone(&state).mind_the_clock());
+        spawner.start_short("Raft clock", Arc::clone(&state).manage_ticks());
         router.set_consensus(Service::new(Arc::clone(&state)));
         Ok(Self { state })
     }
 
-    /// Begins a new cluster with exactly these voters. Each of them may call this, with the same members. Does nothing
-    /// when raft has already begun here.
+    /// Bootstraps a new cluster with exactly these voters. Each of them may call this, with the same members.
+    /// Does nothing if Raft is already initialised on this server.
     ///
     /// # Errors
     /// When this server belongs to another cluster, or is not among the members.
@@ -134,32 +135,33 @@ impl Server {
         self.state.adopt(cluster)?;
         match self.state.raft.initialize(members).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(error) => Err(error).context("cannot begin the cluster"),
+            Err(error) => Err(error).context("cannot bootstrap the cluster"),
         }
     }
 
-    /// Whether raft has begun here: there is a vote or an entry.
+    /// Whether Raft is initialised on this server: the log has a vote or an entry.
     ///
     /// # Errors
-    /// When raft has stopped.
+    /// When Raft has stopped.
     pub async fn is_initialized(&self) -> anyhow::Result<bool> {
-        self.state.raft.is_initialized().await.context("raft has stopped")
+        self.state.raft.is_initialized().await.context("Raft has stopped")
     }
 }
 
 /// How long a server that has just started neither votes nor asks for votes.
 ///
-/// A leader answers reads without asking anybody for up to [`ELECTION_MAX`] after it last heard from a majority, because that
-/// majority elects no other leader in this time. After a restart raft has forgotten when it last heard from its leader. A voter
-/// that restarted quickly could therefore help to elect another leader while the old one still answers reads.
+/// A leader serves reads locally for up to [`ELECTION_MAX`] after it last heard from a majority, because that
+/// majority elects no other leader in this time. After a restart, Raft has forgotten when it last heard from
+/// its leader. A voter that restarted quickly could therefore help to elect another leader while the old one
+/// still serves reads.
 async fn silence_after_start(raft: &Raft) -> anyhow::Result<Duration> {
     let voters = raft.with_raft_state(|state| state.membership_state.effective().voter_ids().count()).await;
     // Without a cluster there is no leader to wait for, and a single voter has no leader but itself.
-    Ok(if voters.context("raft has stopped")? > 1 { ELECTION_MAX } else { Duration::ZERO })
+    Ok(if voters.context("Raft has stopped")? > 1 { ELECTION_MAX } else { Duration::ZERO })
 }
 
-/// Lets this server ask for votes from `votes_from` on. `share`, at least 0 and less than 1, adds a delay, so that the
-/// servers of a restarted cluster do not all ask at once.
+/// Enables elections from `votes_from` on. `share`, in `[0, 1)`, adds jitter, so that the servers of a
+/// restarted cluster do not all start an election at once.
 fn start_elections(raft: &Raft, votes_from: Instant, share: f64, spawner: &Spawner) {
     if votes_from <= Instant::now() {
         return;

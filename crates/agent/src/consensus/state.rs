@@ -26,7 +26,7 @@ use crate::rpc::{Barrier, Hello, Identity, Method, RemoteError};
 /// The leader, as far as this server knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leader {
-    /// Its raft id.
+    /// Its Raft id.
     pub id: NodeId,
     /// Its name and RPC address.
     pub peer: Peer,
@@ -47,26 +47,26 @@ pub(super) struct ServerState {
     pub(super) feed: Arc<Feed>,
     pub(super) channels: Arc<Channels>,
     pub(super) leader: watch::Sender<Option<Leader>>,
-    /// The last term in which this server wanted to lead.
+    /// The last term in which this server was a candidate.
     pub(super) stood_in: AtomicU64,
     pub(super) spawner: Spawner,
     /// When this server last heard from the leader.
     pub(super) contact: Mutex<Option<Instant>>,
-    /// Whether this server leads, but no majority has answered it for a while.
+    /// Whether this server is the leader but has not heard from a majority for a while.
     pub(super) is_cut_off: AtomicBool,
     pub(super) lease: Lease,
-    /// When the message arrived by which this server last heard from the leader; `None` while an election is expected. For
+    /// Arrival time of the last message from the leader; `None` while an election is expected. Used by
     /// `clock.rs`.
     pub(super) heard: watch::Sender<Option<Instant>>,
     pub(super) reads_default: Barrier,
     pub(super) reads_consistent: Barrier,
-    /// Weak, because the steward holds this server: otherwise both would stay in memory when the machine becomes a client.
+    /// Weak, because autopilot holds this server: otherwise both would leak when the machine becomes a client.
     pub(super) steward: Mutex<Option<Weak<dyn Steward>>>,
     /// Before this time the server neither votes nor asks for votes (see `start.rs`).
     pub(super) votes_from: Instant,
     pub(super) store: SnapshotStore,
     pub(super) space: watch::Receiver<Space>,
-    /// The folder that needs space, for messages to operators.
+    /// The data directory, for the full-disk message.
     pub(super) folder: String,
     /// The message for operators while the disk is full.
     pub(super) storage: watch::Sender<Option<String>>,
@@ -74,7 +74,8 @@ pub(super) struct ServerState {
     pub(super) handing_over: AtomicBool,
     /// Whether no other server can take over from this one, whose disk is full.
     pub(super) alone: AtomicBool,
-    /// For a planted fault: the last entry whose writer got a result, and the catalog at that time.
+    /// For an injected fault: the last entry whose result was returned to the caller, and the catalog at that
+    /// time.
     #[cfg(test)]
     pub(super) told: Mutex<Option<(LogId, Arc<corediscover_model::catalog::Catalog>)>>,
     pub(super) log: Log,
@@ -88,7 +89,7 @@ impl Server {
         self.state.leader.subscribe()
     }
 
-    /// Tells later whether anything still holds this server.
+    /// Returns a weak reference, so that tests can check whether this server has been dropped.
     #[cfg(test)]
     pub(crate) fn downgrade(&self) -> Weak<impl Sized + use<>> {
         Arc::downgrade(&self.state)
@@ -96,7 +97,7 @@ impl Server {
 }
 
 impl ServerState {
-    /// Binds this server to `cluster` for good, on disk first.
+    /// Binds this server to `cluster` permanently, on disk first.
     pub(super) fn adopt(&self, cluster: &ClusterId) -> anyhow::Result<()> {
         let directory = self.directory.lock();
         match self.identity.cluster() {
@@ -114,14 +115,15 @@ impl ServerState {
         Ok(())
     }
 
-    /// Accepts raft messages only from members of this server's cluster. A server without a cluster joins that of an
-    /// elected leader, but not that of a mere candidate: the candidate's cluster may never be born, and a server that
-    /// was not bound to it by [`Server::initialize`] must not help to elect its leader (I1).
+    /// Accepts Raft messages only from members of this server's cluster. A server without a cluster joins the
+    /// cluster of an elected leader, but not that of a candidate: the candidate's cluster may never form, and
+    /// a server that was not bound to it by [`Server::initialize`] must not help to elect its leader (I1).
     pub(super) fn admit(&self, peer: &Hello, method: Method) -> Result<(), RemoteError> {
         let refused = |text: String| Err(RemoteError::Unavailable(text));
         if matches!(method, Method::RaftVote | Method::RaftPreVote) && Instant::now() < self.votes_from {
             return refused(
-                "this server has just started and may have promised its vote to a leader".to_owned(),
+                "this server has just started and cannot vote until the leader's lease has expired"
+                    .to_owned(),
             );
         }
         if peer.cluster.as_ref().is_some_and(|theirs| self.identity.is_of(theirs)) {
@@ -131,8 +133,10 @@ impl ServerState {
             (None, Some(theirs)) if matches!(method, Method::RaftAppend | Method::RaftSnapshot) => {
                 self.adopt(theirs).map_err(|error| RemoteError::Unavailable(format!("{error:#}")))
             }
-            (Some(ours), Some(theirs)) => refused(format!("{theirs} is not our cluster {ours}")),
-            (None, Some(theirs)) => refused(format!("we are not bound to cluster {theirs}")),
+            (Some(ours), Some(theirs)) => {
+                refused(format!("this server is in cluster {ours}, not in {theirs}"))
+            }
+            (None, Some(theirs)) => refused(format!("this server has not joined cluster {theirs}")),
             (_, None) => refused(format!("{} is in no cluster", peer.name)),
         }
     }

@@ -1,6 +1,7 @@
 //! The replicated state: applies committed entries to the catalog and publishes each new version of it.
 //!
-//! Readers see a write before its writer gets the answer. What a command does is decided in `Catalog::apply`.
+//! A write is visible to readers before the writer gets the response. `Catalog::apply` defines the effect of
+//! each command.
 
 use std::io;
 use std::sync::Arc;
@@ -15,17 +16,17 @@ use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::feed::{Feed, Told};
+use super::feed::{AppliedCommand, Feed};
 use super::snapshot::SnapshotStore;
 use super::types::{LogId, Reply, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::handle::Replica;
 use crate::rpc::{decode, encode};
 
-/// Maximum number of entries that are applied before they are published and answered.
+/// Maximum number of entries that are applied before the result is published and the writers are notified.
 const ENTRIES_TOGETHER_MAX: usize = 512;
 
-/// A routine snapshot waits this many times as long as the last one took, so that snapshots use at most a twentieth of
-/// one core however fast the log grows.
+/// The interval between routine snapshots is at least this many times the duration of the last one, so that
+/// snapshots use at most 5% of one core however fast the log grows.
 const REST_PER_SNAPSHOT: u32 = 20;
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, Bytes>;
@@ -97,12 +98,12 @@ impl StateMachine {
         corediscover_host::simulation::running::applied(self.number, cluster, at, command, voters);
     }
 
-    fn publish(&self, changes: &Changes, commands: &mut Vec<Told>) {
+    fn publish(&self, changes: &Changes, commands: &mut Vec<AppliedCommand>) {
         // The feed comes first: a fresh read waits for the replica and then takes from the feed the index that a client
         // has to wait for. In the other order that index could be too low.
         self.feed.push(commands.drain(..), self.catalog.index());
         if changes.everything {
-            // No command tells followers of a restored catalog, so they get a snapshot of it.
+            // A restore produces no command for followers, so they get a snapshot instead.
             self.feed.restart(self.catalog.index());
         }
         self.replica.publish(Arc::new(self.catalog.clone()), changes);
@@ -111,7 +112,8 @@ impl StateMachine {
 
 fn too_new(index: u64, needed: u32) -> String {
     format!(
-        "entry {index} of the log needs protocol {needed}, and this version speaks {}: install the version of the other servers",
+        "Raft log entry {index} needs protocol {needed}, but this version supports only {}; \
+         install the version that the other servers run",
         protocol::CURRENT
     )
 }
@@ -132,7 +134,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let (catalog, meta) = (self.catalog.clone(), self.meta.clone());
         let bytes = self.store.off_thread(move |_| catalog.to_bytes(Depth::Full).map_err(io::Error::other));
         let snapshot = Bytes::from(bytes.await?);
-        self.store.save_patiently(&meta, &snapshot).await?;
+        self.store.save_when_space_allows(&meta, &snapshot).await?;
         let built = Snapshot { meta, snapshot };
         *self.last_build.lock() = Some(LastBuild { done: Instant::now(), took: begin.elapsed() });
         Ok(built)
@@ -170,7 +172,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     EntryPayload::Normal(proposal) => {
                         let command: Command = decode(&proposal.0).map_err(|error| {
                             let text =
-                                format!("entry {index} of the log is not a command that this version knows");
+                                format!("Raft log entry {index} is not a command that this version knows");
                             io::Error::new(io::ErrorKind::InvalidData, format!("{text}: {error}"))
                         })?;
                         let protocol = command.protocol();
@@ -179,10 +181,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                         }
                         let mut outcome = self.catalog.apply(index, &command);
                         if command.holder() == Holder::EveryAgent {
-                            commands.push(Told { index, protocol, bytes: proposal.0 });
+                            commands.push(AppliedCommand { index, protocol, bytes: proposal.0 });
                         } else if let Some(effect) = command.for_every_agent(&outcome.result) {
                             let bytes = encode(&effect).map_err(io::Error::other)?;
-                            commands.push(Told { index, protocol: effect.protocol(), bytes });
+                            commands.push(AppliedCommand { index, protocol: effect.protocol(), bytes });
                         }
                         changes.merge(std::mem::take(&mut outcome.changes));
                         Reply::Applied(outcome.result)
@@ -228,7 +230,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let bytes = snapshot.clone();
         let decoded = self.store.off_thread(move |_| Catalog::from_bytes(&bytes).map_err(io::Error::other));
         let catalog = decoded.await?;
-        self.store.save_patiently(meta, &snapshot).await?;
+        self.store.save_when_space_allows(meta, &snapshot).await?;
         self.restore(meta, catalog);
         Ok(())
     }
@@ -247,15 +249,16 @@ mod tests {
     use corediscover_model::catalog::Changes;
 
     use super::StateMachine;
-    use crate::consensus::feed::{Feed, Told};
+    use crate::consensus::feed::{AppliedCommand, Feed};
     use crate::consensus::snapshot::SnapshotStore;
     use crate::handle::Replica;
 
-    /// Entries that one thread publishes while another reads: enough for many reads between the feed and the replica.
+    /// Number of entries that one thread publishes while another reads: enough for many reads to fall between
+    /// the feed update and the replica update.
     const ENTRIES: u64 = 100_000;
 
     #[test]
-    fn the_feed_announces_an_entry_before_the_replica_shows_it() {
+    fn feed_is_updated_before_the_replica() {
         let (replica, feed) = (Arc::new(Replica::default()), Arc::new(Feed::default()));
         let store = SnapshotStore::in_memory();
         let mut machine = StateMachine::open(store, Arc::clone(&replica), Arc::clone(&feed)).unwrap();
@@ -266,7 +269,7 @@ mod tests {
                     machine.catalog.skip_to(index);
                     machine.publish(
                         &Changes::default(),
-                        &mut vec![Told { index, protocol: 1, bytes: Bytes::new() }],
+                        &mut vec![AppliedCommand { index, protocol: 1, bytes: Bytes::new() }],
                     );
                 }
             });
@@ -274,7 +277,7 @@ mod tests {
             while seen < ENTRIES {
                 seen = replica.load().index();
                 let announced = *discovery.borrow();
-                assert!(announced >= seen, "entry {seen} is shown, and announced is {announced}");
+                assert!(announced >= seen, "the replica is at {seen}, but the feed at {announced}");
             }
         });
     }

@@ -1,4 +1,4 @@
-//! The state of consensus, for operators.
+//! Raft status for operators.
 
 use openraft::ServerState as RaftRole;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -20,7 +20,7 @@ pub struct LogState {
 }
 
 impl Server {
-    /// The last entry and the last committed entry of this server's log, now.
+    /// The last entry and the last committed entry of this server's log.
     pub fn log_state(&self) -> LogState {
         let of = |entry: Option<LogId>| {
             (
@@ -37,7 +37,7 @@ impl Server {
 }
 
 impl ServerState {
-    /// The current state of raft.
+    /// The current state of Raft.
     pub(super) fn status(&self) -> ConsensusStatus {
         let known = self.freshness().known_leader;
         let leader = self.leader.borrow().clone().filter(|_| known);

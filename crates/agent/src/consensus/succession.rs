@@ -1,7 +1,8 @@
-//! Recovery after the permanent loss of a quorum: the data of one server becomes the first state of a successor, a new cluster.
+//! Recovery from permanent loss of quorum: one server's data becomes the initial state of a new cluster, the
+//! successor.
 //!
-//! All entries in the log count, committed or not: this server may not have learned that an acknowledged write was
-//! committed. The old folder is only read.
+//! All log entries are applied, committed or not, because this server may not have learned that an
+//! acknowledged write was committed. The old directory is never modified.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -21,13 +22,14 @@ use super::directory::{Directory, FOLDER, write_owner};
 use super::snapshot::SnapshotStore;
 use super::types::{LogId, NodeId, Peer, SnapshotMeta, StoredMembership, Vote};
 
-/// The folder in which a successor is prepared, beside the folder that it replaces.
+/// The directory in which a successor is prepared, next to the directory that it replaces.
 pub const NEXT_FOLDER: &str = "raft.next";
 
-/// Prepares the raft folder of the successor `cluster`, with `id` at `peer` as its only voter. Its steps block.
+/// Prepares the Raft directory of the successor `cluster`, with `id` at `peer` as its only voter. Performs
+/// blocking I/O.
 ///
 /// # Errors
-/// When the old folder is in use or damaged, or the new one cannot be written.
+/// When the old directory is in use or damaged, or the new one cannot be written.
 pub async fn prepare_successor(
     disk: &Arc<dyn Disk>,
     data: &Path,
@@ -39,10 +41,10 @@ pub async fn prepare_successor(
     prepare(disk, data, last, cluster, id, peer).await
 }
 
-/// The same on a client. It has no log, only its replica, in which there are no keys.
+/// Like [`prepare_successor`], for a client. A client has no log, only its replica, which holds no KV entries.
 ///
 /// # Errors
-/// When the replica is of no cluster, or the folder cannot be written.
+/// When the replica belongs to no cluster, or the directory cannot be written.
 pub async fn prepare_successor_of_replica(
     disk: &Arc<dyn Disk>,
     data: &Path,
@@ -51,11 +53,11 @@ pub async fn prepare_successor_of_replica(
     id: NodeId,
     peer: Peer,
 ) -> anyhow::Result<PathBuf> {
-    ensure!(replica.cluster().is_some(), "the replica is of a cluster that was never born");
-    // There is no configuration here, but the catalog has the servers. Those that were replaced may still be in it.
+    ensure!(replica.cluster().is_some(), "the replica belongs to a cluster that never formed");
+    // A client has no Raft configuration, but the catalog lists the servers, possibly including replaced ones.
     let servers = replica.nodes().filter(|row| row.services.contains_key(CONSUL_SERVICE)).count();
     let last = Last {
-        // The term of the last entry is not known here, and of no use: the successor counts its own.
+        // The term of the last entry is unknown here and not needed: the successor starts its own terms.
         id: LogId::new_term_index(1, replica.index()),
         vote: Some(Vote::new(1, id)),
         voters: match servers {
@@ -83,7 +85,7 @@ async fn prepare(
     last.tell_simulation(&successor, id);
     let Last { id: last, vote, .. } = last;
     let next = data.join(NEXT_FOLDER);
-    if disk.exists(&next).with_context(|| format!("cannot look into {}", next.display()))? {
+    if disk.exists(&next).with_context(|| format!("cannot access {}", next.display()))? {
         // Left by an interrupted attempt; no server has ever used it.
         disk.remove_folder(&next).with_context(|| format!("cannot remove {}", next.display()))?;
     }
@@ -98,7 +100,7 @@ async fn prepare(
     let bytes = Bytes::from(successor.to_bytes(Depth::Full)?);
     SnapshotStore::on(Arc::clone(disk), &next.join("snapshots"))?.save(&meta, &bytes)?;
     let mut log = open_log(disk, &next.join("log"))?;
-    // Write a vote, because an empty log means that raft never began on this machine.
+    // Write a vote, because an empty log means that Raft was never initialised on this machine.
     let own = Vote::new(vote.map_or(1, |vote| vote.leader_id.term + 1), id);
     log.save_vote(&own).await.context("cannot write the successor's log")?;
     log.close();
@@ -170,9 +172,9 @@ async fn read(disk: &Arc<dyn Disk>, data: &Path) -> anyhow::Result<Last> {
         match &entry.payload {
             EntryPayload::Normal(proposal) => {
                 let command: Command = rmp_serde::from_slice(&proposal.0).with_context(|| {
-                    format!("entry {index} of the log is not a command that this version knows")
+                    format!("Raft log entry {index} is not a command that this version knows")
                 })?;
-                // A command that the catalog refused before is refused again, so errors are ignored.
+                // A command that the catalog rejected before is rejected again, so errors are ignored.
                 drop(catalog.apply(index, &command));
             }
             EntryPayload::Membership(membership) => voters = count(membership.get_joint_config()),
@@ -185,8 +187,8 @@ async fn read(disk: &Arc<dyn Disk>, data: &Path) -> anyhow::Result<Last> {
     #[cfg(test)]
     log.written().await;
     let folder = data.join(FOLDER);
-    let id = last.with_context(|| format!("{} holds nothing to go on from", folder.display()))?;
-    ensure!(catalog.cluster().is_some(), "{} is of a cluster that was never born", folder.display());
+    let id = last.with_context(|| format!("{} holds no data to recover from", folder.display()))?;
+    ensure!(catalog.cluster().is_some(), "{} belongs to a cluster that never formed", folder.display());
     let voters = u32::try_from(voters).context("there are too many voters")?;
     Ok(Last {
         catalog,

@@ -1,4 +1,4 @@
-//! Servers with real sockets on loopback and real logs on disk, several in one process.
+//! Tests with several servers in one process, using real loopback sockets and real logs on disk.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -172,7 +172,7 @@ fn value(replica: &Replica, key: &str) -> Option<Bytes> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_servers_elect_write_through_any_and_read_what_was_written() {
+async fn writes_through_any_server_are_readable_on_all() {
     let cluster = Machines::born(1, 3).await;
     for (number, machine) in cluster.all.iter().enumerate() {
         write(machine.server(), &format!("k{number}"), "v").await;
@@ -192,7 +192,7 @@ async fn three_servers_elect_write_through_any_and_read_what_was_written() {
     assert_eq!(status.peers.iter().filter(|peer| peer.voter).count(), 3);
     assert_eq!(cluster.all[leader].server().status().await.state, ConsensusState::Leader);
     for machine in &cluster.all {
-        until("the birth of the cluster is in the log", || {
+        until("the bootstrap entry is in the log", || {
             (machine.replica().load().cluster() == Some(&cluster.cluster)).then_some(())
         })
         .await;
@@ -226,7 +226,7 @@ async fn until_written(server: &Server, key: &str) {
     }
 }
 
-/// How often raft does something within a second.
+/// Counts Raft's wake-ups during one second.
 async fn wakes(server: &Server) -> usize {
     let mut metrics = server.state.raft.metrics();
     let mut count = 0;
@@ -236,13 +236,13 @@ async fn wakes(server: &Server) -> usize {
         }
     };
     let counted = tokio::time::timeout(Duration::from_secs(1), counting).await;
-    assert!(counted.is_err(), "raft has stopped");
+    assert!(counted.is_err(), "Raft has stopped");
     count
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn idle_servers_wake_up_for_heartbeats_only_and_still_replace_a_dead_leader() {
-    // A leader sends 8 heartbeats a second and gets 16 answers; the clock of openraft alone would be 38.
+async fn idle_servers_wake_only_for_heartbeats_but_still_fail_over() {
+    // A leader sends 8 heartbeats a second and gets 16 responses; openraft's ticks alone would be 38.
     const WAKES_MAX: usize = 34;
     let mut cluster = Machines::born(13, 3).await;
     write(cluster.all[0].server(), "before", "1").await;
@@ -261,7 +261,7 @@ async fn idle_servers_wake_up_for_heartbeats_only_and_still_replace_a_dead_leade
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_only_server_of_a_cluster_sleeps_until_it_is_asked() {
+async fn single_server_sleeps_until_it_gets_a_request() {
     let cluster = Machines::born(14, 1).await;
     let server = cluster.all[0].server();
     write(server, "before", "1").await;
@@ -296,7 +296,7 @@ async fn acknowledged_writes_survive_a_restart_of_all_servers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_was_restarted_at_once_leads_only_if_it_is_elected_again() {
+async fn quickly_restarted_leader_must_be_elected_again() {
     let mut cluster = Machines::born(11, 3).await;
     let leader = cluster.leader().await;
     let old = cluster.all[leader].server().state.status().term;
@@ -308,11 +308,11 @@ async fn a_leader_that_was_restarted_at_once_leads_only_if_it_is_elected_again()
     again.barrier(ReadMode::Default).await.unwrap();
     assert_eq!(value(cluster.all[leader].replica(), "k").unwrap(), "1");
     let term = again.state.status().term;
-    assert!(term > old, "the term is still {term}: what it committed in its earlier life is not known");
+    assert!(term > old, "the term is still {term}: the commit index from before the restart is unknown");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_status_shows_the_term_of_the_last_entry_because_the_longest_log_may_be_outdated() {
+async fn status_reports_the_last_log_term_to_expose_longer_stale_logs() {
     // More entries than elections add.
     const TAIL: u64 = 60;
     let mut cluster = Machines::born(12, 3).await;
@@ -352,7 +352,7 @@ async fn the_status_shows_the_term_of_the_last_entry_because_the_longest_log_may
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_voter_does_not_vote_before_the_lease_of_its_leader_has_ended() {
+async fn restarted_voter_does_not_vote_until_the_leader_lease_expires() {
     let mut cluster = Machines::born(10, 3).await;
     let leader = cluster.leader().await;
     let (voter, rival) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -388,7 +388,7 @@ async fn a_restarted_voter_does_not_vote_before_the_lease_of_its_leader_has_ende
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_was_away_too_long_gets_a_snapshot_and_a_new_one_joins_and_votes() {
+async fn lagging_server_gets_a_snapshot_and_a_new_server_becomes_a_voter() {
     let mut cluster = Machines::blank(4, 4).await;
     let members = cluster.members(3);
     for machine in &cluster.all[..3] {
@@ -424,14 +424,14 @@ async fn a_server_that_was_away_too_long_gets_a_snapshot_and_a_new_one_joins_and
     assert_eq!(
         cluster.all[3].replica().load().cluster(),
         Some(&cluster.cluster),
-        "it is in the cluster for good"
+        "the new server is bound to the cluster"
     );
     server.remove_server(cluster.all[3].id).await.unwrap();
     assert_eq!(server.status().await.peers.iter().filter(|peer| peer.voter).count(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_is_handed_over_at_once() {
+async fn leadership_transfer_completes_promptly() {
     let cluster = Machines::born(5, 3).await;
     let leader = cluster.leader().await;
     write(cluster.all[leader].server(), "k", "v").await;
@@ -451,14 +451,14 @@ async fn leadership_is_handed_over_at_once() {
     until_written(cluster.all[leader].server(), "k").await;
 }
 
-/// Answers requests to the leader, or never does.
-struct Answering {
+/// An autopilot stub that either responds to commands or hangs.
+struct StubAutopilot {
     answers: bool,
     asked: watch::Sender<bool>,
 }
 
 #[async_trait]
-impl Steward for Answering {
+impl Steward for StubAutopilot {
     async fn carry_out(&self, _order: Order) -> Result<OrderReply, OrderError> {
         self.asked.send_replace(true);
         if !self.answers {
@@ -473,34 +473,36 @@ impl Steward for Answering {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_is_renewed_by_the_next_leader_when_the_first_one_is_silent() {
+async fn session_renewal_moves_to_the_next_leader_if_the_first_hangs() {
     let cluster = Machines::born(15, 3).await;
     write(cluster.all[0].server(), "k", "v").await;
     let leader = cluster.leader().await;
     let (asked, mut silent) = watch::channel(false);
-    let stewards = [0, 1, 2].map(|at| Arc::new(Answering { answers: at != leader, asked: asked.clone() }));
+    let stewards =
+        [0, 1, 2].map(|at| Arc::new(StubAutopilot { answers: at != leader, asked: asked.clone() }));
     for (machine, steward) in cluster.all.iter().zip(&stewards) {
         machine.server().set_steward(steward);
     }
     let renewing = cluster.all[(leader + 1) % 3].server().order(Order::Renew("a session".to_owned()));
     let replacing = async {
         silent.wait_for(|asked| *asked).await.unwrap();
-        // On a slow machine the next leader may come later than this waits for it.
+        // On a slow machine the transfer may time out before the next leader is elected.
         let _late = cluster.all[leader].server().transfer_leadership(None).await.is_err();
     };
     let (renewed, ()) = tokio::join!(renewing, replacing);
-    // A request that waited out its timeout at the silent leader would fail, because it is then too late for a retry.
+    // A request that waited for its full timeout at the hung leader would fail, because no time is left for a
+    // retry.
     const { assert!(super::to_leader::ORDER_WAIT.as_millis() >= super::write::HOLD.as_millis()) };
     assert_eq!(renewed, Ok(OrderReply::Done));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_has_handed_over_shows_what_its_successor_acknowledges() {
+async fn former_leader_reads_writes_that_its_successor_acknowledged() {
     let cluster = Machines::born(13, 3).await;
     for value_now in ["1", "2", "3"] {
         let leader = cluster.leader().await;
         let former = &cluster.all[leader];
-        // From now on the leader would answer such reads without asking anybody, for as long as it leads.
+        // From now on the leader would serve such reads on its lease, for as long as it leads.
         former.server().barrier(ReadMode::Default).await.unwrap();
         former.server().transfer_leadership(None).await.unwrap();
         write(cluster.all[(leader + 1) % 3].server(), "k", value_now).await;
@@ -510,7 +512,7 @@ async fn a_leader_that_has_handed_over_shows_what_its_successor_acknowledges() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_quorum_nothing_is_acknowledged_and_stale_reads_go_on() {
+async fn without_quorum_writes_fail_and_stale_reads_succeed() {
     let mut cluster = Machines::born(6, 3).await;
     write(cluster.all[0].server(), "k", "v").await;
     cluster.leader().await;
@@ -527,7 +529,7 @@ async fn without_a_quorum_nothing_is_acknowledged_and_stale_reads_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_has_lost_its_followers_says_that_its_data_may_be_old() {
+async fn leader_without_followers_reports_no_known_leader() {
     let mut cluster = Machines::born(17, 3).await;
     let leader = cluster.leader().await;
     write(cluster.all[leader].server(), "k", "v").await;
@@ -541,7 +543,7 @@ async fn a_leader_that_has_lost_its_followers_says_that_its_data_may_be_old() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_blocking_read_of_keys_wakes_on_a_follower_when_another_server_writes() {
+async fn blocking_kv_read_on_a_follower_wakes_on_a_write() {
     let cluster = Machines::born(7, 3).await;
     write(cluster.all[0].server(), "k", "1").await;
     let reader = cluster.all[1].server();
@@ -557,7 +559,7 @@ async fn a_blocking_read_of_keys_wakes_on_a_follower_when_another_server_writes(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_hears_how_fresh_its_server_is_while_the_catalog_changes_all_the_time() {
+async fn client_receives_freshness_updates_under_constant_writes() {
     let cluster = Machines::born(16, 1).await;
     let server = cluster.all[0].server();
     write(server, "k", "v").await;
@@ -590,7 +592,7 @@ async fn a_client_hears_how_fresh_its_server_is_while_the_catalog_changes_all_th
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_and_data_of_another_cluster_or_node_are_refused() {
+async fn rejects_messages_and_data_from_another_cluster_or_node() {
     let mut cluster = Machines::born(8, 1).await;
     write(cluster.all[0].server(), "k", "v").await;
     let strangers = ClusterId::from_random(7);
@@ -608,7 +610,7 @@ async fn messages_and_data_of_another_cluster_or_node_are_refused() {
     cluster.all[0].stop().await;
     let machine = &cluster.all[0];
     for (node, cluster, text) in
-        [(machine.id, Some(strangers), "was told to be in"), (99, None, "is that of node")]
+        [(machine.id, Some(strangers), "is configured for cluster"), (99, None, "belongs to node")]
     {
         let router = Router::default();
         let settings = Settings {
@@ -625,11 +627,11 @@ async fn messages_and_data_of_another_cluster_or_node_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_birth_that_was_given_up_is_forgotten_and_the_next_cluster_is_born() {
+async fn abandoned_bootstrap_is_discarded_and_the_next_cluster_forms() {
     let mut cluster = Machines::blank(9, 3).await;
     let first = ClusterId::from_random(1);
     let members = cluster.members(3);
-    // The birth stopped after one of three servers was initialised: it asks for votes in vain.
+    // The bootstrap stopped after one of three servers was initialised, so that server cannot win an election.
     cluster.all[0].server().initialize(&first, members).await.unwrap();
     assert!(cluster.all[0].server().is_initialized().await.unwrap());
     let status = || cluster.all[0].server().state.status().state;
@@ -643,7 +645,7 @@ async fn a_birth_that_was_given_up_is_forgotten_and_the_next_cluster_is_born() {
         machine.server().initialize(&second, members.clone()).await.unwrap();
     }
     write(cluster.all[0].server(), "k", "v").await;
-    // A log with an entry of a leader is never dropped.
+    // A log with an entry from a leader is never discarded.
     cluster.all[0].stop().await;
     let machine = &cluster.all[0];
     let settings = Settings {

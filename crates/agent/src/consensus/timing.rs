@@ -1,26 +1,28 @@
-//! The times and limits of raft.
+//! Raft timeouts and limits.
 //!
-//! Heartbeat, election and lease times belong to the protocol: a leader answers reads on its lease because every other
-//! server waits at least that long before it votes for another leader.
+//! The heartbeat, election and lease times are part of the protocol: a leader can serve reads on its lease
+//! only because every other server waits at least that long before it votes for another leader.
 
 use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
 
-/// Time between heartbeats of the leader. Two of three may be lost or late before its lease ends, and three of four before a
-/// follower asks for votes. Openraft looks at its clock five times as often while that is on (`clock.rs`).
+/// The leader's heartbeat interval. Two of three heartbeats may be lost or late before its lease expires, and
+/// three of four before a follower starts an election. While ticks are enabled, openraft ticks five times as
+/// often (`clock.rs`).
 pub(super) const HEARTBEAT: Duration = Duration::from_millis(130);
-/// The same while nothing is written and no read needs the lease: heartbeats are most of what an idle leader does. The lease still
-/// lasts from one to the next, and each may be 0.3 s late before a follower asks for votes.
+/// The heartbeat interval while nothing is written and no read needs the lease, since heartbeats are most of
+/// an idle leader's work. The lease still lasts from one heartbeat to the next, and each may be 0.3 s late
+/// before a follower starts an election.
 pub(super) const HEARTBEAT_QUIET: Duration = Duration::from_millis(256);
-/// A follower suspects the leader after [`ELECTION_MAX`] of silence. It then asks for votes after a further random time
-/// between `ELECTION_MIN` and `ELECTION_MAX`, so the next leader is elected 0.3 to 0.8 s after the death of the old
-/// one. If two followers ask at the same moment and neither wins, they ask again after another such time, and the first
-/// write still meets its goal of 1.2 s.
+/// A follower suspects the leader after [`ELECTION_MAX`] of silence. It starts an election after a further
+/// random time between `ELECTION_MIN` and `ELECTION_MAX`, so the next leader is elected 0.3 to 0.8 s after
+/// the old one dies. After a split vote the candidates retry after another such delay, and the first write
+/// still meets its 1.2 s target.
 pub(super) const ELECTION_MIN: Duration = Duration::from_millis(160);
-/// See [`ELECTION_MIN`]. Also how long a leader may answer reads on its lease.
+/// See [`ELECTION_MIN`]. Also how long a leader may serve reads on its lease.
 pub(super) const ELECTION_MAX: Duration = Duration::from_millis(400);
-/// Entries after which a snapshot is made: replaying this many takes a fraction of a second.
+/// Number of entries between snapshots. Replaying this many takes a fraction of a second.
 const SNAPSHOT_ENTRIES: u64 = 16_384;
 /// Entries kept in the log after a snapshot, so that a server that was briefly away needs no snapshot.
 const ENTRIES_KEPT: u64 = 10_000;
@@ -28,13 +30,13 @@ const ENTRIES_KEPT: u64 = 10_000;
 const LAG_ENTRIES_MAX: u64 = 40_000;
 /// How long sending a snapshot may take.
 const SNAPSHOT_WAIT: Duration = Duration::from_mins(1);
-/// Entries in one message of replication; their bytes are limited by the log's reader.
+/// Maximum number of entries in one `AppendEntries` request. The log reader limits their total size.
 const ENTRIES_TOGETHER_MAX: u64 = 512;
-/// A follower that hears nothing from the leader for this long reports that it knows no leader. Longer than the time
-/// after which it would ask for votes.
+/// A follower that hears nothing from the leader for this long reports that it knows no leader. Longer than
+/// the election timeout.
 pub(super) const LEADER_SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// The settings of raft.
+/// The openraft configuration.
 pub(super) fn raft_config() -> Config {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let config = Config {
@@ -48,14 +50,14 @@ pub(super) fn raft_config() -> Config {
         snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_ENTRIES),
         max_in_snapshot_log_to_keep: ENTRIES_KEPT,
         enable_pre_vote: Some(true),
-        // Otherwise a leader that was killed and restarts at once would continue in its old term, which is unsafe for
-        // two reasons. Without a new entry it does not know how far the majority is, so its reads could miss writes
-        // that it acknowledged. And entries go to the followers before they are on the leader's own disk: it could
-        // write other entries in place of those that it lost.
+        // Otherwise a leader that was killed and restarts at once would continue in its old term, which is
+        // unsafe for two reasons. Without a new entry it does not know the commit index, so its reads could
+        // miss writes that it acknowledged. And entries go to the followers before they are on the leader's
+        // own disk, so it could write different entries in place of those that it lost.
         enable_leader_restore: Some(false),
         ..Config::default()
     };
-    // Simulated histories last only seconds, but must include snapshots and followers that need one.
+    // Simulation runs last only seconds, but must include snapshots and followers that need one.
     #[cfg(test)]
     let config = if corediscover_host::simulation::running::is_on() {
         Config {

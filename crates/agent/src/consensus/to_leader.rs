@@ -1,4 +1,5 @@
-//! Orders for the leader: passed to the steward when this server leads, otherwise to the leader.
+//! Routes operator commands to autopilot if this server is the leader, and otherwise forwards them to the
+//! leader.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -13,11 +14,12 @@ use crate::handle::{NoLeader, Order, OrderError, OrderReply, ReadMode, Steward};
 use crate::rpc::messages::OrderAnswer;
 use crate::rpc::{Method, RpcError, decode, encode};
 
-/// How long the leader may take for an order: a leadership transfer, or a few log entries.
+/// Timeout for an operator command on the leader, which may involve a leadership transfer or a few log entries.
 pub(super) const ORDER_WAIT: Duration = Duration::from_secs(10);
 
 impl Server {
-    /// Sets the steward, which carries out orders while this server leads. The caller keeps it.
+    /// Sets the autopilot that executes operator commands while this server is the leader. Only a weak
+    /// reference is kept.
     pub fn set_steward(&self, steward: &Arc<impl Steward + 'static>) {
         *self.state.steward.lock() = Some(Arc::downgrade(steward) as _);
     }
@@ -28,7 +30,7 @@ impl ServerState {
         self.steward.lock().as_ref().and_then(Weak::upgrade).ok_or(NoLeader)
     }
 
-    /// Carries out an order, here or at the leader.
+    /// Executes an operator command, locally or on the leader.
     pub(super) async fn order(&self, order: Order) -> OrderAnswer {
         let deadline = Instant::now() + HOLD;
         let stop = self.spawner.stop_token();
@@ -59,7 +61,8 @@ impl ServerState {
         let asked = tokio::select! {
             biased;
             asked = channel.call(Method::OrderHere, question, ORDER_WAIT) => asked,
-            // Whoever renews a session gives up its locks if that takes long.
+            // Do not wait for a replaced leader: a client gives up its locks if a session renewal takes too
+            // long.
             () = self.replaced(leader, Duration::ZERO), if is_repeatable => {
                 Err(RpcError::Lost("it was replaced".to_owned()))
             }
@@ -68,13 +71,14 @@ impl ServerState {
             Ok(answer) => decode::<OrderAnswer>(&answer)
                 .unwrap_or_else(|error| Err(OrderError::Refused(error.to_string()))),
             Err(error) if error.may_repeat(is_repeatable) => Err(NoLeader.into()),
-            Err(error) => Err(OrderError::Refused(format!("the leader did not answer: {error}"))),
+            Err(error) => Err(OrderError::Refused(format!("the leader did not respond: {error}"))),
         }
     }
 
-    /// Carries out an order if this server leads. A majority has to confirm that first: a leader that has been replaced
-    /// without noticing must not answer questions about the servers. For the many renewals of sessions its lease is enough:
-    /// while that lasts, no other leader can end a session.
+    /// Executes an operator command if this server is the leader. A majority has to confirm that first: a
+    /// leader that was deposed without noticing must not respond to queries about the servers. For session
+    /// renewals, which are frequent, the lease is enough: while it lasts, no other leader can invalidate a
+    /// session.
     pub(super) async fn order_here(&self, order: Order) -> Result<OrderReply, OrderError> {
         if !self.leader.borrow().as_ref().is_some_and(|leader| leader.here) {
             return Err(NoLeader.into());

@@ -1,4 +1,4 @@
-//! Our types for openraft, with a few conversions.
+//! The openraft type configuration, with a few conversions.
 //!
 //! A command is encoded once, by the agent that proposes it. The same bytes go into the log, over the network and to
 //! the state machine, which decodes them.
@@ -31,7 +31,7 @@ impl fmt::Display for Proposal {
 pub(super) enum Reply {
     /// The entry held no command (a new leader's first entry, a membership change).
     Nothing,
-    /// The answer of the catalog. Which readers it wakes is not part of it: that matters only where the entry is applied.
+    /// The catalog's reply. It omits which readers to wake, since that matters only where the entry is applied.
     Applied(Result<catalog::Reply, CatalogError>),
 }
 
@@ -44,7 +44,7 @@ impl fmt::Display for Reply {
     }
 }
 
-/// A server as the log's membership knows it.
+/// A server in the Raft membership configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     /// Name of the machine in the catalog.

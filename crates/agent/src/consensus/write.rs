@@ -1,8 +1,9 @@
-//! Writes: executed here when this server leads, otherwise sent to the leader. While there is no leader they wait for one.
+//! Executes writes if this server is the leader, and otherwise forwards them. While there is no leader,
+//! writes wait for one.
 //!
-//! A write is sent again only when it certainly was not done. When the leader disappears before it answers, the writer
-//! gets [`ProposeError::Uncertain`]. After a check-and-set it must then read before it writes again; a write that may
-//! happen twice can simply be repeated.
+//! A write is retried only if it definitely was not applied. If the leader disappears before it responds, the
+//! caller gets [`ProposeError::Uncertain`]. After a check-and-set the caller must then read before it writes
+//! again; an idempotent write can simply be repeated.
 
 use std::time::Duration;
 
@@ -20,12 +21,12 @@ use crate::telemetry::WriteKind;
 
 /// How long writes and reads wait for a leader: Consul's `rpc_hold_timeout`.
 pub(super) const HOLD: Duration = Duration::from_secs(7);
-/// How long a majority may take for a write before the writer is told that the result is uncertain.
+/// Timeout for committing a write, after which the result is reported as uncertain.
 const WRITE_WAIT: Duration = Duration::from_secs(10);
-/// How long to wait for the answer of a leader that was replaced. After a leadership transfer the answer comes within
-/// milliseconds, from a dead machine never.
+/// How long to wait for the response of a deposed leader. After a leadership transfer it arrives within
+/// milliseconds; from a dead machine it never does.
 const REPLACED_WAIT: Duration = Duration::from_millis(250);
-/// Pause before a leader that did not answer is asked again.
+/// Delay before retrying a leader that did not respond.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// An encoded command, with the properties that matter before it is in the log.
@@ -43,10 +44,11 @@ impl Write {
         Ok(Self::of(command, encode(command)?))
     }
 
-    /// Takes a command that another agent encoded.
+    /// Wraps a command that another agent encoded.
     pub(super) fn received(bytes: &[u8]) -> Result<Self, RemoteError> {
         let command: Command = decode(bytes)?;
-        // Copied, because the log keeps it for long, and with it all that was received into the same buffer.
+        // Copied, because the log keeps the bytes for a long time and would otherwise pin the whole receive
+        // buffer.
         Ok(Self::of(&command, Bytes::copy_from_slice(bytes)))
     }
 
@@ -57,7 +59,7 @@ impl Write {
 }
 
 impl ServerState {
-    /// Writes an encoded command, here or at the leader.
+    /// Writes an encoded command, locally or through the leader.
     pub(super) async fn propose(&self, write: Write) -> ProposeAnswer {
         let deadline = Instant::now() + HOLD;
         let stop = self.spawner.stop_token();
@@ -75,8 +77,8 @@ impl ServerState {
             }
             tokio::select! {
                 biased;
-                // A server that has stopped learns of no new leader. The machine may be a client now, which takes the
-                // write instead.
+                // A stopped server never learns of a new leader. The machine may be a client by now, and the
+                // client then handles the write.
                 () = stop.cancelled() => return Err(NoLeader.into()),
                 () = wait_for_change(&mut leaders, leader.is_some(), deadline) => {}
             }
@@ -96,14 +98,15 @@ impl ServerState {
             }
             Err(error @ RpcError::TooOld(_)) => Err(ProposeError::Unavailable(error.to_string())),
             Err(error) if error.nothing_done() => {
-                tracing::debug!(leader = %leader.peer.name, %error, "the leader did not take a write");
+                tracing::debug!(leader = %leader.peer.name, %error, "the leader did not accept a forwarded write");
                 Err(NoLeader.into())
             }
-            Err(error) => Err(ProposeError::Uncertain(format!("the leader did not answer: {error}"))),
+            Err(error) => Err(ProposeError::Uncertain(format!("the leader did not respond: {error}"))),
         }
     }
 
-    /// Returns some time after another server has become the leader, because a dead machine does not close its connections.
+    /// Completes `patience` after another server has become the leader. Needed because a dead machine does
+    /// not close its connections.
     pub(super) async fn replaced(&self, leader: &Leader, patience: Duration) {
         let mut leaders = self.leader.subscribe();
         let other = leaders.wait_for(|now| now.as_ref().is_some_and(|now| now.id != leader.id));
@@ -112,8 +115,9 @@ impl ServerState {
         tokio::time::sleep(patience).await;
     }
 
-    /// Writes a command if this server leads; otherwise nothing is done. The first command that needs a higher protocol
-    /// number raises the cluster to it, and is refused while any server does not speak it.
+    /// Writes a command if this server is the leader; otherwise does nothing. The first command that needs a
+    /// higher protocol version raises the cluster to it, and is rejected while any server does not support
+    /// it.
     pub(super) async fn propose_here(&self, write: Write) -> ProposeAnswer {
         if write.protocol > self.replica.load().protocol() {
             self.raise_protocol(write.protocol).await?;
@@ -128,7 +132,7 @@ impl ServerState {
         self.steward()?.raise_protocol(number).await
     }
 
-    /// Writes a command if this server leads, whatever protocol number it needs.
+    /// Writes a command if this server is the leader, without checking its protocol version.
     async fn write_as_leader(&self, write: Write) -> ProposeAnswer {
         self.admit_write(&write)?;
         let begin = Instant::now();
@@ -139,7 +143,7 @@ impl ServerState {
         match written {
             #[cfg(test)]
             Ok(Ok(written)) if self.leaves_untold(written.log_id) => {
-                Err(ProposeError::Uncertain("a planted fault".to_owned()))
+                Err(ProposeError::Uncertain("an injected fault".to_owned()))
             }
             Ok(Ok(written)) => match written.data {
                 Reply::Applied(Ok(reply)) => Ok((written.log_id.index, reply)),
@@ -152,7 +156,7 @@ impl ServerState {
             }
             Ok(Err(error)) => Err(ProposeError::Uncertain(error.to_string())),
             Err(_) => Err(ProposeError::Uncertain(format!(
-                "a majority did not take the write within {WRITE_WAIT:?}"
+                "the write was not committed by a majority within {WRITE_WAIT:?}"
             ))),
         }
     }
@@ -165,13 +169,13 @@ pub(super) async fn wait_for_change(
     deadline: Instant,
 ) {
     let until = if known { deadline.min(Instant::now() + RETRY_PAUSE) } else { deadline };
-    // After a change or the timeout, the caller looks at the leader again.
+    // After a change or the timeout, the caller checks the leader again.
     drop(tokio::time::timeout_at(until, leaders.changed()).await);
 }
 
 impl Server {
-    /// Writes a decision that this server made as the leader. It is never passed on, because another leader has not
-    /// made that decision.
+    /// Writes a decision that this server made as the leader. It is never forwarded, because another leader
+    /// has not made that decision.
     ///
     /// # Errors
     /// When this server does not lead, or it is uncertain whether the command was written.

@@ -1,4 +1,5 @@
-//! Founds a cluster without etcd: exchanges the messages of `model::election::gossip_birth` between servers.
+//! Bootstraps a cluster without etcd by exchanging the messages of `model::election::gossip_birth` between
+//! servers.
 //!
 //! The model makes all decisions. This module saves its state to disk before it sends a reply.
 
@@ -27,15 +28,15 @@ use tokio::time::Instant;
 use crate::handle::Replica;
 use crate::rpc::{Answer, Channel, Handler, Hello, Identity, Method, RemoteError, Request, decode, encode};
 
-/// File with this server's state in the founding of a cluster without etcd. A crash must not lose it.
+/// File with this server's state in the gossip bootstrap protocol. It must survive a crash.
 pub const GOSSIP_BIRTH_FILE: &str = "gossip-birth.json";
-/// Its format, a [`BirthRecord`].
+/// Format of [`GOSSIP_BIRTH_FILE`], which holds a [`BirthRecord`].
 pub const GOSSIP_BIRTH_FORMAT: Format = Format::new(1);
-/// Pause between two timer events of the protocol.
+/// Interval between timer events of the protocol.
 const TIMER_INTERVAL: Duration = Duration::from_millis(100);
-/// The same after the cluster has formed, so that an idle machine can sleep.
+/// The timer interval after the cluster has formed. Longer, so that an idle machine can sleep.
 const TIMER_INTERVAL_FORMED: Duration = Duration::from_millis(2048);
-/// Timeout of a request; the protocol repeats unanswered ones.
+/// Request timeout. The protocol retries requests that get no response.
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
 /// Queue length for requests of other servers: there are few, each with one request at a time.
 const QUESTIONS_MAX: usize = 64;
@@ -45,7 +46,7 @@ const ANSWERS_MAX: usize = 64;
 /// Outcome of the protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Decided {
-    /// Initialise raft with the servers of this certificate.
+    /// Initialise Raft with the servers in this bootstrap certificate.
     Born(Certificate),
     /// A cluster exists: wait until its leader adds this server.
     Join(ClusterId),
@@ -59,10 +60,10 @@ pub(crate) struct Context {
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) platform: Arc<dyn Platform>,
-    /// This server has a raft log already.
+    /// Whether this server already has a Raft log.
     pub(crate) raft_state: bool,
     pub(crate) members: watch::Receiver<MemberList>,
-    /// True once all addresses in `retry_join` were asked for an existing cluster.
+    /// True once all addresses in `retry_join` have been checked for an existing cluster.
     pub(crate) looked: watch::Receiver<bool>,
     pub(crate) identity: Arc<Identity>,
     pub(crate) replica: Arc<Replica>,
@@ -72,33 +73,34 @@ pub(crate) struct Context {
 type Question = (BirthRequest, oneshot::Sender<BirthReply>);
 
 /// Accepts the requests of other servers.
-pub(crate) struct Desk(mpsc::Sender<Question>);
+pub(crate) struct BootstrapHandler(mpsc::Sender<Question>);
 
 #[async_trait]
-impl Handler for Desk {
+impl Handler for BootstrapHandler {
     async fn call(&self, _peer: &Hello, request: Request) -> Answer {
         Answer::One(self.ask(&request.body).await)
     }
 }
 
-impl Desk {
+impl BootstrapHandler {
     async fn ask(&self, body: &[u8]) -> Result<bytes::Bytes, RemoteError> {
         let request = decode::<BirthRequest>(body)?;
         let (sender, reply) = oneshot::channel();
-        let gone =
-            || RemoteError::Unavailable("this server no longer takes part in founding a cluster".to_owned());
+        let gone = || {
+            RemoteError::Unavailable("this server has stopped taking part in cluster bootstrap".to_owned())
+        };
         self.0.send((request, sender)).await.map_err(|_| gone())?;
         encode(&reply.await.map_err(|_| gone())?)
     }
 }
 
 /// The request handler for the router, and its queue for [`run`].
-pub(crate) fn desk() -> (Desk, mpsc::Receiver<Question>) {
+pub(crate) fn desk() -> (BootstrapHandler, mpsc::Receiver<Question>) {
     let (sender, receiver) = mpsc::channel(QUESTIONS_MAX);
-    (Desk(sender), receiver)
+    (BootstrapHandler(sender), receiver)
 }
 
-/// Runs the protocol until the process stops. Its outcome appears in `decided`, once.
+/// Runs the protocol until the process stops. The outcome is published once in `decided`.
 pub(crate) async fn run(
     mut context: Context,
     mut questions: mpsc::Receiver<Question>,
@@ -129,7 +131,7 @@ pub(crate) async fn run(
     driver.step(GossipEvent::Seen(seen(&context.members.borrow_and_update())))?;
     loop {
         tokio::select! {
-            // The stop signal comes first: while everything stops, gossip may end before this task, which is no
+            // Check the stop signal first: during shutdown, gossip may stop before this task, which is not an
             // error.
             biased;
             () = stop.cancelled() => return Ok(()),
@@ -142,14 +144,14 @@ pub(crate) async fn run(
                 driver.step(GossipEvent::Timer)?;
             }
             over = context.looked.wait_for(|over| *over), if !looked => {
-                over.context("gossip has ended")?;
+                over.context("gossip has stopped")?;
                 looked = true;
                 let servers = seen(&context.members.borrow_and_update());
                 driver.step(GossipEvent::Seen(servers))?;
                 driver.step(GossipEvent::Looked)?;
             }
             changed = context.members.changed() => {
-                changed.context("gossip has ended")?;
+                changed.context("gossip has stopped")?;
                 let servers = seen(&context.members.borrow_and_update());
                 driver.step(GossipEvent::Seen(servers))?;
             }
@@ -183,7 +185,8 @@ impl Driver {
         for action in self.birth.step(self.began.elapsed(), random, event) {
             match action {
                 GossipAction::Persist(record) => match self.persist(&record) {
-                    // This record repeats what the raft log says. If it is not saved, the next start learns it again.
+                    // This record repeats what is in the Raft log. If it is not saved, the next start derives
+                    // it again.
                     Err(error) if is_history => tracing::warn!("{error:#}"),
                     persisted => persisted?,
                 },
@@ -195,7 +198,7 @@ impl Driver {
                 }
                 GossipAction::Send { to, request } => self.send(to, request),
                 GossipAction::Born(certificate) => {
-                    tracing::info!(cluster = %certificate.cluster_id, "all servers agree: the cluster is founded");
+                    tracing::info!(cluster = %certificate.cluster_id, "all initial servers agree: bootstrapping the cluster");
                     self.decided.send_replace(Some(Decided::Born(certificate)));
                 }
                 GossipAction::Join(cluster) => {
@@ -213,16 +216,16 @@ impl Driver {
         let unfinished = path.with_extension("new");
         disk::replace(&*self.disk, path, &unfinished, &GOSSIP_BIRTH_FORMAT.encode(record)?, MODE_PRIVATE)
             .with_context(|| format!("cannot write {}", path.display()))
-            .context("cannot save this server's part in founding the cluster")
+            .context("cannot save this server's bootstrap state")
             .hint("free disk space or repair the disk, then start the agent again")
     }
 
     fn send(&self, to: InitialMember, request: BirthRequest) {
         let (identity, spawner, answers) =
             (self.identity.clone(), self.spawner.clone(), self.answers.clone());
-        self.spawner.start_short("birth question", async move {
+        self.spawner.start_short("bootstrap request", async move {
             let Ok(address) = to.address.parse() else {
-                tracing::warn!(address = to.address, "invalid RPC address of a server");
+                tracing::warn!(address = to.address, "an initial server has an invalid RPC address");
                 return;
             };
             let channel = Channel::new(address, Some(to.incarnation.node_id()), identity, spawner);
@@ -232,10 +235,10 @@ impl Driver {
                     // The receiver only goes away when the process stops.
                     Ok(reply) => drop(answers.send((to.incarnation, reply)).await),
                     Err(error) => {
-                        tracing::warn!(%address, %error, "invalid reply about founding the cluster");
+                        tracing::warn!(%address, %error, "invalid response to a bootstrap request");
                     }
                 },
-                Err(error) => tracing::debug!(%address, %error, "no reply about founding the cluster"),
+                Err(error) => tracing::debug!(%address, %error, "no response to a bootstrap request"),
             }
         });
     }
@@ -248,8 +251,8 @@ fn load(disk: &dyn Disk, path: Option<&PathBuf>) -> anyhow::Result<BirthRecord> 
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(BirthRecord::default()),
         Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
     };
-    // The file may hold this server's vote for a certificate, and a second vote could found a second cluster. So
-    // refuse to start.
+    // The file may hold this server's vote for a certificate, and a second vote could form a second cluster,
+    // so fail instead of starting.
     GOSSIP_BIRTH_FORMAT.decode(&bytes).map_err(|error| {
         error.about(path, "restore the file; remove it only if this machine has never been in a cluster")
     })

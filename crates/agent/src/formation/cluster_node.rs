@@ -1,5 +1,6 @@
-//! The parts of an agent that belong to its cluster: gossip, its role as server or client, and the founding of the
-//! cluster. Everything but the agent's own services, DNS and HTTP. Simulated machines run exactly this code.
+//! Starts the cluster-facing parts of an agent: gossip, the server or client role, and cluster bootstrap.
+//! That is everything except the agent's own services, DNS and HTTP. Simulated machines run exactly this
+//! code.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -16,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::birth::{self, Decided};
 use super::copied_disk;
-use super::members::{self, Belonging, ServerPart, TagSource};
+use super::members::{self, ClusterInfo, ServerPart, TagSource};
 use crate::config::Settings;
 use crate::consensus::{self, Peer, Server};
 use crate::handle::{ClusterKeys, Replica, Topic};
@@ -29,7 +30,7 @@ use crate::{AgentState, Birth, leader, rpc};
 
 /// An agent that has read its role from disk, before anything runs.
 pub(crate) struct ClusterNode {
-    /// `server` is set to what the disk says, whatever the flags say.
+    /// `server` reflects the role on disk, regardless of the flags.
     pub(crate) settings: Settings,
     how: Birth,
     site: Site,
@@ -77,12 +78,12 @@ impl ClusterNode {
         if role.server != settings.server {
             tracing::info!(
                 server = role.server,
-                "this machine keeps the role in its data directory; the flag for its role is ignored"
+                "the role saved in the data directory overrides the -server setting"
             );
             settings.server = role.server;
         }
         let cluster = match &how {
-            // A server that founded a successor cluster has newer information than the birth certificate.
+            // A server that formed a successor cluster has newer information than the bootstrap certificate.
             Birth::Decided { .. } if role.server && role.life > 0 => None,
             Birth::Decided { cluster, .. } => cluster.clone(),
             Birth::ByGossip => None,
@@ -111,7 +112,7 @@ impl ClusterNode {
         })
     }
 
-    /// The identity for requests to servers of any cluster: a member of none.
+    /// An identity that belongs to no cluster, for requests to servers of any cluster.
     pub(crate) fn stranger(&self) -> Arc<rpc::Identity> {
         self.identity.stranger()
     }
@@ -121,12 +122,12 @@ impl ClusterNode {
         self.link.encryption.clone()
     }
 
-    /// The cluster keys of this agent.
+    /// This agent's encryption keys.
     pub(crate) fn keys(&self) -> &ClusterKeys {
         self.key_store.keys()
     }
 
-    /// Whether etcd or a shared file decided how the cluster is founded.
+    /// Whether the cluster bootstrap was decided through etcd or a shared file.
     pub(crate) fn meets_in_etcd(&self) -> bool {
         matches!(self.how, Birth::Decided { .. })
     }
@@ -229,9 +230,9 @@ impl ClusterNode {
         }
     }
 
-    /// Starts to join. The tags name this disk's cluster first, if it has one.
+    /// Starts joining. If this disk belongs to a cluster, its id is put in the tags first.
     async fn start_joining(&self, gossip: &Gossip, tags: &TagSource, part: &Part) -> anyhow::Result<()> {
-        let belonging = Belonging::of(&self.replica.load());
+        let belonging = ClusterInfo::of(&self.replica.load());
         gossip.set_tags(checked(tags.tags(shown(part), &belonging))?).await;
         let joining = membership::Joining {
             retry_join: self.settings.retry_join.clone(),
@@ -253,14 +254,14 @@ impl ClusterNode {
         let gossip_settings = membership::Settings {
             name: settings.node_name.clone(),
             advertise: SocketAddr::new(settings.advertise, bound.address().port()),
-            tags: checked(tags.tags(part, &Belonging::default()))?,
+            tags: checked(tags.tags(part, &ClusterInfo::default()))?,
             seed: u64::try_from(self.site.platform.random_bits() >> 64).unwrap_or_default(),
             config: corediscover_model::membership::Config::default(),
         };
         Gossip::start(bound, gossip_settings, &self.spawner)
     }
 
-    /// Initialises raft with a given certificate, or takes part in the protocol that decides on one.
+    /// Initialises Raft with a given bootstrap certificate, or takes part in the protocol that agrees on one.
     async fn start_birth(
         &self,
         running: &RunningServer,
@@ -301,7 +302,7 @@ impl ClusterNode {
                     replica: self.replica.clone(),
                     spawner: group.clone(),
                 };
-                group.start("birth", birth::run(context, questions, decided));
+                group.start("bootstrap", birth::run(context, questions, decided));
                 let stop = group.stop_token();
                 group.start("initialise", initialise_when_decided(server.clone(), outcome, stop));
                 Ok(())
@@ -310,7 +311,7 @@ impl ClusterNode {
     }
 }
 
-/// Waits for the outcome of the protocol, then initialises raft if this server is in the certificate.
+/// Waits for the outcome of the protocol, then initialises Raft if this server is in the certificate.
 async fn initialise_when_decided(
     server: Server,
     mut outcome: watch::Receiver<Option<Decided>>,
@@ -368,7 +369,7 @@ async fn publish_state(
         let mut leaders = part.server.as_ref().map(Server::leader_changes);
         let (belonging, predecessors, index) = {
             let catalog = replica.load();
-            (Belonging::of(&catalog), catalog.servers().predecessors.clone(), catalog.index())
+            (ClusterInfo::of(&catalog), catalog.servers().predecessors.clone(), catalog.index())
         };
         let leader = leaders
             .as_mut()

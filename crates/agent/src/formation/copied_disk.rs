@@ -1,7 +1,7 @@
 //! Detects a data directory that was copied to a second machine, by remembering the machine's last address.
 //!
 //! Two machines with one node id would keep overwriting each other's row in the catalog. Servers have a stricter
-//! check by raft id (`consensus/directory.rs`).
+//! check by Raft id (`consensus/directory.rs`).
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -43,13 +43,14 @@ pub(crate) struct ThisAgent<'a> {
     pub(crate) address: SocketAddr,
 }
 
-/// Refuses a data directory whose original still runs on another machine; otherwise saves this machine's address.
+/// Rejects a data directory whose original still runs on another machine; otherwise saves this machine's
+/// address.
 ///
-/// Only needed after the address has changed, and only the old address is asked. A directory found to be a copy stays
-/// refused.
+/// The check runs only after the address has changed, and contacts only the old address. Once a directory is
+/// known to be a copy, it is always rejected.
 ///
 /// # Errors
-/// If the original answers or has answered before, or if the file is damaged.
+/// If the original responds or has responded before, or if the file is damaged.
 pub(crate) async fn refuse_copy(
     disk: &dyn Disk,
     data: &Path,
@@ -85,13 +86,13 @@ pub(crate) async fn refuse_copy(
     Ok(())
 }
 
-/// What is at this machine's previous address.
+/// The result of probing this machine's previous address.
 enum Original {
     /// An agent with our node id.
     Lives,
-    /// An agent that only answers who has its cluster's key. It counts as alive.
+    /// An agent that responds only to peers with its cluster's encryption key. It may be the original.
     Hidden,
-    /// Nobody, or another machine.
+    /// No agent, or a different one.
     Gone,
 }
 
@@ -106,15 +107,15 @@ async fn find_original(address: SocketAddr, me: ThisAgent<'_>, bound: &BoundGoss
             None => {}
         }
     }
-    tracing::info!(%address, "no agent answers at this machine's previous address");
+    tracing::info!(%address, "no agent responds at this machine's previous address");
     Original::Gone
 }
 
 fn may_be_a_copy(data: &Path, original: SocketAddr) -> anyhow::Error {
     fault(
         format!(
-            "{} may be a copy of the data directory of the machine at {original}, which only answers who has its \
-             cluster's key",
+            "{} may be a copy of the data directory of the machine at {original}, which cannot be identified without \
+             its cluster's key",
             data.display()
         ),
         "give this machine the cluster's key with -encrypt-file; if it is a copy, start it with an empty data \
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_copied_data_directory_is_refused_even_after_the_original_has_gone() {
+    async fn copied_data_directory_is_rejected_even_after_the_original_stops() {
         let (data, tasks) = (tempfile::tempdir().unwrap(), Tasks::default());
         let original = agent("7", &tasks).await;
         assert_eq!(start(data.path(), "7", original).await, None, "the original itself");
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_copy_is_refused_while_the_original_is_busy_with_other_connections() {
+    async fn copy_is_rejected_while_the_original_is_busy_with_other_connections() {
         let (data, tasks) = (tempfile::tempdir().unwrap(), Tasks::default());
         let original = agent("7", &tasks).await;
         assert_eq!(start(data.path(), "7", original).await, None, "the original itself");
@@ -213,7 +214,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_damaged_address_file_is_refused_with_a_hint() {
+    async fn damaged_address_file_is_rejected_with_a_hint() {
         let data = tempfile::tempdir().unwrap();
         write_atomic(&data.path().join(FILE), b"{", MODE_PRIVATE).unwrap();
         let report = start(data.path(), "7", "127.81.0.5:1".parse().unwrap()).await.unwrap();

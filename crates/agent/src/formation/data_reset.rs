@@ -1,5 +1,5 @@
-//! Makes a stopped agent start as a new machine. Its old data is not deleted but moved into a subfolder, so that a
-//! mistake can be undone.
+//! Resets a stopped agent so that it starts as a new machine. The old data is moved into a subdirectory
+//! instead of being deleted, so that a mistake can be undone.
 
 use std::ffi::OsStr;
 use std::net::SocketAddr;
@@ -19,11 +19,12 @@ use crate::keys::key_store::{KEY_RING_FILE, NextKey};
 use crate::local::{CHECKS_FOLDER, SERVICES_FOLDER};
 use crate::startup::assembly::LOCK_FILE;
 
-/// Name of the subfolder with the old data, followed by the time.
+/// Name prefix of the subdirectory with the old data. A timestamp follows it.
 const ASIDE: &str = "before-";
 
-/// Resets the data directory and returns the folder with the old data. The next start joins the agents in `join`,
-/// whatever the flags say, with the key `next`; `None`: that of the configuration.
+/// Resets the data directory and returns the subdirectory with the old data. The next start joins the agents
+/// in `join`, regardless of the flags, using the encryption key `next`, or the configured key if `next` is
+/// `None`.
 ///
 /// # Errors
 /// If the directory does not exist or is in use, the key is not known, or a file operation fails.
@@ -34,19 +35,19 @@ pub fn reset(
     next: Option<&NextKey>,
 ) -> anyhow::Result<PathBuf> {
     // The data directory of a systemd unit may be a symbolic link.
-    let data = data.canonicalize().with_context(|| format!("cannot look into {}", data.display()))?;
+    let data = data.canonicalize().with_context(|| format!("cannot access {}", data.display()))?;
     // After an interrupted reset only the lock file may be left.
     if ![INCARNATION_FILE, LOCK_FILE].iter().any(|name| data.join(name).exists()) {
         return Err(fault(
             format!("{} is not the data directory of an agent", data.display()),
-            "find its path in the agent's unit or configuration and give it with --data-dir",
+            "find its path in the agent's unit or configuration and pass it with --data-dir",
         ));
     }
     let _held = lock(&HostDisk, &data, &data.join(LOCK_FILE))?;
-    let owner = std::fs::metadata(&data).with_context(|| format!("cannot look at {}", data.display()))?;
+    let owner = std::fs::metadata(&data).with_context(|| format!("cannot access {}", data.display()))?;
     let give = |path: &Path| {
         chown(path, Some(owner.uid()), Some(owner.gid()))
-            .with_context(|| format!("cannot give {} to the agent's user", path.display()))
+            .with_context(|| format!("cannot change the owner of {} to the agent's user", path.display()))
     };
     // The lock file may have just been created, by root.
     give(&data.join(LOCK_FILE))?;
@@ -62,7 +63,7 @@ pub fn reset(
             .with_context(|| format!("cannot move {} to {}", data.join(name).display(), aside.display()))
     };
     if data.join(INCARNATION_FILE).exists() {
-        // The incarnation moves first, and durably: a server that kept its raft id but lost its log could vote twice.
+        // The incarnation moves first, and durably: a server that kept its Raft id but lost its log could vote twice.
         put_aside(INCARNATION_FILE.as_ref())?;
         sync(&data)?;
     }
@@ -71,7 +72,7 @@ pub fn reset(
         let name = entry.with_context(|| format!("cannot list {}", data.display()))?.file_name();
         let text = name.to_string_lossy();
         let is_service = text == SERVICES_FOLDER || text == CHECKS_FOLDER;
-        // What the configuration may leave out does not change with the machine's identity.
+        // The protection file concerns the configuration, which does not change with the machine's identity.
         let stays = text == LOCK_FILE || text == PROTECTION_FILE || text.starts_with(ASIDE);
         if !(stays || keep_services && is_service) {
             put_aside(&name)?;
@@ -118,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_moves_old_data_into_a_subfolder() {
+    fn reset_moves_old_data_into_a_subdirectory() {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("private");
         for name in ["incarnation", "raft/log/1.log", "services/web.json", "checks/disk.json", ".hidden"] {
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_in_use_or_of_another_program_is_refused() {
+    fn rejects_a_directory_that_is_in_use_or_not_an_agents() {
         let folder = tempfile::tempdir().unwrap();
         let refusal = report(&reset(folder.path(), false, &[], None).unwrap_err());
         assert!(refusal.contains("is not the data directory of an agent"), "{refusal}");

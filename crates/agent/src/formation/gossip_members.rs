@@ -1,5 +1,5 @@
-//! Gathers what other parts of the agent need from gossip. Joining another cluster is refused with a comparison of
-//! both, so that the operator can decide which one to keep.
+//! Implements [`Members`] on top of gossip. An attempt to join another cluster is rejected with a comparison
+//! of both clusters, so that the operator can decide which one to keep.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::management::cluster_report;
 use crate::membership::Gossip;
 use crate::rpc::{Identity, RpcError};
 
-/// Where servers usually answer other agents. One that does not speak to us cannot say so.
+/// The default server RPC port, assumed for an agent that rejects our gossip and so cannot report its port.
 const SERVER_PORT: u16 = 8300;
 
 /// Gossip as [`Members`].
@@ -28,14 +28,15 @@ pub(crate) struct GossipMembers {
     pub(crate) gossip: Gossip,
     pub(crate) consensus: Arc<dyn Consensus>,
     pub(crate) replica: Arc<Replica>,
-    /// The identity for requests to servers of any cluster: a member of none.
+    /// An identity that belongs to no cluster, for requests to servers of any cluster.
     pub(crate) asker: Arc<Identity>,
     pub(crate) spawner: Spawner,
 }
 
 impl GossipMembers {
-    /// Adds the number of members of our own cluster, including those that are down: only a machine that is alone may
-    /// be told to give up its cluster. Gossip forgets failed members at a restart; raft and the catalog do not.
+    /// Adds the size of our own cluster, including members that are down, because only a machine that is
+    /// alone may be advised to abandon its cluster. Gossip forgets failed members on restart; Raft and the
+    /// catalog do not.
     async fn with_own_members(&self, mut others: Vec<OtherCluster>) -> Vec<OtherCluster> {
         if others.is_empty() {
             return others;
@@ -47,7 +48,7 @@ impl GossipMembers {
         others
     }
 
-    /// How many members our cluster has according to raft and the catalog.
+    /// How many members our cluster has according to Raft and the catalog.
     async fn known_members(&self) -> usize {
         let servers = self.consensus.status().await.peers.len();
         let catalog = self.replica.snapshot();
@@ -55,7 +56,7 @@ impl GossipMembers {
         servers.max(agents)
     }
 
-    /// What our own cluster has.
+    /// A summary of our own cluster's data.
     async fn own_holdings(&self) -> Option<Holdings> {
         match self.consensus.order(Order::Report).await {
             Ok(OrderReply::Report(report)) => report.holds,
@@ -63,7 +64,8 @@ impl GossipMembers {
         }
     }
 
-    /// The cluster of an agent that does not speak to us. Its servers tell strangers no more than that.
+    /// The cluster id of an agent that rejects our gossip. Servers reveal no more than that to peers without
+    /// the key.
     async fn cluster_there(&self, locked: &Locked) -> Option<String> {
         let server = SocketAddr::new(locked.address.ip(), SERVER_PORT);
         let asked = cluster_report::ask(server, &self.asker, &self.spawner);
@@ -76,7 +78,7 @@ impl GossipMembers {
         }
     }
 
-    /// Says which clusters could not be compared for want of a key.
+    /// Explains the join failures that are due to a missing or different encryption key.
     async fn tell_clusters(&self, report: &mut JoinReport) {
         for locked in &mut report.locked {
             locked.own_members = locked.own_members.max(self.known_members().await);
@@ -92,7 +94,7 @@ impl GossipMembers {
             let ours = size(locked.own_members, self.own_holdings().await);
             let address = locked.address.to_string();
             for (_, reason) in report.failures.iter_mut().filter(|(failed, _)| *failed == address) {
-                *reason = format!("it is in {there} {key}; this agent's is {own} ({ours})");
+                *reason = format!("it is in {there} {key}; this agent's cluster is {own} ({ours})");
             }
         }
     }
@@ -108,7 +110,7 @@ impl GossipMembers {
         }
         let ours = self.own_holdings().await;
         format!(
-            "it is in another cluster, {} ({}); this agent's is {} ({}). Clusters cannot be merged",
+            "it is in another cluster, {} ({}); this agent's cluster is {} ({}). Clusters cannot be merged",
             other.cluster,
             size(other.members, theirs),
             other.own,

@@ -1,4 +1,5 @@
-//! Uses of gossip: this agent's tags, the addresses of servers, and the addresses of members saved on disk.
+//! Builds this agent's gossip tags, tracks the addresses of servers, and saves the addresses of members to
+//! disk.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,11 +30,12 @@ use crate::membership::Gossip;
 
 /// File with the addresses of members, so that an agent can rejoin its cluster after a restart.
 pub const PEERS_FILE: &str = "peers.json";
-/// Its format: a list of addresses.
+/// Format of [`PEERS_FILE`], which holds a list of addresses.
 pub const PEERS_FORMAT: Format = Format::new(1);
-/// Most addresses saved: one living member is enough to find all others.
+/// Maximum number of addresses saved. One live member is enough to find all others.
 const PEERS_MAX: usize = 64;
-/// The pause after saving them, for each member: while a cluster of a thousand starts, nearly every change is one of these.
+/// Delay after each save, per member. While a cluster of a thousand starts, nearly every membership change
+/// would otherwise cause a save.
 const SAVE_PACE: Duration = Duration::from_millis(10);
 
 /// Data for this agent's tags.
@@ -48,14 +50,14 @@ pub(crate) struct TagSource {
     pub(crate) bootstrap: bool,
     /// The cluster that this disk belongs to, if it is known when the agent starts.
     pub(crate) bound: Option<ClusterId>,
-    /// The cluster keys, which the tags name.
+    /// The encryption keys, whose state is announced in a tag.
     pub(crate) keys: ClusterKeys,
     pub(crate) acls: Option<Announcement>,
 }
 
 /// The cluster according to this agent's catalog.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Belonging {
+pub(crate) struct ClusterInfo {
     pub(crate) cluster: Option<ClusterId>,
     /// How often the cluster was recovered.
     pub(crate) epoch: u64,
@@ -63,7 +65,7 @@ pub(crate) struct Belonging {
     pub(crate) origin: Option<ClusterId>,
 }
 
-impl Belonging {
+impl ClusterInfo {
     pub(crate) fn of(catalog: &Catalog) -> Self {
         let table = catalog.servers();
         // After many recoveries the catalog no longer lists the oldest predecessors.
@@ -78,7 +80,7 @@ impl Belonging {
 
 impl TagSource {
     /// The tags, including the cluster's id once it is known. Names are Consul's where Consul has such a tag.
-    pub(crate) fn tags(&self, part: ServerPart, belonging: &Belonging) -> BTreeMap<String, String> {
+    pub(crate) fn tags(&self, part: ServerPart, belonging: &ClusterInfo) -> BTreeMap<String, String> {
         let role = if part.is_server() { ROLE_SERVER } else { ROLE_CLIENT };
         let mut tags = BTreeMap::from([
             (TAG_ROLE, role.to_owned()),
@@ -151,7 +153,7 @@ impl ServerPart {
     }
 }
 
-/// RPC addresses of the living servers, except this machine.
+/// RPC addresses of the live servers, except this machine.
 pub(crate) fn server_addresses(members: &MemberList, own_name: &str) -> Vec<SocketAddr> {
     let others = members.servers().filter(|member| member.name != own_name);
     let servers = others.filter_map(ServerMember::of);
@@ -187,7 +189,7 @@ pub(crate) fn remembered(disk: &dyn Disk, data_dir: Option<&PathBuf>) -> anyhow:
     match PEERS_FORMAT.decode(&bytes) {
         Err(newer @ VersionedError::Newer { .. }) => Err(newer.about(&path, "")),
         Err(VersionedError::Damaged(error)) => {
-            tracing::warn!("{} is damaged and is not used: {error}", path.display());
+            tracing::warn!("{} is damaged and is ignored: {error}", path.display());
             Ok(Vec::new())
         }
         Ok(addresses) => Ok(addresses),
@@ -212,7 +214,7 @@ pub(crate) async fn remember(
         if written.as_ref() != Some(&addresses) && !addresses.is_empty() {
             let bytes = PEERS_FORMAT.encode(&addresses)?;
             let (disk, path) = (Arc::clone(&disk), path.clone());
-            // On a thread of the runtime, a slow disk could hold up the answers to probes.
+            // On a runtime thread, a slow disk could delay the responses to probes.
             match platform.blocking(move || write_atomic_on(&*disk, &path, &bytes, MODE_PRIVATE)).await? {
                 Ok(()) => {
                     written = Some(addresses);

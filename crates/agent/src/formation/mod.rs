@@ -1,4 +1,4 @@
-//! How an agent founds, finds and joins its cluster, and how it becomes a new machine again.
+//! Bootstraps, discovers and joins a cluster, and resets an agent to a new machine.
 
 pub(crate) mod birth;
 pub(crate) mod cluster_node;

@@ -1,20 +1,20 @@
-//! The keys of the cluster, which gossip, RPC and the API share.
+//! The cluster's encryption keys, shared by gossip, RPC and the HTTP API.
 
 use std::sync::Arc;
 
 use corediscover_model::key_ring::KeyRing;
 use tokio::sync::watch;
 
-/// What this agent has at a moment.
+/// This agent's current keyring and whether it is enforced.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Keys {
     /// `None`: the cluster has no key, or this agent was not given it.
     pub ring: Option<Arc<KeyRing>>,
-    /// Whether only machines with a key are served. False without a ring, and while the cluster moves to a key.
+    /// Whether peers must have a key. False without a keyring, and while the cluster migrates to encryption.
     pub demanded: bool,
 }
 
-/// The keys, and each change of them. Clones share both.
+/// A shared, watchable handle to the keys.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterKeys {
     current: Arc<watch::Sender<Keys>>,
@@ -23,17 +23,17 @@ pub struct ClusterKeys {
 }
 
 impl ClusterKeys {
-    /// What holds now.
+    /// The current keys.
     pub fn current(&self) -> Keys {
         self.current.borrow().clone()
     }
 
-    /// What holds now, and each change of it.
+    /// Watches the keys.
     pub fn changes(&self) -> watch::Receiver<Keys> {
         self.current.subscribe()
     }
 
-    /// Replaces it. The keys on disk are not changed; see [`ClusterKeys::offer`].
+    /// Replaces the keys in memory only; see [`ClusterKeys::offer`].
     pub fn set(&self, keys: Keys) {
         self.current.send_if_modified(|current| {
             let changes = *current != keys;
@@ -42,8 +42,8 @@ impl ClusterKeys {
         });
     }
 
-    /// Takes a ring that an operator has changed, or that came from another machine or a store, if it is later than the
-    /// one that this agent has. It is saved first; gossip then brings it to the other members.
+    /// Adopts a keyring from an operator, another machine or a store, if it is newer than this agent's. The
+    /// keyring is saved first; gossip then spreads it to the other members.
     pub fn offer(&self, ring: KeyRing) {
         let current = self.current().ring;
         self.offered.send_if_modified(|offered| {
@@ -58,7 +58,7 @@ impl ClusterKeys {
         });
     }
 
-    /// For the part that saves the ring: the latest one that was offered.
+    /// Watches the latest offered keyring, for the task that saves it.
     pub fn offers(&self) -> watch::Receiver<Option<Arc<KeyRing>>> {
         self.offered.subscribe()
     }
@@ -73,7 +73,7 @@ mod tests {
     use super::{ClusterKeys, Keys};
 
     #[test]
-    fn a_change_is_told_once() {
+    fn watchers_are_notified_once_per_change() {
         let keys = ClusterKeys::default();
         let mut changes = keys.changes();
         let ring = KeyRing::new(ClusterKey::new(&[1; 16]).unwrap());
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_later_ring_is_taken() {
+    fn only_a_newer_keyring_is_accepted() {
         let keys = ClusterKeys::default();
         let first = KeyRing::new(ClusterKey::new(&[1; 16]).unwrap());
         let mut second = first.clone();

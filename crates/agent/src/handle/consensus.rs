@@ -14,14 +14,14 @@ use super::{Order, OrderError, OrderReply};
 pub enum ReadMode {
     /// Returns the local replica's data, even without a leader.
     Stale,
-    /// Includes all that the leader had committed when the read began.
+    /// Includes everything that the leader had committed when the read began.
     Default,
     /// As default, after a majority has confirmed the leader.
     Consistent,
 }
 
 impl ReadMode {
-    /// Consul's name for it in answers.
+    /// The name that Consul uses for the mode in responses.
     pub fn name(self) -> &'static str {
         match self {
             Self::Stale => "stale",
@@ -31,28 +31,28 @@ impl ReadMode {
     }
 }
 
-/// The age of an answer, for the headers `X-Consul-KnownLeader` and `X-Consul-LastContact`.
+/// The staleness of a response, for the headers `X-Consul-KnownLeader` and `X-Consul-LastContact`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Freshness {
-    /// Whether the answering server knows a leader.
+    /// Whether the responding server knows a leader.
     pub known_leader: bool,
     /// Time since the last contact with the leader; zero on the leader.
     pub last_contact: Duration,
 }
 
-/// There is no leader, and the time to wait for one is over.
+/// Timed out waiting for a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[error("No cluster leader")]
 pub struct NoLeader;
 
-/// Why a read of what only servers hold has failed.
+/// Why a read of server-only data failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// No server has answered, or none that knows a leader.
+    /// No server that knows a leader responded.
     #[error(transparent)]
     NoLeader(#[from] NoLeader),
-    /// The server's reason why it cannot answer, such as an answer that does not fit into one message.
-    #[error("the server could not answer: {0}")]
+    /// The server reported an error, such as a response that does not fit into one message.
+    #[error("the server could not serve the read: {0}")]
     Failed(String),
 }
 
@@ -73,14 +73,13 @@ pub enum ProposeError {
     Unavailable(String),
 }
 
-/// A read of what only servers hold.
+/// A read of server-only data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerRead {
-    /// What is read.
     pub query: ServerQuery,
-    /// How fresh.
+    /// The consistency mode.
     pub mode: ReadMode,
-    /// Wait for a change first.
+    /// Set for a blocking query.
     pub blocking: Option<Blocking>,
 }
 
@@ -91,7 +90,7 @@ impl ServerRead {
     }
 }
 
-/// Limits of a blocking query: answer when the index exceeds `index`, or after `wait`.
+/// Parameters of a blocking query: respond when the index exceeds `index`, or after `wait`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blocking {
     /// The index that the client has.
@@ -100,25 +99,25 @@ pub struct Blocking {
     pub wait: Duration,
 }
 
-/// An agent's role in raft.
+/// An agent's role in Raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConsensusState {
     /// The leader.
     Leader,
     /// A voter that follows the leader.
     Follower,
-    /// A voter that is asking for votes.
+    /// A voter that has started an election.
     Candidate,
-    /// A server without a vote, or not yet with one.
+    /// A non-voting server, possibly awaiting promotion.
     Learner,
     /// A client.
     Client,
 }
 
-/// A server in the raft configuration.
+/// A server in the Raft configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
-    /// The raft id, derived from the machine's incarnation.
+    /// The Raft id, derived from the machine's incarnation.
     pub id: u64,
     /// The server's node name.
     pub name: String,
@@ -133,7 +132,7 @@ pub struct Peer {
     pub incarnation: String,
 }
 
-/// The state of raft, for `status/*` and `info`.
+/// The state of Raft, for `status/*` and `info`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsensusStatus {
     /// This agent's role.
@@ -142,7 +141,7 @@ pub struct ConsensusStatus {
     pub term: u64,
     /// `ip:8300` of the leader.
     pub leader_address: Option<String>,
-    /// Its node name.
+    /// The leader's node name.
     pub leader_name: Option<String>,
     /// Index of the last log entry.
     pub last_log_index: u64,
@@ -169,23 +168,23 @@ pub trait Consensus: Send + Sync {
     /// Waits until the local replica is as up to date as `mode` requires.
     async fn barrier(&self, mode: ReadMode) -> Result<Freshness, NoLeader>;
 
-    /// Reads what only servers hold: here, or at a server.
+    /// Reads server-only data, locally or from a server.
     async fn read(&self, read: ServerRead) -> Result<(ServerAnswer, Freshness), ReadError>;
 
     /// Age of the local replica.
     fn freshness(&self) -> Freshness;
 
-    /// The state of raft. A client asks a server, so its answer may be slightly old.
+    /// The Raft status. A client gets it from a server, so it may be slightly out of date.
     async fn status(&self) -> ConsensusStatus;
 
-    /// Founds a successor of `cluster`, whose quorum is lost for good, from this server's data; returns the
-    /// successor's id. `force` continues even if another server that could do the same does not answer or has been
-    /// promised that it may.
+    /// Forms a successor of `cluster`, which has permanently lost its quorum, from this server's data, and
+    /// returns the successor's id. `force` continues even if another server that could also recover the
+    /// cluster does not respond or already holds a recovery promise.
     async fn recover(&self, _cluster: ClusterId, _force: bool) -> Result<ClusterId, OrderError> {
-        Err(OrderError::Refused("this agent is not a server: recover the cluster at a server".to_owned()))
+        Err(OrderError::Refused("this agent is not a server: recover the cluster on a server".to_owned()))
     }
 
-    /// Sends a request to the leader. Fails if no servers are known.
+    /// Sends an operator command to the leader. Fails if no servers are known.
     async fn order(&self, _order: Order) -> Result<OrderReply, OrderError> {
         Err(NoLeader.into())
     }

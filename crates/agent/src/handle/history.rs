@@ -1,4 +1,4 @@
-//! The latest changes in the cluster, as this agent has seen them, for `/v1/agent/history`.
+//! The change history: recent cluster changes as this agent observed them, for `/v1/agent/history`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,18 +6,18 @@ use std::sync::Arc;
 use corediscover_model::history::Change;
 use tokio::sync::watch;
 
-/// Changes that an agent keeps, of some hundred bytes each.
+/// Maximum number of changes kept. Each takes a few hundred bytes.
 const KEPT_MAX: usize = 512;
 
 /// The latest changes, the oldest first.
 type RecentChanges = VecDeque<Arc<Change>>;
 
-/// What an agent remembers. Clones share it.
+/// An agent's change history. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct History(Arc<watch::Sender<RecentChanges>>);
 
 impl History {
-    /// Adds changes that were seen at `time`, with the next numbers.
+    /// Appends changes that were observed at `time`, and assigns them consecutive indexes.
     pub fn add(&self, changes: Vec<Change>, time: &str) {
         if changes.is_empty() {
             return;
@@ -33,7 +33,7 @@ impl History {
         });
     }
 
-    /// The latest changes, and each change of them.
+    /// Watches the recent changes.
     pub fn recent(&self) -> watch::Receiver<RecentChanges> {
         self.0.subscribe()
     }
@@ -46,7 +46,7 @@ mod tests {
     use super::{History, KEPT_MAX};
 
     #[test]
-    fn the_latest_changes_are_kept_under_their_numbers() {
+    fn keeps_the_latest_changes_with_their_indexes() {
         let history = History::default();
         for _ in 0..KEPT_MAX {
             history.add(vec![Change::default(), Change::default()], "now");

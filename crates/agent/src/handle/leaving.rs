@@ -1,8 +1,8 @@
-//! The agent's departure from its cluster.
+//! Coordinates a graceful leave of the cluster.
 
 use tokio_util::sync::CancellationToken;
 
-/// A request to leave the cluster, and its end. All clones share it.
+/// Signals a request to leave the cluster, and its completion. Clones share the state.
 #[derive(Debug, Clone, Default)]
 pub struct Leaving {
     asked: CancellationToken,
@@ -16,12 +16,12 @@ impl Leaving {
         self.done.cancelled().await;
     }
 
-    /// Completes when somebody has asked.
+    /// Completes when a leave has been requested.
     pub async fn asked(&self) {
         self.asked.cancelled().await;
     }
 
-    /// The agent has left.
+    /// Signals that the agent has left.
     pub fn finish(&self) {
         self.done.cancel();
     }

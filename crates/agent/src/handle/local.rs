@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use corediscover_model::catalog::{Check, Service, Status};
 use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
 
-/// Why a request was refused. The texts are Consul's.
+/// Why a request was rejected. The messages match Consul's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LocalError {
     /// HTTP status 404.
@@ -32,12 +32,11 @@ pub enum LocalError {
     Persist(String),
 }
 
-/// A request to begin or end maintenance.
+/// A request to enable or disable maintenance mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Maintenance {
     /// The service's id, or `None` for the whole node.
     pub service_id: Option<String>,
-    /// Begin or end it.
     pub enable: bool,
     /// The reason to show; empty for Consul's default text.
     pub reason: String,
@@ -73,6 +72,6 @@ pub trait Local: Send + Sync {
     /// Sets the status of a TTL check and restarts its TTL.
     async fn update_ttl(&self, check_id: &str, status: Status, output: &str) -> Result<(), LocalError>;
 
-    /// Begins or ends maintenance.
+    /// Enables or disables maintenance mode.
     async fn maintain(&self, maintenance: Maintenance) -> Result<(), LocalError>;
 }

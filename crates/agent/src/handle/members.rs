@@ -17,12 +17,12 @@ pub struct JoinReport {
     pub failures: Vec<(String, String)>,
     /// Other clusters that were found at the addresses.
     pub other_clusters: Vec<OtherCluster>,
-    /// Agents that could not be spoken to because of their key, or this agent's.
+    /// Agents that could not be joined because the encryption keys do not match.
     pub locked: Vec<Locked>,
 }
 
 impl JoinReport {
-    /// Whether an agent there belongs to a cluster whose key this agent does not have.
+    /// Whether one of the agents belongs to a cluster whose encryption key this agent lacks.
     pub fn is_key_needed(&self) -> bool {
         self.locked.iter().any(|locked| locked.has_key)
     }
@@ -47,17 +47,17 @@ pub trait Members: Send + Sync {
         RoundTrips::default()
     }
 
-    /// Time since anything arrived at this agent's gossip port. Without gossip nothing is missed.
+    /// Time since anything arrived at this agent's gossip port. Zero without gossip.
     fn silent_for(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// Whether an agent answers over TCP at this gossip address.
+    /// Whether an agent responds over TCP at this gossip address.
     async fn answers(&self, _address: SocketAddr) -> bool {
         true
     }
 
-    /// The user events that concern this agent; none without gossip.
+    /// The user events that match this agent; none without gossip.
     fn user_events(&self) -> UserEvents {
         UserEvents::default()
     }
@@ -71,7 +71,7 @@ pub trait Members: Send + Sync {
     /// Other clusters found at addresses that this agent is configured to join.
     async fn other_clusters(&self) -> Vec<OtherCluster>;
 
-    /// Tells the other members that this agent leaves, and waits until they know.
+    /// Announces that this agent is leaving, and waits until the announcement has spread.
     async fn leave(&self);
 
     /// Marks a failed member as having left; `prune` also removes it at once.

@@ -65,7 +65,8 @@ pub struct Identity {
     pub debug_config: BTreeMap<String, serde_json::Value>,
 }
 
-/// A request to reload the configuration. The sender takes the result; an error is a text for the user.
+/// A request to reload the configuration, in the form of a channel for the result. An error is a message for
+/// the user.
 pub type ReloadRequest = tokio::sync::oneshot::Sender<Result<(), String>>;
 
 /// The parts of the agent that the others use. Cheap to clone.
@@ -85,10 +86,10 @@ pub struct AgentHandle {
     pub dead_nodes: Arc<ArcSwap<BTreeSet<Arc<str>>>>,
     /// Makes the agent leave the cluster and stop (`PUT /v1/agent/leave`).
     pub leaving: Leaving,
-    /// What this agent has seen change in the cluster.
+    /// The change history.
     pub history: History,
-    /// The cluster's keys.
+    /// The cluster's encryption keys.
     pub keys: ClusterKeys,
-    /// Who may do what.
+    /// ACL enforcement.
     pub acl: Acl,
 }

@@ -21,12 +21,12 @@ pub struct ProbeOrder {
 /// All checks to run, by check id.
 pub type ProbeOrders = Arc<OrdMap<String, Arc<ProbeOrder>>>;
 
-/// The local state as the component that runs checks sees it.
+/// The check runner's view of the local state.
 pub trait ProbeBoard: Send + Sync {
     /// The checks to run; changes with the registrations.
     fn orders(&self) -> watch::Receiver<ProbeOrders>;
 
-    /// Most bytes of output kept, unless the check sets a lower limit.
+    /// Maximum bytes of output kept, unless the check sets a lower limit.
     fn output_max(&self) -> usize;
 
     /// Reports a result. It is ignored if the check has been removed or redefined since.

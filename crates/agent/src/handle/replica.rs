@@ -30,13 +30,13 @@ pub enum Topic {
     Node(Arc<str>),
     /// One service with its checks and nodes (catalog key).
     Service(Arc<str>),
-    /// One key.
+    /// One KV entry.
     Key(Arc<str>),
-    /// All keys under a prefix.
+    /// All KV entries under a prefix.
     KeyPrefix(Arc<str>),
     /// The table of servers.
     Servers,
-    /// A table that is a module of its own.
+    /// One of the tables in `catalog::tables`.
     Table(TableName),
 }
 
@@ -101,7 +101,8 @@ impl Replica {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Raises the version for a change outside the catalog that affects DNS answers, such as a member's death.
+    /// Increments the version for a change outside the catalog that affects DNS answers, such as a member's
+    /// failure.
     pub fn touch(&self) {
         self.version.fetch_add(1, Ordering::AcqRel);
     }
@@ -231,7 +232,7 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         let mut waiting = self.replica.waiting.lock();
-        // Our own receiver is still counted, so the last watch removes the topic at one.
+        // Our own receiver is still counted, so a count of one means that this is the last watch.
         match &self.topic {
             Topic::KeyPrefix(prefix) => {
                 if waiting.prefixes.get(prefix).is_some_and(|sender| sender.receiver_count() <= 1) {
@@ -247,9 +248,9 @@ impl Drop for Watch {
     }
 }
 
-/// Runs a blocking query. `read` returns the resource's index and rows. Answers when the index exceeds `min_index` or
-/// `wait` is over; at once if `min_index` is 0, or if the cluster was recovered or restored from a snapshot meanwhile,
-/// because its indexes may be lower now.
+/// Runs a blocking query. `read` returns the resource's index and rows. Returns when the index exceeds
+/// `min_index` or `wait` expires. Returns at once if `min_index` is 0, or if the cluster has been recovered
+/// or restored from a snapshot, because its indexes may then be lower.
 pub async fn blocking<T>(
     replica: &Arc<Replica>,
     topic: Topic,
@@ -270,7 +271,7 @@ pub async fn blocking<T>(
         let answer = read(&catalog);
         let replaced = first.cluster().is_some_and(|cluster| catalog.cluster() != Some(cluster));
         let is_of_predecessor = catalog.servers().epoch > 0 && catalog.index() < min_index;
-        // Without a restore the index of a resource never falls.
+        // The index of a resource only decreases after a restore.
         let restored = answer.0 < std::mem::replace(&mut index_before, answer.0);
         if answer.0 > min_index || replaced || is_of_predecessor || restored {
             return answer;
@@ -318,7 +319,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_blocking_query_is_answered_when_the_cluster_is_recovered_with_a_lower_index() {
+    async fn blocking_query_returns_when_recovery_lowers_the_index() {
         let of_cluster = |number, index| {
             let mut catalog = Catalog::default();
             catalog.apply(1, &Command::ClusterBorn { cluster_id: ClusterId::from_random(number) });
@@ -346,7 +347,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_blocking_query_is_answered_when_a_snapshot_with_a_lower_index_is_restored() {
+    async fn blocking_query_returns_when_a_restore_lowers_the_index() {
         let replica = Arc::new(Replica::default());
         let of_index = |index| {
             let mut catalog = Catalog::default();

@@ -1,12 +1,12 @@
-//! Round trips to other members, for the parts that need to know how far apart the machines are.
+//! Round-trip times to other members, for the components that estimate network distance.
 
 use corediscover_model::membership::{Note, RoundTrip};
 use tokio::sync::{broadcast, watch};
 
-/// Measurements kept for a subscriber that is slow; there is one every few seconds.
+/// Number of measurements buffered for a slow subscriber. There is one every few seconds.
 const MEASUREMENTS_WAITING_MAX: usize = 64;
 
-/// What gossip measures, and the note that it sends along. Clones share both.
+/// Gossip's round-trip measurements, and the note that it attaches to probes. Clones share both.
 #[derive(Debug, Clone)]
 pub struct RoundTrips {
     note: watch::Sender<Note>,
@@ -21,7 +21,7 @@ impl Default for RoundTrips {
 }
 
 impl RoundTrips {
-    /// Replaces the note that other members get with every measurement, theirs and ours.
+    /// Replaces the note that other members receive with every probe, whichever side sends it.
     pub fn set_note(&self, note: Note) {
         self.note.send_replace(note);
     }
@@ -31,12 +31,12 @@ impl RoundTrips {
         self.measured.subscribe()
     }
 
-    /// For gossip: the note and its changes.
+    /// Watches the note. Used by gossip.
     pub fn notes(&self) -> watch::Receiver<Note> {
         self.note.subscribe()
     }
 
-    /// For gossip: tells the subscribers, if there are any.
+    /// Sends a measurement to the subscribers, if any. Used by gossip.
     pub fn publish(&self, round_trip: RoundTrip) {
         drop(self.measured.send(round_trip));
     }

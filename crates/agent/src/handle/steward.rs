@@ -1,5 +1,5 @@
-//! Requests that any agent can send to the leader: a report on the servers, changes of them, and the renewal of sessions,
-//! whose time only the leader counts.
+//! Commands that any agent can send to the leader: server reports, membership changes, and session renewals
+//! (only the leader tracks session TTLs).
 
 use std::sync::Arc;
 
@@ -15,21 +15,21 @@ use super::{NoLeader, ProposeError};
 pub enum Order {
     /// Report on the servers.
     Report,
-    /// What role does the cluster see for the server with this raft id?
+    /// Query the role that the cluster assigns to the server with this Raft id.
     Standing {
-        /// Its raft id.
+        /// Its Raft id.
         id: u64,
         /// The nomination that made it a server; `None` if its configuration did.
         nomination: Option<u64>,
     },
-    /// This server wants to leave: let another one take its place first.
+    /// This server wants to leave, and should be replaced first.
     Depart {
-        /// Its raft id.
+        /// Its Raft id.
         id: u64,
     },
     /// Remove this server; its agent continues as a client.
     Retire(Which),
-    /// Move the leadership to another server.
+    /// Transfer leadership to another server.
     Transfer(Option<Which>),
     /// Replace a server by a client.
     Replace {
@@ -45,7 +45,7 @@ pub enum Order {
 }
 
 impl Order {
-    /// Whether it may be sent again when its answer was lost: a second time changes nothing more.
+    /// Whether the command is idempotent, so that it can be retried if the response is lost.
     pub fn is_repeatable(&self) -> bool {
         matches!(self, Self::Report | Self::Standing { .. } | Self::Renew(_))
     }
@@ -54,7 +54,7 @@ impl Order {
 /// How an operator names a server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Which {
-    /// Its node id as in `list-peers`, its raft id (16 hexadecimal digits), or its node name.
+    /// Its node id as in `list-peers`, its Raft id (16 hexadecimal digits), or its node name.
     Id(String),
     /// The address of its RPC port.
     Address(String),
@@ -81,7 +81,7 @@ pub enum OrderError {
     /// There is no leader.
     #[error(transparent)]
     NoLeader(#[from] NoLeader),
-    /// The leader refuses the request for now.
+    /// The leader rejects the request for now.
     #[error("{0}")]
     Refused(String),
 }
@@ -89,12 +89,11 @@ pub enum OrderError {
 /// Handles requests on the leader.
 #[async_trait]
 pub trait Steward: Send + Sync {
-    /// Handles a request.
     async fn carry_out(&self, order: Order) -> Result<OrderReply, OrderError>;
 
-    /// Raises the cluster's protocol number, for a write that needs it.
+    /// Raises the cluster's protocol version, for a write that needs it.
     ///
     /// # Errors
-    /// If some servers do not support that protocol; names them.
+    /// If some servers do not support that version. The error names them.
     async fn raise_protocol(&self, number: u32) -> Result<(), ProposeError>;
 }

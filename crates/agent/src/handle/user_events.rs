@@ -1,4 +1,4 @@
-//! The user events that concern this agent, for `/v1/event/list`.
+//! The user events that match this agent, for `/v1/event/list`.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use corediscover_model::membership::UserEvent;
 use tokio::sync::watch;
 
-/// Events that an agent keeps, as in Consul.
+/// Maximum number of events kept, as in Consul.
 const KEPT_MAX: usize = 256;
 
 /// The latest events, the oldest first.
@@ -15,7 +15,7 @@ type RecentEvents = VecDeque<Arc<UserEvent>>;
 
 type Judge = Box<dyn Fn(&UserEvent) -> bool + Send + Sync>;
 
-/// What gossip brings, and what is kept of it. Clones share both.
+/// The filter for incoming user events, and the recent events that passed it. Clones share both.
 #[derive(Clone, Default)]
 pub struct UserEvents(Arc<Shared>);
 
@@ -32,13 +32,13 @@ impl fmt::Debug for UserEvents {
 }
 
 impl UserEvents {
-    /// Sets what decides whether an event concerns this agent; only the first call has an effect. Events before it
-    /// are not kept.
+    /// Sets the filter that decides whether an event matches this agent. Only the first call has an effect,
+    /// and events that arrive before it are dropped.
     pub fn judge_with(&self, judge: impl Fn(&UserEvent) -> bool + Send + Sync + 'static) {
         self.0.judge.get_or_init(|| Box::new(judge));
     }
 
-    /// For gossip: keeps an event if it concerns this agent.
+    /// Keeps an event if it matches this agent. Used by gossip.
     pub fn hear(&self, event: UserEvent) {
         if !self.0.judge.get().is_some_and(|concerns| concerns(&event)) {
             return;
@@ -51,7 +51,7 @@ impl UserEvents {
         });
     }
 
-    /// The latest events, and each change of them.
+    /// Watches the recent events.
     pub fn recent(&self) -> watch::Receiver<RecentEvents> {
         self.0.recent.subscribe()
     }
@@ -64,7 +64,7 @@ mod tests {
     use super::{KEPT_MAX, UserEvents};
 
     #[test]
-    fn the_latest_events_that_concern_the_agent_are_kept() {
+    fn keeps_the_latest_events_that_match_the_filter() {
         let events = UserEvents::default();
         let event = |time| UserEvent { time, ..UserEvent::default() };
         events.hear(event(1));

@@ -1,4 +1,4 @@
-//! Certificates of the agent that its checks use (`enable_agent_tls_for_checks`): reads the files that the settings name.
+//! Loads the agent's certificates for use by checks (`enable_agent_tls_for_checks`).
 
 use anyhow::Context as _;
 use corediscover_host::tls::{Authorities, Identity};
@@ -6,10 +6,10 @@ use corediscover_host::tls::{Authorities, Identity};
 use crate::checks::{AgentTls, Connectors};
 use crate::config::{CheckTls, Settings};
 
-/// What checks connect with. It has nothing of the agent, unless the settings say so.
+/// Builds the TLS connectors for checks. They use the agent's certificates only if the settings say so.
 ///
 /// # Errors
-/// Names the file and what it lacks.
+/// If a file cannot be used. The error names the file and the problem.
 pub(crate) fn read(settings: &Settings) -> anyhow::Result<Connectors> {
     let own = settings.tls.checks.as_ref().map(read_files).transpose();
     Connectors::new(own.context("enable_agent_tls_for_checks")?.unwrap_or_default())

@@ -1,4 +1,4 @@
-//! TLS of the HTTP API: where it listens, and with which certificate.
+//! TLS for the HTTP API: listen addresses and certificate.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -9,30 +9,30 @@ use rustls::ServerConfig;
 
 use crate::config::Settings;
 
-/// The protocol of the API, as TLS names it.
+/// The API's ALPN protocol id.
 const PROTOCOL: &str = "http/1.1";
 
-/// HTTPS as it is served.
+/// The HTTPS listen addresses and server configuration.
 pub(crate) struct Https {
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) served: Served,
 }
 
 impl Https {
-    /// `None` without a port for HTTPS.
+    /// Returns `None` if no HTTPS port is configured.
     pub(crate) fn new(settings: &Settings) -> anyhow::Result<Option<Self>> {
         let Some(port) = settings.ports.https else { return Ok(None) };
         if settings.tls.certificate.is_none() {
             tracing::warn!(
-                "HTTPS uses a certificate made just now, which no client can verify (`curl -k`, \
-                 CONSUL_HTTP_SSL_VERIFY=false): name your own with cert_file and key_file"
+                "HTTPS uses a temporary self-signed certificate, which no client can verify (`curl -k`, \
+                 CONSUL_HTTP_SSL_VERIFY=false): set your own with cert_file and key_file"
             );
         }
         let addresses = settings.https.iter().map(|address| SocketAddr::new(*address, port)).collect();
         Ok(Some(Self { addresses, served: Served::new(Self::read(settings)?) }))
     }
 
-    /// Reads the certificates that the settings name, or makes one.
+    /// Reads the configured certificate, or generates one.
     pub(crate) fn read(settings: &Settings) -> anyhow::Result<ServerConfig> {
         let wanted = &settings.tls;
         let identity = match &wanted.certificate {
@@ -49,20 +49,21 @@ impl Https {
     }
 }
 
-/// A certificate that is not valid now is served all the same: clients that do not verify still work, and the clock may be wrong.
+/// Reads the certificate. It is served even outside its validity period: clients that do not verify still
+/// work, and the clock may be wrong.
 fn read_identity(certificate: &Path, key: &Path) -> anyhow::Result<Identity> {
     let identity = Identity::read(certificate, key)?;
     if let Some(reason) = identity.not_valid_at(jiff::Timestamp::now()) {
         tracing::warn!(
             file = %certificate.display(),
             hint = "check this machine's clock, or renew the certificate and run `corediscover reload`",
-            "clients refuse the certificate for HTTPS: it {reason}"
+            "clients will reject the HTTPS certificate: it {reason}"
         );
     }
     Ok(identity)
 }
 
-/// By what clients call this agent.
+/// The names and addresses that clients may use for this agent.
 fn names(settings: &Settings) -> Vec<String> {
     let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()];
     names.push(settings.advertise.to_string());

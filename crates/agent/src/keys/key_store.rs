@@ -1,7 +1,8 @@
-//! The cluster's keys in the data directory: a file of their own, which only the owner may read.
+//! Stores the cluster's keyring in a file in the data directory that only the owner can read.
 //!
-//! A ring from another machine or from etcd is saved before it is used, so that no machine tells others of keys that it
-//! could lose. Only an operator removes the file, or the end of a birth that was closed before its cluster formed.
+//! A keyring from another machine or from etcd is saved before it is used, so that no machine advertises keys
+//! that it could lose. The file is removed only by an operator, or when a bootstrap is abandoned before its
+//! cluster formed.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,39 +21,40 @@ use tokio_util::sync::CancellationToken;
 use crate::config::Settings;
 use crate::handle::{ClusterKeys, Keys};
 
-/// The file.
+/// Name of the keyring file.
 pub const KEY_RING_FILE: &str = "keyring.json";
-/// Its format.
+/// Format of [`KEY_RING_FILE`].
 pub const KEY_RING_FORMAT: Format = Format::new(1);
 
 /// Content of the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Stored {
-    /// `None`: the machine was moved to a cluster without a key. A file that does not say so is damaged.
+    /// `None` if the machine was moved to a cluster without a key. A file that lacks this field is damaged.
     #[serde(deserialize_with = "Option::deserialize")]
     ring: Option<KeyRing>,
-    /// The id of the key that the configuration gave last. Only a change of it is an order: the key of the configuration
-    /// stays there when the cluster has changed its own.
+    /// The id of the key that `encrypt` last specified. `encrypt` is applied only when it changes, because
+    /// the old key stays in the configuration after the cluster has rotated its keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     given: Option<String>,
 }
 
-/// The key of a machine that moves to another cluster. Its configuration may still have that of the cluster before.
+/// The key for a machine that moves to another cluster. Its configuration may still contain the previous
+/// cluster's key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NextKey {
-    /// The cluster there has none.
+    /// The new cluster has no key.
     Absent,
-    /// One that this machine's ring has.
+    /// A key that is already in this machine's keyring.
     Known(KeyId),
-    /// This one.
+    /// An explicitly given key.
     Given(ClusterKey),
 }
 
 impl NextKey {
-    /// The key file for the machine's next life, made from the one that it has.
+    /// Builds the keyring file for use after the reset, from the current one.
     ///
     /// # Errors
-    /// If that is damaged, or does not have the key.
+    /// If the current file is damaged or lacks the key.
     pub(crate) fn file(&self, disk: &dyn Disk, data: &Path) -> anyhow::Result<Vec<u8>> {
         let (ring, given) =
             read(disk, &data.join(KEY_RING_FILE))?.map_or((None, None), |stored| (stored.ring, stored.given));
@@ -62,32 +64,32 @@ impl NextKey {
             Self::Known(id) => Some(ring.as_ref().and_then(|ring| ring.get(*id)).cloned().ok_or_else(|| {
                 fault(
                     format!("{} has no key with the id {id}", data.join(KEY_RING_FILE).display()),
-                    "`corediscover keyring -print` on a machine of the other cluster prints its key: give that with \
+                    "`corediscover keyring -print` on a machine of the other cluster prints its key: pass that with \
                      `--encrypt @FILE`",
                 )
             })?),
         };
         KEY_RING_FORMAT
             .encode(&Stored { ring: key.map(KeyRing::new), given })
-            .context("the cluster's key cannot be written")
+            .context("cannot encode the keyring")
     }
 }
 
-/// Keeps the ring.
+/// Persists the keyring.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyStore {
     disk: Arc<dyn Disk>,
     /// `None`: in memory only.
     path: Option<PathBuf>,
     given: Option<String>,
-    /// What the configuration says about agents without a key, if it does.
+    /// Whether the configuration requires peers to have a key, if it specifies that.
     demanded: Option<bool>,
     keys: ClusterKeys,
 }
 
 impl KeyStore {
-    /// Reads the ring, or begins one with the key from the configuration. `known`: that of the cluster which this machine has
-    /// just entered through a store.
+    /// Reads the keyring, or creates one with the configured key. `known` is the keyring of the cluster that
+    /// this machine has just joined through a bootstrap store.
     ///
     /// # Errors
     /// If the file is damaged or cannot be read.
@@ -109,14 +111,14 @@ impl KeyStore {
             (None, Some(key)) => Some(KeyRing::new(key.clone())),
             (None, None) => None,
         };
-        // A machine that enters a cluster takes the cluster's ring, whatever it had before.
+        // A machine that joins a cluster adopts the cluster's keyring, whatever it had before.
         let ring = known.cloned().or(own);
         let store = Self { disk, path, given, demanded: encrypt.demanded, keys: ClusterKeys::default() };
         if let Some(ring) = ring {
             if let Some(key) = &encrypt.key
                 && ring.get(key.id()).is_none()
             {
-                tracing::warn!("`encrypt` has a key that the cluster does not have: it is not used");
+                tracing::warn!("ignoring the key in `encrypt`: it is not in the cluster's keyring");
             }
             let now = Stored { ring: Some(ring.clone()), given: store.given.clone() };
             if stored.as_ref() != Some(&now) {
@@ -132,7 +134,7 @@ impl KeyStore {
         &self.keys
     }
 
-    /// Saves and uses each later ring that is offered.
+    /// Saves and applies each newer keyring that is offered.
     pub(crate) async fn keep(
         self,
         platform: Arc<dyn Platform>,
@@ -146,7 +148,7 @@ impl KeyStore {
             {
                 let (store, saved) = (self.clone(), ring.clone());
                 platform.blocking(move || store.save(&saved)).await?;
-                tracing::info!(keys = ring.keys().count(), "the keys of the cluster have changed");
+                tracing::info!(keys = ring.keys().count(), "the cluster's keyring has changed");
                 self.take((*ring).clone());
             }
             tokio::select! {
@@ -169,14 +171,15 @@ impl KeyStore {
             .encode(&stored)
             .map_err(anyhow::Error::from)
             .and_then(|bytes| write_atomic_on(&*self.disk, path, &bytes, MODE_PRIVATE));
-        // The agent must go on, and others have the keys too. But this machine may need them again after a restart.
+        // The agent must keep running, and other agents have the keys too. But this machine may lack them
+        // after a restart.
         if let Err(error) = written {
-            tracing::error!("the cluster's keys are not saved on this machine: {error:#}");
+            tracing::error!("cannot save the cluster's keyring on this machine: {error:#}");
         }
     }
 }
 
-/// The ring of a machine whose configuration has another key than at the last start.
+/// The keyring to use when the configured key has changed since the last start.
 fn with_given(ring: &KeyRing, key: &ClusterKey) -> KeyRing {
     if ring.get(key.id()).is_some() { ring.clone() } else { ring.given(key.clone()) }
 }
@@ -187,7 +190,7 @@ fn was_in_a_cluster(disk: &dyn Disk, folder: Option<&Path>) -> bool {
 
 fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Option<Stored>> {
     let Some(bytes) = read_if_there_on(disk, path)? else { return Ok(None) };
-    let advice = "copy the file of another machine of the cluster, or remove it and give the cluster's key with -encrypt-file";
+    let advice = "copy the file from another machine in the cluster, or remove it and pass the cluster's key with -encrypt-file";
     KEY_RING_FORMAT.decode(&bytes).map(Some).map_err(|error| error.about_secrets(path, advice))
 }
 
@@ -230,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ring_outlives_a_restart_and_a_store_without_it() {
+    fn keyring_survives_restarts_and_overrides_an_unchanged_encrypt() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(ring(folder.path(), None, None), None);
         let first = KeyRing::new(key(1));
@@ -243,7 +246,11 @@ mod tests {
         later.make_primary(&key(2)).unwrap();
         later.remove(&key(1)).unwrap();
         assert_eq!(ring(folder.path(), Some(&key(1)), Some(&later)), Some(later.clone()));
-        assert_eq!(ring(folder.path(), Some(&key(1)), None), Some(later), "the old key is no order");
+        assert_eq!(
+            ring(folder.path(), Some(&key(1)), None),
+            Some(later),
+            "an unchanged `encrypt` is ignored"
+        );
     }
 
     #[test]
@@ -255,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_that_moved_has_the_key_of_its_new_cluster_whatever_its_configuration_says() {
+    fn moved_machine_uses_its_new_clusters_key_despite_the_configuration() {
         let folder = tempfile::tempdir().unwrap();
         ring(folder.path(), Some(&key(1)), None);
         let next = |next: &NextKey| {
@@ -278,12 +285,12 @@ mod tests {
         assert_eq!(
             ring(folder.path(), Some(&key(3)), None),
             Some(KeyRing::new(key(3))),
-            "another key is an order"
+            "a changed `encrypt` is applied"
         );
     }
 
     #[test]
-    fn a_machine_of_a_cluster_without_a_key_serves_the_others_and_a_new_one_does_not() {
+    fn existing_member_accepts_plaintext_but_a_new_machine_does_not() {
         for (trace, wanted) in [(None, PlainText::Refused), (Some("peers.json"), PlainText::Ending)] {
             let folder = tempfile::tempdir().unwrap();
             if let Some(trace) = trace {
@@ -295,11 +302,15 @@ mod tests {
         }
         let folder = tempfile::tempdir().unwrap();
         let known = KeyRing::new(key(7));
-        assert_eq!(ring(folder.path(), Some(&key(1)), Some(&known)), Some(known), "the cluster decides");
+        assert_eq!(
+            ring(folder.path(), Some(&key(1)), Some(&known)),
+            Some(known),
+            "the cluster's keyring wins"
+        );
     }
 
     #[test]
-    fn a_damaged_file_is_refused_and_not_shown() {
+    fn damaged_file_is_rejected_without_leaking_its_content() {
         let folder = tempfile::tempdir().unwrap();
         for keys in [r#"["c2VjcmV0"]"#, r#""c2VjcmV0""#] {
             let text = format!(r#"{{"ring": {{"version": 0, "plain": "refused", "keys": {keys}}}}}"#);

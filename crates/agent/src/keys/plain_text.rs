@@ -1,4 +1,5 @@
-//! Ends plain text between agents: once all living members have the cluster's key, the leader refuses those without it.
+//! Completes the migration to encryption: once all live members have the cluster's key, the leader disables
+//! plaintext between agents.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use tokio_util::sync::CancellationToken;
 use crate::AgentState;
 use crate::handle::ClusterKeys;
 
-/// How long all must have had the key: an agent that is being restarted without it is not seen for some seconds.
+/// How long all members must have had the key. An agent that restarts without it is invisible for a few
+/// seconds.
 const SETTLE_AFTER: Duration = Duration::from_mins(1);
 
 /// Runs until `stop`.
@@ -41,7 +43,7 @@ pub(crate) async fn end_when_all_have_the_key(
         if due.is_some_and(|due| due <= Instant::now()) {
             let mut settled = (*ring).clone();
             settled.settle();
-            tracing::info!("all members have the cluster's key: agents without it are refused from now on");
+            tracing::info!("all members have the cluster's key: agents without it are rejected from now on");
             keys.offer(settled);
             since = None;
         }

@@ -1,4 +1,4 @@
-//! Certificates for connections between agents: reads the files that the settings name.
+//! Loads the configured certificates for connections between agents.
 
 use corediscover_host::hint;
 use corediscover_host::tls::{self, Authorities, Identity, Trust};
@@ -7,15 +7,19 @@ use rustls::pki_types::ServerName;
 use crate::config::{RpcTls, Settings};
 use crate::rpc::Certificates;
 
-/// `None` if there are none. Files that nobody verifies may be missing: tools write their names into every configuration.
+/// Returns `None` if no certificates are configured. The files may be missing if verification is off, because
+/// tools write their paths into every configuration.
 ///
 /// # Errors
-/// Names the file and what it lacks.
+/// If a file cannot be used. The error names the file and the problem.
 pub(crate) fn read(settings: &Settings) -> anyhow::Result<Option<Certificates>> {
     let Some(wanted) = &settings.tls.rpc else { return Ok(None) };
     match read_files(wanted, settings.server) {
         Err(error) if !wanted.verify_incoming && !wanted.verify_outgoing => {
-            tracing::info!("no certificate for other agents: {}", hint::causes(&error));
+            tracing::info!(
+                "not using a TLS certificate for connections between agents: {}",
+                hint::causes(&error)
+            );
             Ok(None)
         }
         read => read.map(Some),
@@ -33,7 +37,7 @@ fn read_files(wanted: &RpcTls, is_server: bool) -> anyhow::Result<Certificates> 
         && let Some(objection) = authorities.objection(identity, own_name)?
     {
         tracing::warn!(
-            hint = "`corediscover tls cert create` makes one, and `reload` reads it",
+            hint = "`corediscover tls cert create` creates a new one, and `reload` loads it",
             "other agents do not accept this machine's certificate: {objection}"
         );
     }

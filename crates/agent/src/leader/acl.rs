@@ -1,4 +1,4 @@
-//! The leader's duty in a cluster with ACLs; `model::sync` decides what to write.
+//! The leader's ACL maintenance task. `model::sync` decides what to write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,17 +13,17 @@ use tokio_util::sync::CancellationToken;
 
 use crate::handle::{Consensus, ReadMode, Replica, Topic};
 
-/// Pause after a write that failed: older servers may have to be upgraded first.
+/// Retry delay after a failed write. Older servers may have to be upgraded first.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// Shortest and longest pause before tokens are looked at again: clocks jump.
+/// Bounds on the delay until token expiry is checked again, since the wall clock can jump.
 const LOOK_PAUSE_MIN: Duration = Duration::from_millis(10);
 const LOOK_PAUSE_MAX: Duration = Duration::from_mins(1);
 
-/// The duty of one server.
+/// One server's ACL maintenance task.
 pub struct AclDuty {
     /// The secret of the management token in its configuration.
     pub management: Option<Secret>,
-    /// Its catalog.
+    /// The server's catalog.
     pub replica: Arc<Replica>,
     /// For writes.
     pub consensus: Arc<dyn Consensus>,
@@ -64,7 +64,7 @@ impl AclDuty {
         }
     }
 
-    /// Writes what is missing; returns the time until the next look, `None` if nothing ends by time.
+    /// Writes pending ACL changes and returns the delay until the next check, or `None` if no token expires.
     async fn look(&self) -> Option<Duration> {
         match self.write().await {
             Ok(()) => {
@@ -72,16 +72,14 @@ impl AclDuty {
                 Some(left.clamp(LOOK_PAUSE_MIN, LOOK_PAUSE_MAX))
             }
             Err(error) => {
-                tracing::warn!(
-                    "the tokens and policies that every cluster with ACLs has are not written yet: {error:#}"
-                );
+                tracing::warn!("cannot write the built-in ACL tokens and policies, retrying: {error:#}");
                 Some(RETRY_PAUSE)
             }
         }
     }
 
     async fn write(&self) -> anyhow::Result<()> {
-        // What earlier leaders wrote must be there.
+        // The replica must include what earlier leaders wrote.
         self.consensus.barrier(ReadMode::Default).await?;
         let (random, now) = (self.platform.random_bits(), self.platform.wall_nanoseconds());
         let commands = plan_acl(&self.replica.snapshot(), self.management.as_ref(), random, now);

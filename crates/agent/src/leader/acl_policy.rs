@@ -1,4 +1,4 @@
-//! The leader writes the ACL policy on which all servers agree to the log.
+//! The leader's task that writes the ACL policy to the log once all servers agree on it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,11 @@ use tokio_util::sync::CancellationToken;
 use super::MembersReceiver;
 use crate::handle::{Consensus, ReadMode, Replica, Topic};
 
-/// Polling interval while a server's configuration differs from the policy. Changes of raft's membership notify nobody.
+/// Polling interval while a server's configuration differs from the policy. Raft membership changes send no
+/// notification.
 const POLL: Duration = Duration::from_millis(1024);
 
-/// The duty of one agent.
+/// One agent's ACL policy task.
 pub(crate) struct PolicyDuty {
     pub(crate) replica: Arc<Replica>,
     pub(crate) consensus: Arc<dyn Consensus>,
@@ -79,7 +80,7 @@ fn configured(member: &Member, cluster_has_tokens: bool) -> Option<Enforcement> 
     Announcement::in_effect(member.tags.get(TAG_ACL_POLICY), cluster_has_tokens)
 }
 
-/// The policy to write, if any. `servers` are the ids in raft's configuration.
+/// The policy to write, if any. `servers` are the ids in Raft's configuration.
 fn next_policy(catalog: &Catalog, servers: &[u64], members: &MemberList) -> Option<Enforcement> {
     // The index of a table that was never changed is 1.
     let has_tokens = catalog.table_index::<AclTokens>() > 1;

@@ -1,5 +1,5 @@
-//! The leader's duties: it writes members from gossip into the catalog, removes old tombstones, and gives a new cluster
-//! its autopilot settings.
+//! The leader's background tasks: reconciles gossip members into the catalog, reaps old tombstones, and sets
+//! a new cluster's autopilot configuration.
 //!
 //! `model::sync` decides what to write. [`follow_dead_nodes`] runs on every agent, with or without a quorum.
 
@@ -29,13 +29,13 @@ pub(super) use self::acl_policy::PolicyDuty;
 use self::tombstones::Tombstones;
 use crate::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
 
-/// Pause between two comparisons of all members with the catalog (Consul's).
+/// Interval between full reconciliations of the members with the catalog, as in Consul.
 const RECONCILE_INTERVAL: Duration = Duration::from_mins(1);
-/// Pause after a write that failed while this server still leads.
+/// Retry delay after a failed write while this server is still the leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// After nodes in the catalog changed, time to collect further changes before the members are compared again.
+/// Debounce delay between a change to the catalog's nodes and the next reconciliation.
 const NODES_SETTLE: Duration = Duration::from_millis(500);
-/// The pause after a comparison, for each member: many machines that join together are written together.
+/// Delay after a reconciliation, per member, so that machines that join together are written in one batch.
 const RECONCILE_PACE: Duration = Duration::from_micros(200);
 
 /// The members from gossip, updated on each change.
@@ -48,11 +48,11 @@ pub struct Settings {
     pub node_name: String,
     /// Its datacenter.
     pub datacenter: String,
-    /// What a cluster without autopilot settings gets.
+    /// The initial autopilot configuration, for a cluster that has none.
     pub autopilot: Autopilot,
 }
 
-/// Starts the leader's duties. They are only carried out while `leading` is true.
+/// Starts the leader's tasks. They act only while `leading` is true.
 pub fn start(
     settings: Settings,
     replica: Arc<Replica>,
@@ -101,7 +101,7 @@ struct Duties {
     consensus: Arc<dyn Consensus>,
     members: MembersReceiver,
     leading: watch::Receiver<bool>,
-    /// The members when [`Duties::listen`] last looked.
+    /// The members at the last call of [`Duties::listen`].
     seen: MemberList,
     /// See [`LeaderView::heard`].
     heard: BTreeSet<Key>,
@@ -119,7 +119,7 @@ impl Duties {
         Ok(())
     }
 
-    /// Carries out the duties whenever this server leads; returns when consensus has stopped.
+    /// Runs the leader's tasks whenever this server is the leader. Returns when consensus has stopped.
     async fn follow(&mut self) {
         loop {
             self.listen();
@@ -179,13 +179,13 @@ impl Duties {
             }
             let done = async {
                 if !is_fresh {
-                    // The comparison must include what earlier leaders wrote.
+                    // Reconciliation must see what earlier leaders wrote.
                     self.consensus.barrier(ReadMode::Default).await?;
                     is_fresh = true;
                 }
                 self.reconcile(since.elapsed()).await?;
                 self.reap(&mut tombstones).await?;
-                self.configure_autopilot().await.context("the autopilot settings of the configuration")
+                self.configure_autopilot().await.context("cannot apply the configured autopilot settings")
             };
             let pause = match done.await {
                 // In the first round, run again as soon as the grace period for nodes that gossip has not seen yet is
@@ -223,10 +223,11 @@ impl Duties {
                 Err(error) => return Err(error.into()),
             }
         }
-        refused.map_or(Ok(()), |error| Err(error).context("the catalog refused"))
+        refused.map_or(Ok(()), |error| Err(error).context("the catalog rejected a write"))
     }
 
-    /// As in Consul, the configuration counts only until the cluster has settings of its own.
+    /// Applies the configured autopilot settings. As in Consul, this happens only while the cluster has none
+    /// of its own.
     async fn configure_autopilot(&self) -> anyhow::Result<()> {
         let wanted = &self.settings.autopilot;
         let is_there = self.replica.snapshot().servers().autopilot.modify_index != 0;
@@ -235,12 +236,12 @@ impl Duties {
         }
         let command = ServersCommand::Configure { autopilot: wanted.clone(), if_index: Some(0) };
         if self.consensus.propose(Command::Servers(command)).await? == Reply::Bool(false) {
-            // An operator was faster.
+            // An operator set them first.
             return Ok(());
         }
         tracing::info!(
             cleanup_dead_servers = wanted.cleanup_dead_servers,
-            "the cluster has the autopilot settings of this server's configuration from now on"
+            "initialised the cluster's autopilot settings from this server's configuration"
         );
         Ok(())
     }

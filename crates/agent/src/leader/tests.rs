@@ -1,4 +1,4 @@
-//! The leader's duties with a mock log that applies commands at once.
+//! Tests of the leader's tasks, with a mock log that applies commands at once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -154,12 +154,12 @@ async fn failed_writes_are_retried_and_removed_members_are_restored() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_cluster_gets_the_autopilot_settings_of_its_leader_and_keeps_those_of_operators() {
+async fn configured_autopilot_settings_apply_until_an_operator_changes_them() {
     let server = server_with(Autopilot { cleanup_dead_servers: false, ..Autopilot::default() });
     let machine = &server.machine;
     let cleans = || machine.replica.snapshot().servers().autopilot.cleanup_dead_servers;
     server.leading.send_replace(true);
-    until("the configuration counts", || !cleans()).await;
+    until("the configuration is applied", || !cleans()).await;
     let autopilot = Autopilot::default();
     machine.write(&Command::Servers(ServersCommand::Configure { autopilot, if_index: None })).unwrap();
     tokio::time::sleep(Duration::from_mins(5)).await;
@@ -168,7 +168,7 @@ async fn a_new_cluster_gets_the_autopilot_settings_of_its_leader_and_keeps_those
 }
 
 #[tokio::test(start_paused = true)]
-async fn tombstones_are_reaped_after_a_quarter_of_an_hour_of_leadership() {
+async fn tombstones_are_reaped_after_15_minutes_of_leadership() {
     let server = server();
     let machine = &server.machine;
     server.leading.send_replace(true);
@@ -188,7 +188,7 @@ async fn tombstones_are_reaped_after_a_quarter_of_an_hour_of_leadership() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_agent_follows_dead_members_and_raises_the_version() {
+async fn every_agent_tracks_dead_members_and_bumps_the_replica_version() {
     let replica = Arc::new(Replica::default());
     let (sender, receiver) = watch::channel(members(&[("me", MemberStatus::Alive)]));
     let dead: Arc<ArcSwap<BTreeSet<Arc<str>>>> = Arc::default();

@@ -6,8 +6,8 @@ use std::time::Duration;
 use corediscover_model::catalog::Command;
 use tokio::time::Instant;
 
-/// How long a tombstone is kept, counted within one leadership (Consul's `tombstone_ttl`). Longer than the longest
-/// blocking query (10 minutes and a sixteenth).
+/// How long a tombstone is kept, measured within one leadership term (Consul's `tombstone_ttl`). Longer than
+/// the longest blocking query (10 minutes plus 1/16 jitter).
 const TOMBSTONE_AGE: Duration = Duration::from_mins(15);
 /// Shortest time between two observations, which limits the precision of the age.
 const OBSERVE_INTERVAL: Duration = Duration::from_secs(30);

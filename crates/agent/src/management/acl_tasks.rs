@@ -51,7 +51,7 @@ pub(crate) fn start(
 fn leading(mut states: watch::Receiver<AgentState>, spawner: &Spawner) -> watch::Receiver<bool> {
     let (sender, receiver) = watch::channel(false);
     let stop = spawner.stop_token();
-    spawner.start("leads", async move {
+    spawner.start("leadership watch", async move {
         loop {
             let leads = states.borrow_and_update().leader;
             sender.send_if_modified(|before| std::mem::replace(before, leads) != leads);

@@ -1,4 +1,4 @@
-//! Asks a server of any cluster for its leader's report on the servers.
+//! Fetches the leader's server report from a server of any cluster.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::rpc::{Connection, Identity, Method, decode, encode};
 /// Timeout of the request.
 pub(crate) const ANSWER_WAIT: Duration = Duration::from_secs(2);
 
-/// The report of the leader of the cluster that the server at `address` belongs to, and that cluster's id. `asker` is
+/// Returns the id of the cluster that the server at `address` belongs to, and its leader's report. `asker` is
 /// an identity that belongs to no cluster.
 pub(crate) async fn ask(
     address: SocketAddr,
@@ -28,6 +28,7 @@ pub(crate) async fn ask(
     connection.close();
     match decode::<OrderAnswer>(&answer?)? {
         Ok(OrderReply::Report(report)) => Ok((cluster.context("the server is in no cluster yet")?, *report)),
-        other => anyhow::bail!("the answer was {other:?}"),
+        Ok(_) => anyhow::bail!("the server's response is not a report"),
+        Err(error) => anyhow::bail!("the server did not return a report: {error}"),
     }
 }

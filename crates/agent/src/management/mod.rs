@@ -1,4 +1,4 @@
-//! What servers do besides replication: they replace each other, end sessions, watch their disks and keep ACLs up to date.
+//! Server tasks besides replication: autopilot, session expiry, disk monitoring and ACL maintenance.
 
 pub(crate) mod acl_tasks;
 pub(crate) mod cluster_report;

@@ -1,5 +1,5 @@
-//! The stewardship of the servers by the leader: carries out what `model::sync::servers` decides, one action at a time,
-//! and answers orders about the servers.
+//! Autopilot: on the leader, executes what `model::sync::servers` decides, one action at a time, and handles
+//! operator commands about the servers.
 
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
@@ -20,22 +20,22 @@ use tokio_util::sync::CancellationToken;
 use super::sessions::SessionClock;
 use crate::consensus::{Peer, Server};
 use crate::handle::{
-    Consensus as _, NoLeader, Order, OrderError, OrderReply, ProposeError, Replica, Steward as Desk, Topic,
-    Which,
+    Consensus as _, NoLeader, Order, OrderError, OrderReply, ProposeError, Replica,
+    Steward as CommandHandler, Topic, Which,
 };
 
-/// Time between checks of the servers when nothing seems to change: learners catch up meanwhile.
+/// Polling interval while nothing seems to change, since learners catch up in the meantime.
 const LOOK_INTERVAL: Duration = Duration::from_millis(256);
-/// Pause after a change that failed.
+/// Retry delay after a failed change.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long to wait until the whole log is applied; if that takes longer, nothing is decided this time. A disk that is
-/// worn out or shared needs most of a second for each write, and under load one write is always in progress.
+/// Timeout for the whole log to be applied; on timeout, this round decides nothing. A worn or shared disk can
+/// take most of a second per write, and under load one write is always in progress.
 const APPLIED_WAIT: Duration = Duration::from_secs(2);
-/// The answer to an order while earlier log entries are not applied yet.
+/// The error for an operator command while earlier log entries are not applied yet.
 const BEHIND: &str =
-    "the leader has not applied what it wrote before: a majority of the servers is slow; try again";
+    "the leader has not applied its earlier writes yet because a majority of the servers is slow; try again";
 
-/// The parts of the agent that the stewardship uses.
+/// The parts of the agent that autopilot uses.
 pub(crate) struct Context {
     pub(crate) server: Server,
     pub(crate) replica: Arc<Replica>,
@@ -43,26 +43,26 @@ pub(crate) struct Context {
     pub(crate) policy: Policy,
     /// When the data directory of this server was created.
     pub(crate) begun: Option<SystemTime>,
-    /// Tells the time of day.
+    /// The wall clock.
     pub(crate) platform: Arc<dyn Platform>,
     /// Renews sessions.
     pub(crate) sessions: Arc<SessionClock>,
 }
 
-/// The stewardship of one server; it acts while that server leads.
-pub(crate) struct Stewardship {
+/// One server's autopilot. It acts only while that server is the leader.
+pub(crate) struct AutopilotTask {
     context: Context,
     began: Instant,
     steward: Mutex<Steward>,
-    /// See [`Stewardship::members`].
+    /// See [`AutopilotTask::members`].
     members: Mutex<Option<Usable>>,
-    /// Notified when an order has changed something.
+    /// Notified when an operator command has changed something.
     changed: Notify,
-    /// Held while something is decided and carried out, so that the next decision sees the result.
+    /// Held while an action is decided and executed, so that the next decision sees the result.
     turn: tokio::sync::Mutex<()>,
 }
 
-/// What [`usable`] has made of a list of members with a protocol number.
+/// The cached result of [`usable`] for a member list and a protocol version.
 struct Usable {
     of: MemberList,
     protocol: u32,
@@ -80,7 +80,7 @@ struct Facts {
 }
 
 impl Facts {
-    /// `None` before the birth of the cluster.
+    /// Returns `None` until the cluster has formed.
     fn view(&self) -> Option<View<'_>> {
         Some(View {
             configured: &self.configured,
@@ -94,8 +94,7 @@ impl Facts {
     }
 }
 
-impl Stewardship {
-    /// A stewardship that has seen nothing yet.
+impl AutopilotTask {
     pub(crate) fn new(context: Context) -> Arc<Self> {
         Arc::new(Self {
             context,
@@ -111,7 +110,7 @@ impl Stewardship {
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) -> anyhow::Result<()> {
         let mut leaders = self.context.server.leader_changes();
         let mut table = self.context.replica.watch(Topic::Servers);
-        // The leader that has told this server how long ago servers were replaced.
+        // The leader from which this server last learned the ages of recent replacements.
         let mut told_by = None;
         loop {
             let leader = leaders.borrow_and_update().as_ref().map(|leader| (leader.id, leader.here));
@@ -140,7 +139,7 @@ impl Stewardship {
         }
     }
 
-    /// Asks the leader, until it answers, how long ago servers were replaced.
+    /// Queries the leader for the ages of recent server replacements, retrying until it succeeds.
     async fn learn(&self) {
         loop {
             match self.context.server.order(Order::Report).await {
@@ -152,14 +151,17 @@ impl Stewardship {
                         return;
                     }
                 }
-                other => tracing::debug!(?other, "the leader has not told when servers were replaced"),
+                Ok(_) => tracing::debug!("the leader's response is not a server report"),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot get recent server replacements from the leader");
+                }
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
-    /// The members as [`usable`] gives them. Made again only when they have changed, because the leader looks several times a
-    /// second.
+    /// The members as filtered by [`usable`]. Cached until they change, because the leader polls several
+    /// times a second.
     fn members(&self, protocol: u32) -> Arc<Vec<Member>> {
         let now = self.context.members.borrow().clone();
         let mut last = self.members.lock();
@@ -187,7 +189,8 @@ impl Stewardship {
         }
     }
 
-    /// Whether the whole log is applied within [`APPLIED_WAIT`]. It may hold an order that this server has not seen yet.
+    /// Whether the whole log is applied within [`APPLIED_WAIT`]. It may hold an operator command that this
+    /// server has not seen yet.
     async fn has_applied_all(&self) -> bool {
         let applied = async {
             let last = self.context.server.last_log_index().await?;
@@ -202,12 +205,12 @@ impl Stewardship {
         self.steward.lock().step(self.began.elapsed(), &view)
     }
 
-    /// Carries out the next action, if there is one; returns the time of the next check.
+    /// Executes the next action, if there is one, and returns the time of the next check.
     async fn look(&self) -> Instant {
         let _turn = self.turn.lock().await;
         let facts = self.facts();
-        // Usually the whole log is applied and there is nothing to do. Only an action needs to know what raft has taken since then,
-        // and that question wakes raft up.
+        // Usually the whole log is applied and there is nothing to do. Only an action needs to know what Raft
+        // has accepted since then, and that query wakes Raft up.
         if facts.catalog.index() >= self.context.server.log_end() && self.next_action(&facts).is_none() {
             return next_tick(LOOK_INTERVAL);
         }
@@ -221,7 +224,10 @@ impl Stewardship {
                 Instant::now()
             }
             Err(error) => {
-                tracing::warn!(?action, "the servers could not be changed: {error}");
+                tracing::warn!(
+                    action = describe(&action, &facts),
+                    "autopilot cannot change the servers: {error}"
+                );
                 Instant::now() + RETRY_INTERVAL
             }
         }
@@ -263,22 +269,25 @@ impl Stewardship {
     async fn transfer(&self, to: Option<&Which>, facts: &Facts) -> Result<(), OrderError> {
         let to = to.map(|which| find(which, &facts.configured)).transpose()?;
         if to.is_some_and(|server| !server.voter) {
-            return Err(OrderError::Refused("that server does not vote yet".to_owned()));
+            return Err(OrderError::Refused("that server is not a voter yet".to_owned()));
         }
         let others = facts.configured.iter().filter(|server| server.voter && !server.leader).count();
         if others == 0 {
             return Err(OrderError::Refused("there is no other voting server".to_owned()));
         }
-        tracing::info!(to = to.map(|server| server.name.as_str()), "an operator transfers the leadership");
+        tracing::info!(
+            to = to.map(|server| server.name.as_str()),
+            "transferring Raft leadership at an operator's request"
+        );
         let moved = self.context.server.transfer_leadership(to.map(|server| server.id)).await;
         moved.map_err(|error| OrderError::Refused(format!("{error:#}")))
     }
 }
 
 #[async_trait]
-impl Desk for Stewardship {
+impl CommandHandler for AutopilotTask {
     async fn raise_protocol(&self, number: u32) -> Result<(), ProposeError> {
-        // No server can be added while this holds the turn.
+        // No server can be added while this lock is held.
         let _turn = self.turn.lock().await;
         if !self.has_applied_all().await {
             return Err(ProposeError::Unavailable(BEHIND.to_owned()));
@@ -308,10 +317,10 @@ impl Desk for Stewardship {
         } else {
             None
         };
-        // Renewals of sessions are many, and need none of it.
+        // Lazy, because session renewals are frequent and do not need the facts.
         let facts = LazyLock::new(|| self.facts());
         let view =
-            || facts.view().ok_or_else(|| OrderError::Refused("the cluster is not born yet".to_owned()));
+            || facts.view().ok_or_else(|| OrderError::Refused("the cluster has not formed yet".to_owned()));
         let now = self.began.elapsed();
         let refused = |NotNow(why)| OrderError::Refused(why);
         match order {
@@ -368,11 +377,13 @@ impl Desk for Stewardship {
 
 fn too_old(servers: &[String]) -> String {
     let (names, run) = (servers.join(", "), if servers.len() == 1 { "runs" } else { "run" });
-    format!("{names} {run} an earlier version, which does not know this feature: upgrade every server first")
+    format!(
+        "{names} {run} an earlier version, which does not support this feature: upgrade every server first"
+    )
 }
 
-/// Whether this order decides which machines are servers. A leadership transfer does not: it must not wait for a change
-/// that the leader cannot complete.
+/// Whether this command changes which machines are servers. A leadership transfer does not, and must not wait
+/// for a change that the leader cannot complete.
 fn decides(order: &Order) -> bool {
     match order {
         Order::Report | Order::Standing { .. } | Order::Transfer(_) | Order::Renew(_) => false,
@@ -400,23 +411,48 @@ fn peer(member: &ServerMember) -> Peer {
     Peer { name: member.name.clone(), address: member.address, incarnation: member.incarnation.clone() }
 }
 
+/// The name of the server with this Raft id, for the log.
+fn name_of(id: u64, facts: &Facts) -> &str {
+    facts.configured.iter().find(|server| server.id == id).map_or("a former server", |server| &server.name)
+}
+
+/// An action in words, for the log.
+fn describe(action: &Action, facts: &Facts) -> String {
+    let name = |id: u64| name_of(id, facts);
+    match action {
+        Action::Change(ServerChange::AddLearner(member)) => format!("add {} as a learner", member.name),
+        Action::Change(ServerChange::Promote(id)) => format!("promote {} to voter", name(*id)),
+        Action::Change(ServerChange::Replace { old, new }) => {
+            format!("replace {} with {}", name(*old), name(*new))
+        }
+        Action::Change(ServerChange::Remove(id)) => format!("remove {}", name(*id)),
+        Action::Change(ServerChange::Update(member)) => {
+            format!("update the server {} at {}", member.name, member.address)
+        }
+        Action::Change(ServerChange::HandOver) => "transfer leadership".to_owned(),
+        Action::Change(ServerChange::Finish) => "finish an interrupted membership change".to_owned(),
+        Action::Write(command) => command.to_string(),
+        Action::RaiseProtocol(number) => format!("raise the protocol version to {number}"),
+    }
+}
+
 /// Logs which server was added, removed or replaced, and why.
 fn audit(action: &Action, facts: &Facts) {
-    let name = |id: u64| {
-        facts
-            .configured
-            .iter()
-            .find(|server| server.id == id)
-            .map_or("a former server", |server| &server.name)
-    };
+    let name = |id: u64| name_of(id, facts);
     match action {
         Action::Change(ServerChange::Replace { old, new }) => {
-            tracing::info!(old = name(*old), new = name(*new), "audit: a server takes the place of another");
+            tracing::info!(
+                old = name(*old),
+                new = name(*new),
+                "audit: replaced a voter in the Raft configuration"
+            );
         }
         Action::Change(ServerChange::Remove(id)) => {
-            tracing::info!(server = name(*id), "audit: a server is removed from the voters");
+            tracing::info!(server = name(*id), "audit: removed a server from the Raft configuration");
         }
-        Action::Change(change) => tracing::info!(?change, "the servers have changed"),
+        Action::Change(_) => {
+            tracing::info!(change = describe(action, facts), "autopilot changed the Raft configuration");
+        }
         Action::Write(ServersCommand::Nominate { node, purpose, .. }) => {
             tracing::info!(node, why = %purpose, "audit: a client was nominated as a server");
         }
@@ -437,11 +473,11 @@ fn audit(action: &Action, facts: &Facts) {
                 _ => tracing::info!(node, "audit: a server was added"),
             }
         }
-        Action::Write(command) => tracing::info!(%command, "the servers' table has changed"),
+        Action::Write(command) => tracing::info!(%command, "autopilot updated the server table"),
         Action::RaiseProtocol(number) => {
             tracing::info!(
                 number,
-                "the cluster uses another protocol number: earlier versions cannot be its servers"
+                "raised the cluster's protocol version: releases that do not support it cannot be servers"
             );
         }
     }

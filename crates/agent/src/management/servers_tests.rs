@@ -1,4 +1,4 @@
-//! The stewardship of a single server, with a replica that the test lets fall behind the log.
+//! Tests of autopilot on a single server, with a replica that lags behind the log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use corediscover_model::names::ClusterId;
 use corediscover_model::sync::servers::{Mode, Policy};
 use tokio::sync::watch;
 
-use super::servers::{Context, Stewardship};
+use super::servers::{AutopilotTask, Context};
 use super::sessions::SessionClock;
 use crate::consensus::{Peer, Server, Settings};
 use crate::handle::{Consensus as _, Order, OrderError, OrderReply, Replica, Steward};
@@ -43,12 +43,12 @@ async fn single_server(tasks: &Tasks, replica: &Arc<Replica>) -> Server {
 }
 
 #[tokio::test]
-async fn an_order_about_servers_is_refused_until_the_whole_log_is_applied() {
+async fn server_commands_are_rejected_until_the_whole_log_is_applied() {
     let (tasks, current) = (Tasks::default(), Arc::new(Replica::default()));
     let server = single_server(&tasks, &current).await;
     let lagging = Arc::new(Replica::default());
     lagging.replace(current.snapshot());
-    let stewardship = Stewardship::new(Context {
+    let stewardship = AutopilotTask::new(Context {
         server: server.clone(),
         replica: lagging.clone(),
         members: watch::channel(MemberList::default()).1,

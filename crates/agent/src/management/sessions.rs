@@ -1,4 +1,4 @@
-//! Ends sessions and lock delays whose time is over, and renews sessions, while this server leads.
+//! Expires sessions and lock delays, and renews sessions, while this server is the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +15,14 @@ use tokio_util::sync::CancellationToken;
 use crate::consensus::Server;
 use crate::handle::{NoLeader, ProposeError, Replica, Topic};
 
-/// Pause after a change of the table, so that many changes cost one look.
+/// Debounce delay after a change to the session table.
 const SETTLE: Duration = Duration::from_millis(50);
-/// Pause while no majority confirms this leader. A new leader is confirmed within milliseconds.
+/// Retry delay while no majority confirms this leader. A new leader is confirmed within milliseconds.
 const LEASE_PAUSE: Duration = Duration::from_millis(100);
-/// Pause after a write that failed.
+/// Retry delay after a failed write.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The count of one server; it matters while that server leads.
+/// One server's session timers. They are used only while that server is the leader.
 pub(crate) struct SessionClock {
     server: Server,
     replica: Arc<Replica>,
@@ -32,7 +32,6 @@ pub(crate) struct SessionClock {
 }
 
 impl SessionClock {
-    /// A count that has not begun.
     pub(crate) fn new(server: Server, replica: Arc<Replica>, platform: Arc<dyn Platform>) -> Arc<Self> {
         Arc::new(Self { server, replica, platform, began: Instant::now(), timekeeper: Mutex::default() })
     }
@@ -75,7 +74,8 @@ impl SessionClock {
         }
     }
 
-    /// Ends what is over; returns the time until the next look, `None` if nothing ends by time.
+    /// Expires sessions and lock delays that are due. Returns the delay until the next check, or `None` if
+    /// nothing can expire.
     async fn look(&self) -> Option<Duration> {
         if !Timekeeper::is_needed(self.replica.snapshot().table::<Sessions>()) {
             return None;
@@ -100,13 +100,13 @@ impl SessionClock {
         match self.write(command).await {
             Ok(()) => Some(wait),
             Err(error) => {
-                tracing::debug!(%error, "the end of sessions or lock delays could not be written");
+                tracing::debug!(%error, "cannot write the expiry of sessions or lock delays");
                 Some(RETRY_PAUSE)
             }
         }
     }
 
-    /// Writes as the leader, and never through another one, which has counted for itself.
+    /// Writes as the leader. Never forwards to another leader, which has its own timers.
     async fn write(&self, command: SessionCommand) -> Result<(), ProposeError> {
         let begins = if let SessionCommand::Count { timekeeper } = command { Some(timekeeper) } else { None };
         if let SessionCommand::TimeOver { sessions, .. } = &command {
@@ -124,7 +124,7 @@ impl SessionClock {
     /// Renews a session and returns it; `None` if it does not exist any more.
     ///
     /// # Errors
-    /// If this server does not count the time of sessions, or not yet.
+    /// If this server is not tracking session TTLs, or not yet.
     pub(crate) fn renew(&self, id: &str) -> Result<Option<Arc<Session>>, NoLeader> {
         let catalog = self.replica.load();
         let renewed = self.timekeeper.lock().renew(self.began.elapsed(), catalog.table::<Sessions>(), id);

@@ -10,9 +10,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::handle::{Consensus, Replica};
 
-/// Pause before a failed write to the catalog is repeated.
+/// Retry delay after a failed write to the catalog.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// Pause between two checks while the catalog is correct.
+/// Interval between checks while the catalog is up to date.
 const LOOK_PAUSE: Duration = Duration::from_mins(1);
 
 /// Runs until `stop`. `full` has a message as long as the disk is full.
@@ -39,7 +39,7 @@ pub(crate) async fn run(
             let pause = if settled { LOOK_PAUSE } else { RETRY_PAUSE };
             tokio::select! {
                 biased;
-                changed = full.changed() => changed.context("the server is gone")?,
+                changed = full.changed() => changed.context("the server has stopped")?,
                 () = tokio::time::sleep(pause) => {}
             }
         }

@@ -1,4 +1,4 @@
-//! Resolves agent addresses as users write them.
+//! Parses and resolves the agent addresses that users specify.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -7,12 +7,12 @@ use anyhow::{Context as _, bail};
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::names;
 
-/// Longest wait for a name server.
+/// Timeout of a DNS lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Most addresses of one name that are joined. One is enough; the others help when some machines are down.
+/// Maximum number of addresses joined per name. One is enough; the others help when some machines are down.
 const ADDRESSES_PER_NAME_MAX: usize = 64;
 
-/// Host and port of an address text.
+/// A parsed host and port.
 #[derive(Debug, PartialEq, Eq)]
 struct Place<'a> {
     host: &'a str,
@@ -41,7 +41,7 @@ fn parse(text: &str, default_port: u16) -> anyhow::Result<Place<'_>> {
     let text = text.trim();
     if text.starts_with("provider=") {
         return Err(anyhow::anyhow!("cloud auto-join (`{text}`) is not supported"))
-            .hint("give addresses or a DNS name that has all of them");
+            .hint("list the addresses, or use a DNS name that resolves to all of them");
     }
     let (host, port) = if let Some(rest) = text.strip_prefix('[') {
         let (host, rest) =
@@ -59,7 +59,7 @@ fn parse(text: &str, default_port: u16) -> anyhow::Result<Place<'_>> {
         }
     };
     if host.is_empty() {
-        bail!("`{text}` names no host");
+        bail!("`{text}` has no host");
     }
     let port = match port {
         Some(port) => port.parse().with_context(|| format!("`{port}` is not a port"))?,
@@ -73,7 +73,7 @@ mod tests {
     use super::{Place, parse, resolve};
 
     #[test]
-    fn hosts_ports_and_brackets_are_understood() {
+    fn parses_hosts_ports_and_brackets() {
         let good = [
             ("10.0.0.1", "10.0.0.1", 8301),
             (" 10.0.0.1:9 ", "10.0.0.1", 9),

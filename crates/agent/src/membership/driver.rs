@@ -1,4 +1,4 @@
-//! The task that owns the state machine: gives it inputs and carries out its outputs.
+//! The task that owns the gossip state machine: feeds it inputs and executes its outputs.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,11 +28,11 @@ use crate::telemetry::{
 
 /// Datagrams read before other events are handled.
 const DATAGRAMS_PER_TURN: usize = 128;
-/// Least time between two warnings about a socket, so that a broken network does not fill the log.
+/// Minimum time between socket warnings, so that a broken network does not flood the log.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
-/// The pause after the members were published, for each of them: every publication wakes half a dozen tasks.
+/// Delay after publishing the member list, per member. Every publication wakes half a dozen tasks.
 const PUBLISH_PACE: Duration = Duration::from_micros(200);
-/// Members that join together and are named in the log one by one; of more only the number is logged.
+/// Maximum number of simultaneous joins that are logged by name. Beyond that only the count is logged.
 const JOINED_NAMED_MAX: usize = 8;
 
 /// Requests of [`super::Gossip`] handles.
@@ -66,7 +66,7 @@ pub(super) struct Driver {
     unpublished: bool,
     /// When changes may be published next, see [`PUBLISH_PACE`].
     publish_at: Instant,
-    /// Members that have joined since that was logged.
+    /// Members whose join has not been logged yet.
     joined: Vec<Member>,
     failures: Failures,
     last_number: u64,
@@ -114,7 +114,7 @@ impl Driver {
         Self { keys: secured.keys.changes(), secured, ..self }
     }
 
-    /// Runs until `stop`. It does not leave the cluster; [`super::Gossip::leave`] does that before.
+    /// Runs until `stop`. Does not leave the cluster; call [`super::Gossip::leave`] first for that.
     pub(super) async fn run(
         mut self,
         mut commands: mpsc::Receiver<Command>,
@@ -139,7 +139,7 @@ impl Driver {
                 }
                 () = sleep_until(self.publish_at), if self.unpublished => self.publish(),
                 () = sleep_until(deadline) => {
-                    // Answers that have arrived count, even if this task runs late.
+                    // Process the responses that have already arrived, in case this task is running late.
                     self.read_datagrams();
                     while let Ok(report) = reports.try_recv() {
                         self.report(report);
@@ -149,7 +149,7 @@ impl Driver {
                 // Last, so that a flood of datagrams does not delay the other events.
                 ready = self.udp.readable() => match ready {
                     Ok(()) => self.read_datagrams(),
-                    Err(error) => self.warn_socket("cannot wait for gossip", &error),
+                    Err(error) => self.warn_socket("cannot poll the gossip socket", &error),
                 },
             }
         }
@@ -167,7 +167,7 @@ impl Driver {
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return,
                 Err(error) => {
-                    self.warn_socket("cannot read gossip", &error);
+                    self.warn_socket("cannot read from the gossip socket", &error);
                     return;
                 }
             }
@@ -178,7 +178,8 @@ impl Driver {
         match report {
             Report::Request { bytes, reply } => {
                 *self.heard.lock() = Instant::now();
-                // Its connection has timed out. An agent that is that busy would never catch up if it answered those too.
+                // The request's connection has timed out. An agent this busy would never catch up if it
+                // handled such requests too.
                 if reply.is_closed() {
                     return;
                 }
@@ -239,7 +240,7 @@ impl Driver {
         }
     }
 
-    /// Publishes the members if they have changed, and logs who has joined.
+    /// Publishes the members if they have changed, and logs the joins.
     fn publish(&mut self) {
         if std::mem::take(&mut self.unpublished) {
             self.log_joined();
@@ -256,13 +257,13 @@ impl Driver {
                 if self.failures.is_flap(change, &member.name, Instant::now()) {
                     SERF_FLAP.count();
                 }
-                // To the outside a suspect is still alive.
+                // Outside gossip, a suspect member still counts as alive.
                 self.unpublished |= !matches!(change, Change::Suspected | Change::Cleared);
                 if change == Change::Joined {
                     self.joined.push(member);
                 } else {
                     if matches!(change, Change::Left | Change::Failed | Change::Reaped) {
-                        // In the log, too, a member joins before it goes.
+                        // Log a member's join before its departure.
                         self.log_joined();
                     }
                     log_change(change, &member);
@@ -280,7 +281,7 @@ impl Driver {
                 self.leavers.drain(..).for_each(|reply| answer(reply, ()));
             }
             Event::Refused { name, address, refusal } => {
-                warn!(member = name, %address, "an agent is refused as a member: {refusal}");
+                warn!(member = name, %address, "rejected an agent as a member: {refusal}");
             }
             Event::RoundTrip(round_trip) => {
                 PROBE_NODE.record(round_trip.time);
@@ -292,12 +293,12 @@ impl Driver {
             }
             Event::Ring(ring) => self.secured.keys.offer(ring),
             Event::NewerDatagrams { from, count } => {
-                debug!(%from, count, "gossip datagrams of a later release are ignored");
+                debug!(%from, count, "ignoring gossip datagrams from a newer release");
             }
         }
     }
 
-    /// Logs who has joined. A new agent of a large cluster meets all others at once.
+    /// Logs the pending joins. An agent that joins a large cluster learns of all members at once.
     fn log_joined(&mut self) {
         if self.joined.len() > JOINED_NAMED_MAX {
             info!(count = self.joined.len(), "members joined");
@@ -334,10 +335,10 @@ impl Driver {
     }
 }
 
-/// Answers a caller that may have stopped waiting.
+/// Replies to a caller that may have stopped waiting.
 fn answer<T>(reply: oneshot::Sender<T>, value: T) {
     if reply.send(value).is_err() {
-        debug!("the caller no longer waits for this answer of gossip");
+        debug!("dropping a gossip reply because the caller stopped waiting");
     }
 }
 
@@ -357,9 +358,11 @@ fn log_change(change: Change, member: &Member) {
     match change {
         Change::Left => info!(member = name, %address, "member left"),
         Change::Failed => warn!(member = name, %address, "member failed"),
-        Change::Reaped => info!(member = name, %address, "member forgotten"),
-        Change::Joined | Change::Updated | Change::Leaving | Change::Suspected | Change::Cleared => {
-            debug!(member = name, %address, incarnation, ?change, "member changed");
-        }
+        Change::Reaped => info!(member = name, %address, "member reaped"),
+        Change::Joined => debug!(member = name, %address, incarnation, "member joined"),
+        Change::Updated => debug!(member = name, %address, incarnation, "member updated"),
+        Change::Leaving => debug!(member = name, %address, incarnation, "member is leaving"),
+        Change::Suspected => debug!(member = name, %address, incarnation, "member is suspected"),
+        Change::Cleared => debug!(member = name, %address, incarnation, "member refuted the suspicion"),
     }
 }

@@ -1,4 +1,5 @@
-//! Members that flap: they stop answering and come back soon, as with a bad cable or a machine that is overloaded.
+//! Detects flapping members: those that fail and come back quickly, as with a bad cable or an overloaded
+//! machine.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,15 +7,15 @@ use std::time::Duration;
 use corediscover_model::membership::Change;
 use tokio::time::Instant;
 
-/// Who is back within this time flaps (Serf's).
+/// A member that rejoins within this time is flapping, as in Serf.
 const SOON: Duration = Duration::from_mins(1);
 
-/// When members failed, by their names.
+/// The time at which each member failed, by name.
 #[derive(Debug, Default)]
 pub(super) struct Failures(BTreeMap<String, Instant>);
 
 impl Failures {
-    /// Takes a change of a member. Whether it has come back soon after it failed.
+    /// Records a member change and returns whether the member rejoined shortly after failing.
     pub(super) fn is_flap(&mut self, change: Change, name: &str, now: Instant) -> bool {
         match change {
             Change::Failed => {
@@ -50,7 +51,7 @@ mod tests {
         assert!(is_flap(Change::Joined, "web-1", 60));
         assert!(!is_flap(Change::Joined, "web-1", 61), "it was counted");
         assert!(!is_flap(Change::Failed, "web-1", 70));
-        assert!(!is_flap(Change::Joined, "web-1", 140), "that was no short failure");
+        assert!(!is_flap(Change::Joined, "web-1", 140), "it was down for over a minute");
         assert!(!is_flap(Change::Failed, "web-1", 150));
         assert!(!is_flap(Change::Left, "web-1", 151));
         assert!(!is_flap(Change::Joined, "web-1", 152), "it left in between");

@@ -1,5 +1,5 @@
-//! Joins the configured addresses: until one answers, again whenever this agent is alone, and periodically to find separated
-//! parts of the cluster.
+//! Joins the configured addresses: until one responds, again whenever this agent is alone, and periodically
+//! to merge separated parts of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -12,10 +12,10 @@ use tracing::{debug, error, info, warn};
 use super::{Gossip, Joining, addresses};
 use crate::handle::JoinReport;
 
-/// First pause between two rounds. Machines that boot at the same time find each other in the second round.
+/// Initial delay between join rounds. Machines that boot at the same time find each other in the second round.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
-/// Between two attempts to join configured addresses that are no members yet. Machines that started in two separate groups find
-/// each other this way.
+/// Interval between attempts to join configured addresses that are not members yet. This merges machines that
+/// started in two separate groups.
 const ISLAND_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Runs until `stop`. Sets the handle's `looked` when every address was tried once.
@@ -41,9 +41,10 @@ async fn join_for_ever(gossip: &Gossip, wishes: &Joining) {
         if is_leaving(gossip) {
             std::future::pending::<()>().await;
         }
-        // An agent that joined this one in the meantime may be as new.
+        // An agent that joined this one in the meantime may be just as new, so still try every address once.
         if is_alone(gossip) || !*gossip.looked.borrow() {
-            // Where a key is needed a cluster may live: this agent has not seen everything, and must not found another one.
+            // An agent that demands a key may be in an existing cluster, so this agent must not bootstrap
+            // another one.
             if !join_all(gossip, wishes).await.is_key_needed() {
                 gossip.looked.send_replace(true);
             }
@@ -76,7 +77,7 @@ async fn join_all(gossip: &Gossip, wishes: &Joining) -> JoinReport {
             report.failures.iter().map(|(address, reason)| format!("{address}: {reason}")).collect();
         if reasons.is_empty() && report.other_clusters.is_empty() {
             reasons.push(format!(
-                "only this agent itself answered, or others with the same name {} (give each its own name with -node)",
+                "only this agent itself responded, or others with the same name {} (give each its own name with -node)",
                 gossip.name
             ));
         }
@@ -87,13 +88,13 @@ async fn join_all(gossip: &Gossip, wishes: &Joining) -> JoinReport {
         info!(joined = report.joined, "joined the cluster");
         if report.is_key_needed() {
             let reasons = report.failures.iter().map(|(address, reason)| format!("{address}: {reason}"));
-            warn!("not all agents could be asked: {}", reasons.collect::<Vec<_>>().join("; "));
+            warn!("some agents could not be joined: {}", reasons.collect::<Vec<_>>().join("; "));
         }
     }
     report
 }
 
-/// Joins the configured addresses that are no members.
+/// Joins the configured addresses that are not members.
 async fn join_islands(gossip: &Gossip, wishes: &Joining) {
     let mut wanted = configured(gossip, wishes).await;
     wanted.extend(&wishes.remembered);
@@ -104,11 +105,15 @@ async fn join_islands(gossip: &Gossip, wishes: &Joining) {
     let report = gossip.join(&missing).await;
     note_other_clusters(gossip, wishes, &report).await;
     if !missing.is_empty() {
-        debug!(joined = report.joined, "tried addresses that are no members: {}", missing.join(", "));
+        debug!(
+            joined = report.joined,
+            "tried to join addresses that are not members: {}",
+            missing.join(", ")
+        );
     }
 }
 
-/// The addresses that the user named.
+/// Resolves the configured join addresses.
 async fn configured(gossip: &Gossip, wishes: &Joining) -> BTreeSet<SocketAddr> {
     let default_port = gossip.own_addresses[0].port();
     let mut addresses = BTreeSet::new();
@@ -121,8 +126,8 @@ async fn configured(gossip: &Gossip, wishes: &Joining) -> BTreeSet<SocketAddr> {
     addresses
 }
 
-/// Keeps the configured addresses that are in another cluster, for `status` and `doctor`. Remembered addresses do not count: no
-/// user asked for them.
+/// Records the configured addresses that are in another cluster, for `status` and `doctor`. Remembered
+/// addresses are skipped, because the user did not configure them.
 async fn note_other_clusters(gossip: &Gossip, wishes: &Joining, report: &JoinReport) {
     let configured =
         if report.other_clusters.is_empty() { BTreeSet::new() } else { configured(gossip, wishes).await };
@@ -132,7 +137,7 @@ async fn note_other_clusters(gossip: &Gossip, wishes: &Joining, report: &JoinRep
     for other in now.values().filter(|other| !known.contains_key(&other.address)) {
         error!(
             address = %other.address, theirs = other.cluster, ours = other.own,
-            "a configured address is in another cluster, which is not joined (`corediscover doctor` tells what to do)"
+            "not joining a configured address that is in another cluster; run `corediscover doctor` for a fix"
         );
     }
     *known = now;

@@ -43,15 +43,15 @@ use crate::handle::{ClusterKeys, JoinReport, NoSuchMember, RoundTrips, UserEvent
 
 /// Gossip's port, UDP and TCP (Consul's `serf_lan`).
 pub const PORT: u16 = 8301;
-/// Commands waiting for the driver. Each caller waits for its answer, so this limits concurrent callers.
+/// Capacity of the driver's command queue. Each caller waits for its reply, so this limits concurrent callers.
 const COMMANDS_WAITING_MAX: usize = 256;
-/// Longest wait for a leave to be announced; the state machine needs 1.2 s at most.
+/// Timeout for announcing a leave. The state machine needs at most 1.2 s.
 const LEAVE_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Longest wait for the name and tags of an agent that refused this one.
+/// Timeout for fetching the name and tags of an agent that rejected this one.
 const LOOK_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Attempts to find a port that is free for both TCP and UDP, when the system chooses it.
 const PORT_ATTEMPTS: usize = 16;
-/// Advice for an address in use.
+/// Hint for an address that is in use.
 const IN_USE: &str =
     "is another agent running? choose another address with -bind or port with ports.serf_lan";
 
@@ -77,7 +77,7 @@ pub struct Joining {
     pub retry_join: Vec<String>,
     /// Members that were known before the restart.
     pub remembered: Vec<SocketAddr>,
-    /// Longest pause between two rounds (Consul's `retry_interval`, 30 s).
+    /// Maximum delay between join rounds (Consul's `retry_interval`, 30 s).
     pub retry_interval: Duration,
 }
 
@@ -85,7 +85,7 @@ pub struct Joining {
 enum Joined {
     Well,
     Not(OtherCluster),
-    /// The agent there wants a key, or has none; and the words for the user.
+    /// The other agent requires a key that this one lacks, or has no key. Includes the message for the user.
     Locked(Locked, String),
 }
 
@@ -100,14 +100,14 @@ pub struct BoundGossip {
 }
 
 impl BoundGossip {
-    /// Encrypts with the cluster keys, as soon as there are some. `never_plain`: not even agents without a key are spoken to
-    /// in clear.
+    /// Encrypts gossip as soon as there are keys. With `never_plain`, nothing is sent in plaintext, even to
+    /// agents without a key.
     #[must_use]
     pub fn secured(self, keys: ClusterKeys, platform: Arc<dyn Platform>, never_plain: bool) -> Self {
         Self { secured: Secured { keys, platform, never_plain }, ..self }
     }
 
-    /// The address in use; with the port that the system chose if 0 was asked for.
+    /// The bound address, with the port that the system chose if port 0 was requested.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -134,15 +134,15 @@ impl Gossip {
     /// Opens UDP and TCP at `address`.
     ///
     /// # Errors
-    /// The address is not ours or in use.
+    /// If the address is not local or is in use.
     pub async fn bind(address: SocketAddr) -> anyhow::Result<BoundGossip> {
         Self::bind_on(&Network::default(), address).await
     }
 
-    /// The same on any network.
+    /// Like [`Gossip::bind`], on the given network.
     ///
     /// # Errors
-    /// The address is not ours or in use.
+    /// If the address is not local or is in use.
     pub async fn bind_on(network: &Network, address: SocketAddr) -> anyhow::Result<BoundGossip> {
         let mut attempts = if address.port() == 0 { PORT_ATTEMPTS } else { 1 };
         loop {
@@ -153,7 +153,7 @@ impl Gossip {
                 .await
                 .map_err(advised)
                 .with_context(|| format!("cannot listen for gossip on tcp {address}"))?;
-            let chosen = tcp.address().context("cannot learn the gossip address")?;
+            let chosen = tcp.address().context("cannot get the local gossip address")?;
             match network.datagrams(chosen).await {
                 Ok(udp) => {
                     let (network, secured) = (network.clone(), Secured::default());
@@ -168,7 +168,8 @@ impl Gossip {
         }
     }
 
-    /// The agent at `to`, asked before this agent joins a cluster; `None` when none answers within `wait`.
+    /// Identifies the agent at `to` before this agent joins a cluster. Returns `None` if no agent responds
+    /// within `wait`.
     pub async fn who_is_at(
         bound: &BoundGossip,
         own_name: &str,
@@ -179,7 +180,7 @@ impl Gossip {
     }
 
     async fn ask_who(&self, to: SocketAddr) -> Option<Found> {
-        // From the bound address, as all connections of gossip.
+        // Connect from the bound address, like all gossip connections.
         let from = self.own_addresses[1].ip();
         self.secured.ask_who(&self.network, from, &self.name, to, LOOK_WAIT_MAX).await
     }
@@ -232,8 +233,8 @@ impl Gossip {
         })
     }
 
-    /// Starts to join, and repeats it as long as this agent is alone. If the member belongs to a cluster its tags must name it by
-    /// now; otherwise another cluster would accept it.
+    /// Starts joining, and retries for as long as this agent is alone. If the member belongs to a cluster,
+    /// its tags must already name it; otherwise another cluster would accept it.
     pub fn start_joining(&self, joining: Joining, spawner: &Spawner) {
         spawner.start("gossip join", join::run(self.clone(), joining, spawner.stop_token()));
     }
@@ -243,12 +244,12 @@ impl Gossip {
         self.members.borrow().clone()
     }
 
-    /// The members, and each change of them.
+    /// Watches the member list.
     pub fn changes(&self) -> watch::Receiver<MemberList> {
         self.members.clone()
     }
 
-    /// Measured round trips to other members, and the note that they get.
+    /// Round-trip measurements to other members, and the note that is sent to them.
     pub fn round_trips(&self) -> RoundTrips {
         self.round_trips.clone()
     }
@@ -258,13 +259,13 @@ impl Gossip {
         self.heard.lock().elapsed()
     }
 
-    /// Whether an agent answers over TCP at `to`. Its answer comes to another port than gossip's, so this does not depend
-    /// on what arrives there.
+    /// Whether an agent responds over TCP at `to`. The response arrives on an ephemeral port, so this works
+    /// even if this agent's gossip port is blocked.
     pub async fn answers(&self, to: SocketAddr) -> bool {
         self.ask_who(to).await.is_some()
     }
 
-    /// The user events that concern this agent.
+    /// The user events that match this agent.
     pub fn user_events(&self) -> UserEvents {
         self.user_events.clone()
     }
@@ -272,16 +273,17 @@ impl Gossip {
     /// Sends a user event to all members.
     pub async fn fire(&self, event: UserEvent) {
         if self.ask(|reply| Command::Fire { event, reply }).await.is_none() {
-            debug!("a user event came after gossip had stopped");
+            debug!("dropping a user event because gossip has stopped");
         }
     }
 
-    /// True once every configured and remembered address was tried. The agents that answered are members then.
+    /// Becomes true once every configured and remembered address has been tried. The agents that responded
+    /// are members by then.
     pub fn first_look(&self) -> watch::Receiver<bool> {
         self.looked.subscribe()
     }
 
-    /// Addresses of other living and failed members, for the peers file.
+    /// Addresses of other alive and failed members, for the peers file.
     pub fn known_addresses(&self, most: usize) -> Vec<SocketAddr> {
         let members = self.members();
         let others = members.iter().filter(|member| *member.name != *self.name);
@@ -348,14 +350,14 @@ impl Gossip {
         }
     }
 
-    /// Consul's words for a join that failed because the agent there belongs to another datacenter.
+    /// Consul's error message for a join that failed because the other agent is in another datacenter.
     async fn wrong_datacenter(&self, to: SocketAddr, failure: &JoinFailure) -> Option<String> {
         let (name, theirs) = match failure {
             JoinFailure::OtherCluster(there) => {
                 let first = there.first()?;
                 (first.name.clone(), Tags::try_from(first.tags.clone()).ok()?)
             }
-            // An agent that refuses this one does not say why.
+            // An agent that rejects this one sends no reason.
             JoinFailure::Stream(StreamFailure::NoReply) => {
                 let Found::Agent(name, tags) = self.ask_who(to).await? else { return None };
                 (name, tags)
@@ -374,7 +376,7 @@ impl Gossip {
         self.other_clusters.lock().values().cloned().collect()
     }
 
-    /// Leaves the cluster; returns when the other members know, or after 2 s.
+    /// Leaves the cluster. Returns when the leave has been announced, or after 2 s.
     pub async fn leave(&self) {
         let told = self.ask(|reply| Command::Leave { reply });
         if tokio::time::timeout(LEAVE_WAIT_MAX, told).await.is_err() {
@@ -382,7 +384,7 @@ impl Gossip {
         }
     }
 
-    /// Changes a failed member to left; `prune` also removes it from the list. A living member stays.
+    /// Marks a failed member as left; `prune` also removes it from the list. Has no effect on an alive member.
     ///
     /// # Errors
     /// No member has this name.
@@ -392,7 +394,7 @@ impl Gossip {
         }
         let name = name.to_owned();
         if self.ask(|reply| Command::ForceLeave { name, prune, reply }).await.is_none() {
-            debug!("force-leave came after gossip had stopped");
+            debug!("ignoring force-leave because gossip has stopped");
         }
         Ok(())
     }
@@ -400,11 +402,11 @@ impl Gossip {
     /// Replaces this member's tags.
     pub async fn set_tags(&self, tags: Tags) {
         if self.ask(|reply| Command::SetTags { tags, reply }).await.is_none() {
-            debug!("new tags came after gossip had stopped");
+            debug!("ignoring new tags because gossip has stopped");
         }
     }
 
-    /// Sends a command to the driver and waits for the answer; `None` when the driver has stopped.
+    /// Sends a command to the driver and waits for the reply. Returns `None` if the driver has stopped.
     async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
         let (reply, answer) = oneshot::channel();
         self.commands.send(command(reply)).await.ok()?;
@@ -412,12 +414,12 @@ impl Gossip {
     }
 }
 
-/// Describes the cluster that answers at `address`. `there`: its members, beginning with the one that answered.
+/// Describes the cluster at `address`. `there` lists its members, starting with the one that responded.
 fn other_cluster(address: SocketAddr, there: &[Member], own_name: &str, here: &MemberList) -> OtherCluster {
     let theirs = cluster_of(there.first());
     let own = here.get(own_name);
     let alive = there.iter().filter(|member| member.status == MemberStatus::Alive);
-    // Directly after a birth, some have not told yet that they belong to it.
+    // Right after bootstrap, some members have not announced their cluster id yet.
     let belongs = |member: &&Member| cluster_of(Some(member)).is_none_or(|its| Some(its) == theirs);
     let members: Vec<&Member> = alive.filter(belongs).collect();
     OtherCluster {
@@ -436,7 +438,7 @@ fn cluster_of(member: Option<&Member>) -> Option<String> {
     Tags::try_from(member?.tags.clone()).unwrap_or_default().cluster().map(str::to_owned)
 }
 
-/// What a member's tags say about its keys.
+/// The keyring state in a member's tags.
 fn ring_of(member: Option<&Member>) -> Option<RingState> {
     member?.tags.get(TAG_KEYS)?.parse().ok()
 }

@@ -1,4 +1,4 @@
-//! The cluster keys for gossip, and questions to an agent before this one is a member.
+//! Gossip encryption keys, and identity queries to other agents before this one is a member.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use tracing::debug;
 use super::streams::converse;
 use crate::handle::{ClusterKeys, Keys};
 
-/// What an agent says about itself to somebody who is no member.
+/// An agent's response to an identity query from a non-member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
     /// Its name and tags.
     Agent(String, Tags),
-    /// It is alive, but only speaks to who has a key that this agent does not have.
+    /// The agent is alive, but requires an encryption key that this agent lacks.
     KeyNeeded,
 }
 
@@ -51,7 +51,7 @@ impl Secured {
         })
     }
 
-    /// Asks the agent at `to` who it is: with each key, and in clear if that is allowed.
+    /// Sends an identity query to the agent at `to`: once with each key, and in plaintext if that is allowed.
     pub(super) async fn ask_who(
         &self,
         network: &Network,
@@ -80,7 +80,7 @@ impl Secured {
                         Opened::Plain if !demanded => found = who_answered(&answer).map(agent),
                         Opened::Plain | Opened::Locked => {}
                     },
-                    Err(error) => debug!(%to, %error, "no agent answers at this address"),
+                    Err(error) => debug!(%to, %error, "no agent responds at this address"),
                 }
                 if matches!(found, Some(Found::Agent(..))) {
                     break;
@@ -88,7 +88,7 @@ impl Secured {
             }
         };
         if tokio::time::timeout(wait, asked).await.is_err() {
-            debug!(%to, "no agent answers at this address within {wait:?}");
+            debug!(%to, "no agent responds at this address within {wait:?}");
         }
         found
     }

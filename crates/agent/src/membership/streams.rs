@@ -1,5 +1,5 @@
-//! Requests and replies over TCP, incoming and outgoing. Each connection has one request and one reply, both frames behind their
-//! length.
+//! Incoming and outgoing gossip over TCP. Each connection carries one request and one reply, both as
+//! length-prefixed frames.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -16,17 +16,18 @@ use tracing::{debug, warn};
 use crate::connection_limits::{Connections, Slot};
 use crate::telemetry::{TCP_ACCEPT, TCP_CONNECT};
 
-/// Most incoming connections: enough for a thousand agents that start together on busy machines. Requests take milliseconds, so
-/// more than this are connections that are held open. A new one then closes the oldest one of the address with the most.
+/// Maximum number of incoming connections: enough for a thousand agents that start together on busy machines.
+/// Requests take milliseconds, so reaching it means that connections are being held open. A new connection
+/// then evicts the oldest one from the address with the most.
 const INCOMING_MAX: usize = 256;
-/// Most incoming connections from one address; a new one then closes its oldest. Many agents can share an address, such as
-/// containers with their host's network, but none takes more than half of the places.
+/// Maximum number of incoming connections from one address; a new one then evicts its oldest. Many agents can
+/// share an address, such as containers on the host network, but no address gets more than half of the slots.
 const INCOMING_PER_ADDRESS_MAX: usize = INCOMING_MAX / 2;
-/// Most outgoing connections: enough for the failed probes of a large partition.
+/// Maximum number of outgoing connections: enough for the failed probes of a large partition.
 const OUTGOING_MAX: usize = 128;
-/// Longest time of an incoming connection, so that a slow sender does not keep it open.
+/// Maximum lifetime of an incoming connection, so that a slow sender cannot keep it open.
 const INCOMING_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause after a failed accept (too many open files), so that the task does not use all CPU.
+/// Delay after a failed accept (too many open files), so that the task does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 /// Time without a failed accept after which the same error is logged again.
 const ACCEPTING_AGAIN: Duration = Duration::from_mins(1);
@@ -35,7 +36,7 @@ pub(super) const REPORTS_WAITING_MAX: usize = 256;
 /// Memory in bytes that is reserved for a frame before its content arrives.
 const FRAME_BYTES_RESERVED: usize = 16 * 1024;
 
-/// What connections report to the driver.
+/// A message from a connection to the driver.
 #[derive(Debug)]
 pub(super) enum Report {
     /// A request of another agent; the reply is a frame, or none.
@@ -95,19 +96,19 @@ impl Streams {
         let client = Some(from.ip().to_canonical());
         let Some(slot) = self.incoming.admit_replacing_idle(client, INCOMING_PER_ADDRESS_MAX, INCOMING_MAX)
         else {
-            debug!(%from, "a gossip connection is refused: {INCOMING_MAX} are open");
+            debug!(%from, "refusing a gossip connection: {INCOMING_MAX} are already open");
             return;
         };
         TCP_ACCEPT.count();
         let reports = self.reports.clone();
-        self.spawner.start_short("gossip answer", async move {
+        self.spawner.start_short("gossip reply", async move {
             tokio::select! {
                 biased;
                 () = slot.closed_for_another() => debug!(%from, "a gossip connection was closed for a newer one"),
                 answered = timeout(INCOMING_TIMEOUT, answer(stream, reports, &slot)) => match answered {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => debug!(%from, %error, "a gossip connection broke"),
-                    Err(_) => debug!(%from, "a gossip connection took too long"),
+                    Err(_) => debug!(%from, "a gossip connection timed out"),
                 },
             }
         });
@@ -118,7 +119,7 @@ impl Streams {
         let (network, reports, own) = (self.network.clone(), self.reports.clone(), self.own);
         let slot = Arc::clone(&self.outgoing).try_acquire_owned();
         TCP_CONNECT.add(slot.is_ok().into());
-        self.spawner.start_short("gossip question", async move {
+        self.spawner.start_short("gossip request", async move {
             let outcome = match &slot {
                 Ok(_) => ask(exchange, &network, own, to, &bytes, limit, &reports).await,
                 Err(_) => Err(StreamFailure::Unreachable),
@@ -128,7 +129,7 @@ impl Streams {
                 Err(failure) => Input::StreamFailed { exchange, failure },
             };
             if reports.send(Report::Progress(input)).await.is_err() {
-                debug!("gossip stopped before a request ended");
+                debug!("gossip stopped before a request completed");
             }
         });
     }
@@ -137,7 +138,7 @@ impl Streams {
 async fn answer(stream: Stream, reports: mpsc::Sender<Report>, slot: &Slot) -> anyhow::Result<()> {
     let (mut reading, mut writing) = stream.into_split();
     let bytes = read_frame(&mut reading).await?;
-    // A connection with a complete request is no longer closed for a newer one.
+    // Once the request is complete, the connection cannot be evicted.
     slot.begin();
     let (reply, answer) = oneshot::channel();
     reports.send(Report::Request { bytes, reply }).await?;
@@ -179,7 +180,7 @@ async fn ask(
     };
     match tokio::time::timeout_at(deadline, conversation).await {
         Ok(Ok(reply)) => Ok(reply),
-        // The process ended without reading the request.
+        // The process exited without reading the request.
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionReset => Err(StreamFailure::Refused),
         Ok(Err(error)) => {
             debug!(%to, %error, "a gossip request failed");
@@ -205,7 +206,7 @@ async fn read_frame(stream: &mut ReadHalf) -> std::io::Result<Vec<u8>> {
     let length = stream.read_u32().await?;
     let length = usize::try_from(length).unwrap_or(usize::MAX);
     if length > FRAME_BYTES_MAX {
-        return Err(std::io::Error::other("a frame beyond the limit is announced"));
+        return Err(std::io::Error::other("the frame length exceeds the limit"));
     }
     let mut bytes = Vec::with_capacity(length.min(FRAME_BYTES_RESERVED));
     let wanted = u64::try_from(length).unwrap_or(u64::MAX);

@@ -1,4 +1,4 @@
-//! Real agents on loopback addresses.
+//! Gossip tests with real agents on loopback addresses.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Gossip, JoinReport, Joining, NoSuchMember, Settings};
 
-/// Longest wait for anything here; much more than is needed, for busy machines.
+/// Timeout for every wait in these tests. Generous, for busy machines.
 const PATIENCE: Duration = Duration::from_mins(1);
 
 /// A loopback address that no other test uses.
@@ -59,7 +59,7 @@ impl Agent {
         Self { gossip, stop, running }
     }
 
-    /// As a killed process: the sockets close without a leave.
+    /// Simulates a killed process: the sockets close without a leave.
     async fn kill(mut self) {
         self.stop.cancel();
         while let Some(ended) = self.running.join_next().await {
@@ -100,7 +100,7 @@ async fn three() -> ([SocketAddr; 3], [Agent; 3]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_agent_is_failed_and_becomes_a_member_again_after_a_restart() {
+async fn killed_agent_is_marked_failed_and_rejoins_after_a_restart() {
     let (addresses, [first, second, third]) = three().await;
     third.kill().await;
     first.sees_status("n3", MemberStatus::Failed).await;
@@ -125,7 +125,7 @@ async fn an_agent_that_leaves_is_shown_as_left() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn force_leave_turns_failed_into_left_and_prune_forgets() {
+async fn force_leave_marks_a_failed_member_left_and_prune_removes_it() {
     let (_, [first, second, third]) = three().await;
     let unknown = first.gossip.force_leave("n9", false).await;
     assert_eq!(unknown, Err(NoSuchMember("n9".to_owned())));
@@ -140,7 +140,7 @@ async fn force_leave_turns_failed_into_left_and_prune_forgets() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tags_reach_the_others_and_join_reports_what_failed() {
+async fn tags_propagate_and_join_reports_failures() {
     let (here, there, nowhere) = (address(), address(), address());
     let first = Agent::start("n1", here, &[]).await;
     let second = Agent::start("n2", there, &[]).await;
@@ -180,7 +180,7 @@ async fn agents_measure_round_trips_and_exchange_notes() {
     let with_note = async {
         loop {
             let round_trip = measured.recv().await.expect("gossip runs, and this test reads quickly");
-            assert_eq!(round_trip.name, "n2", "n3 does not name protocol 2");
+            assert_eq!(round_trip.name, "n2", "n3 does not announce protocol 2");
             if round_trip.note.as_bytes() == b"I am n2" {
                 return round_trip;
             }
@@ -211,7 +211,7 @@ async fn random_data_and_idle_connections_do_not_disturb_the_cluster() {
         }
         slow.push(stream);
     }
-    // All connections are taken by idle clients; they are closed when their time limit ends.
+    // Idle clients occupy all connections until those time out.
     let answered = async {
         loop {
             let report = second.gossip.join(&[addresses[0].to_string()]).await;
@@ -223,7 +223,7 @@ async fn random_data_and_idle_connections_do_not_disturb_the_cluster() {
     tokio::time::timeout(PATIENCE, answered).await.expect("connections are served again");
     let mut buffer = Vec::new();
     let mut oversized = slow.swap_remove(0);
-    // Closed without an answer, or reset because of unread data.
+    // Closed without a response, or reset because of unread data.
     let closed = tokio::time::timeout(PATIENCE, oversized.read_to_end(&mut buffer)).await;
     assert!(closed.is_ok() && buffer.is_empty());
     let alive = |members: &MemberList| members.iter().map(|m| (m.name.clone(), m.status)).collect::<Vec<_>>();
@@ -231,7 +231,7 @@ async fn random_data_and_idle_connections_do_not_disturb_the_cluster() {
     assert_eq!(alive(&third.gossip.members()), alive(&before));
 }
 
-/// Opens so many connections to an agent, and only then asks on each of them.
+/// Opens `count` connections to an agent, and only then sends a request on each.
 async fn ask_together(agent: SocketAddr, count: usize) -> std::io::Result<()> {
     let question = who_are_you("n2");
     let length = u32::try_from(question.len()).unwrap();
@@ -239,7 +239,7 @@ async fn ask_together(agent: SocketAddr, count: usize) -> std::io::Result<()> {
     for _ in 0..count {
         streams.push(TcpStream::connect(agent).await?);
     }
-    // The last one first: when it is answered, the agent has accepted all.
+    // Start with the last one: once it gets a response, the agent has accepted them all.
     for stream in streams.iter_mut().rev() {
         stream.write_u32(length).await?;
         stream.write_all(&question).await?;
@@ -249,16 +249,16 @@ async fn ask_together(agent: SocketAddr, count: usize) -> std::io::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hundred_agents_at_one_address_are_answered_together() {
+async fn serves_a_hundred_concurrent_connections_from_one_address() {
     let here = address();
     let _agent = Agent::start("n1", here, &[]).await;
-    // On a busy machine, the time limit of a connection can end first.
+    // On a busy machine, a connection can time out first.
     let answered = async { while ask_together(here, 100).await.is_err() {} };
     tokio::time::timeout(PATIENCE, answered).await.expect("no connection is closed for another one");
 }
 
 #[tokio::test]
-async fn an_address_in_use_is_named_with_a_hint() {
+async fn address_in_use_is_reported_with_a_hint() {
     let address = address();
     let _held = Gossip::bind(address).await.unwrap();
     let error = Gossip::bind(address).await.unwrap_err();

@@ -1,5 +1,5 @@
-//! Reads of single keys. Those that are ready together go to the server in one request, because a request costs more than
-//! the read itself.
+//! Batches reads of single KV entries. Reads that are ready at the same time go to the server in one request,
+//! because a request costs more than the read itself.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -15,15 +15,16 @@ use super::Inner;
 use crate::handle::{NoLeader, ReadMode, ServerRead};
 use crate::rpc::messages::{KvReadAnswer, ServerReadAnswer};
 
-/// Most reads that wait to be sent; further ones are delayed until there is room in the queue.
+/// Capacity of the read queue. Further reads wait until there is room.
 pub(super) const WAITING_MAX: usize = 4096;
-/// Most reads in one request.
+/// Maximum number of reads in one request.
 const TOGETHER_MAX: usize = 64;
-/// How long reads wait for the answer to the last request, so that all that begin meanwhile share the next one. Usually it comes
-/// sooner. A request that takes long, such as one that waits for a leader, must not delay others.
+/// Maximum time that reads wait for the previous request to complete, so that all reads that start meanwhile
+/// share the next request. The response usually comes sooner. A slow request, such as one that waits for a
+/// leader, must not delay others.
 const GATHERING_MAX: Duration = Duration::from_millis(2);
 
-/// A read that waits for its answer.
+/// A read that is waiting for its result.
 pub(super) struct Waiter {
     query: KvQuery,
     mode: ReadMode,
@@ -31,7 +32,7 @@ pub(super) struct Waiter {
 }
 
 impl Inner {
-    /// Reads a key, together with others that are read now.
+    /// Reads a KV entry, batched with concurrent reads.
     pub(super) async fn read_key(&self, query: KvQuery, mode: ReadMode) -> ServerReadAnswer {
         let (answer, answered) = oneshot::channel();
         self.key_reads.send(Waiter { query, mode, answer }).await.map_err(|_| NoLeader)?;
@@ -49,10 +50,10 @@ pub(super) async fn run(
     let mut group: Vec<Waiter> = Vec::new();
     let mut under_way = FuturesUnordered::new();
     let mut requests = 0_u64;
-    // The last request while it has no answer, and until when others wait for that.
+    // The latest request while it is in flight, and the deadline until which other reads wait for it.
     let mut last: Option<(u64, Instant)> = None;
-    // Ends that wait. It is set once and then only moved: a new timer that is the next to ring makes the runtime interrupt its wait
-    // for sockets, with a system call.
+    // The timer for that deadline. It is created once and then only reset, because a new timer with the
+    // earliest deadline costs a system call to wake the runtime's I/O driver.
     let alarm = sleep_until(Instant::now());
     tokio::pin!(alarm);
     loop {
@@ -81,8 +82,8 @@ pub(super) async fn run(
                 () = alarm.as_mut() => last = None,
             }
         }
-        // Tasks that can run now add their reads first. On a busy agent others can run after them; a lone read does not wait for
-        // any.
+        // Let runnable tasks add their reads first. On a busy agent more may follow them; a lone read is not
+        // delayed.
         while group.len() < TOGETHER_MAX {
             tokio::task::yield_now().await;
             let room = TOGETHER_MAX - group.len();
@@ -104,8 +105,8 @@ fn unless_ended(last: Option<(u64, Instant)>, ended: u64) -> Option<(u64, Instan
     last.filter(|(request, _)| *request != ended)
 }
 
-/// Asks the server until it has answered all these reads: it answers as many at once as fit into one message. Whoever gets no
-/// answer learns from his closed channel that no server could be asked. Returns `number`.
+/// Sends requests until the server has responded to all these reads; each response holds as many results as
+/// fit into one message. If no server can be reached, the waiters see their channels close. Returns `number`.
 async fn ask(inner: Weak<Inner>, mode: ReadMode, mut waiters: Vec<Waiter>, number: u64) -> u64 {
     while !waiters.is_empty() {
         let Some(inner) = inner.upgrade() else { break };

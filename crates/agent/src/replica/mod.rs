@@ -1,7 +1,7 @@
-//! A client, which is an agent that is not a server. It follows one server to keep a replica of the discovery part, and
-//! passes writes and fresh reads to that server.
+//! A client, which is an agent that is not a server. It follows one server to keep a replica of the nodes,
+//! services and checks, and forwards writes and fresh reads to that server.
 //!
-//! Without any server the replica still answers, also after a restart (I5). Keys are never kept here.
+//! The replica serves reads even without any server, also after a restart (I5). KV entries are never kept here.
 
 mod key_reads;
 mod store;
@@ -38,13 +38,13 @@ use crate::rpc::{
     Barrier, Channel, Identity, Method, RemoteError, Request, RpcError, decode, encode, server_read,
 };
 
-/// How long a request waits for a server that answers: Consul's `rpc_hold_timeout`.
+/// How long a request waits for a server that responds: Consul's `rpc_hold_timeout`.
 const HOLD: Duration = Duration::from_secs(7);
 /// How long a server may take for a write: it waits for a leader, then for a majority.
 const WRITE_WAIT: Duration = Duration::from_secs(20);
-/// How long a server may take for its state.
+/// Timeout of a status request.
 const STATUS_WAIT: Duration = Duration::from_secs(2);
-/// Pause before the same server is asked again.
+/// Delay before the same server is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The settings of a client.
@@ -68,20 +68,22 @@ struct Inner {
     identity: Arc<Identity>,
     replica: Arc<Replica>,
     file: Option<ReplicaFile>,
-    /// Whether the replica holds all that this version knows: one that an earlier version saved may lack rows.
+    /// Whether the replica holds all tables that this version knows. One saved by an earlier version may lack
+    /// rows.
     is_complete: AtomicBool,
-    /// Counts the changes of the replica that have to be saved. Writes of keys only raise its index.
+    /// Counts the changes of the replica that have to be saved. KV writes only raise its index and do not
+    /// count.
     changes: AtomicU64,
     servers: watch::Receiver<Vec<SocketAddr>>,
     /// The server that this client follows and sends requests to.
     server: watch::Sender<Option<Arc<Channel>>>,
-    /// What the server last reported of its own freshness, and when.
+    /// The freshness that the server last reported, and when it did.
     heard: Mutex<Option<(Instant, Freshness)>>,
     reads_default: Barrier,
     reads_consistent: Barrier,
     key_reads: mpsc::Sender<key_reads::Waiter>,
     spawner: Spawner,
-    /// Ends the updates of the replica, and nothing else.
+    /// Cancelled to stop the updates of the replica, and nothing else.
     retire: CancellationToken,
     retired: CancellationToken,
     platform: Arc<dyn Platform>,
@@ -92,7 +94,7 @@ impl Client {
     /// which may change and may be empty at first.
     ///
     /// # Errors
-    /// When the folder of the replica cannot be used.
+    /// When the replica's directory cannot be used.
     pub fn open(
         settings: Settings,
         identity: Arc<Identity>,
@@ -113,7 +115,7 @@ impl Client {
         let stop = spawner.stop_token();
         let (key_reads, waiting) = mpsc::channel(key_reads::WAITING_MAX);
         let inner = Arc::new_cyclic(|weak| {
-            spawner.start("reads of keys", key_reads::run(weak.clone(), waiting, stop.clone()));
+            spawner.start("KV reads", key_reads::run(weak.clone(), waiting, stop.clone()));
             let (reads_default, task) = barrier(weak, ReadMode::Default, stop.clone());
             spawner.start("default reads", task);
             let (reads_consistent, task) = barrier(weak, ReadMode::Consistent, stop.clone());
@@ -166,7 +168,7 @@ fn barrier(
             let request = Request { method: Method::ReadIndex, body: question };
             let asked = inner.ask(protocol::FIRST, request, deadline, HOLD, |_| true).await;
             let answer = asked.map_err(|error| {
-                tracing::debug!(%error, "no read index");
+                tracing::debug!(%error, "cannot get a read index from a server");
                 NoLeader
             })?;
             let read = decode::<ReadIndexAnswer>(&answer).map_err(|_| NoLeader)??;
@@ -178,9 +180,10 @@ fn barrier(
 }
 
 impl Inner {
-    /// Sends a request to the server that this client follows. After a failure it tries again, possibly with another
-    /// server, as long as `again` allows it, there is time, and this machine is still a client: afterwards nothing here
-    /// notices when that server dies. A server that does not speak `protocol` is not asked.
+    /// Sends a request to the server that this client follows. After a failure it retries, possibly with
+    /// another server, while `again` allows it, the deadline has not passed, and this machine is still a
+    /// client (a former client cannot detect that the server has died). The request is not sent to a server
+    /// that does not support `protocol`.
     async fn ask(
         &self,
         protocol: u32,
@@ -200,8 +203,8 @@ impl Inner {
                     biased;
                     asked = server.call_speaking(protocol, request.method, request.body.clone(), wait) => asked,
                     // A dead machine does not close its connections, but the stream notices its silence.
-                    _ = servers.changed() => Err(RpcError::Lost("the server is no longer followed".to_owned())),
-                    () = stop.cancelled() => return Err(RpcError::Lost("this machine stops, or is a client no more".to_owned())),
+                    _ = servers.changed() => Err(RpcError::Lost("this client stopped following the server".to_owned())),
+                    () = stop.cancelled() => return Err(RpcError::Lost("this agent is stopping or has become a server".to_owned())),
                 };
                 match asked {
                     Ok(answer) => return Ok(answer),
@@ -214,7 +217,7 @@ impl Inner {
                 return Err(last);
             }
             let until = if known { deadline.min(now + RETRY_PAUSE) } else { deadline };
-            // After a change or the timeout, the current server is asked.
+            // After a change or the timeout, try the current server.
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Err(last),
@@ -223,8 +226,8 @@ impl Inner {
         }
     }
 
-    /// Reads at the server that this client follows. If that one is lost while a blocking read waits there, the read spends the
-    /// rest of its time at the next one, as in Consul.
+    /// Reads from the server that this client follows. If that server is lost during a blocking read, the
+    /// read spends the rest of its wait time on the next server, as in Consul.
     async fn read_at_server(&self, read: &ServerRead) -> Result<(ServerAnswer, Freshness), ReadError> {
         let mut read = Cow::Borrowed(read);
         loop {
@@ -232,12 +235,12 @@ impl Inner {
             let deadline = begin + HOLD;
             let wait =
                 HOLD.saturating_mul(2) + read.blocking.map_or(Duration::ZERO, |blocking| blocking.wait);
-            // Whether the server was lost when it was too late for `ask` to look for another one.
+            // Whether the server was lost too late for `ask` to try another one.
             let is_lost = &AtomicBool::new(false);
             let again = move |error: &RpcError| {
                 let is_late = matches!(error, RpcError::Lost(_)) && Instant::now() >= deadline;
                 is_lost.store(is_late, Ordering::Relaxed);
-                // A server that has failed at it, such as at an answer that is too long, would do so again.
+                // Do not retry a failure that would recur, such as a response that is too long.
                 !matches!(error, RpcError::TooOld(_) | RpcError::Remote(RemoteError::Failed(_)))
             };
             let answer = server_read(&read, move |method, question| {
@@ -282,7 +285,7 @@ impl Consensus for Client {
         let body = encode(&command).map_err(|error| ProposeError::Unavailable(error.to_string()))?;
         let deadline = Instant::now() + HOLD;
         let request = Request { method: Method::Propose, body };
-        // While one server is too old, every server refuses the write.
+        // While one server is too old, every server rejects the write.
         let again = |error: &RpcError| error.nothing_done() && !matches!(error, RpcError::TooOld(_));
         let asked = self.inner.ask(command.protocol(), request, deadline, WRITE_WAIT, again).await;
         match asked {
@@ -291,10 +294,10 @@ impl Consensus for Client {
                 .map(|(_, reply)| reply),
             Err(error @ RpcError::TooOld(_)) => Err(ProposeError::Unavailable(error.to_string())),
             Err(error) if error.nothing_done() => {
-                tracing::debug!(%error, "no server took a write");
+                tracing::debug!(%error, "no server accepted a forwarded write");
                 Err(NoLeader.into())
             }
-            Err(error) => Err(ProposeError::Uncertain(format!("the server did not answer: {error}"))),
+            Err(error) => Err(ProposeError::Uncertain(format!("the server did not respond: {error}"))),
         }
     }
 
@@ -332,7 +335,7 @@ impl Consensus for Client {
             Ok(answer) => decode::<OrderAnswer>(&answer)
                 .unwrap_or_else(|error| Err(OrderError::Refused(error.to_string()))),
             Err(error) if error.may_repeat(is_repeatable) => Err(NoLeader.into()),
-            Err(error) => Err(OrderError::Refused(format!("the server did not answer: {error}"))),
+            Err(error) => Err(OrderError::Refused(format!("the server did not respond: {error}"))),
         }
     }
 
@@ -347,7 +350,7 @@ impl Consensus for Client {
                 ConsensusStatus { state: ConsensusState::Client, applied_index, storage: None, ..status }
             }
             Err(error) => {
-                tracing::debug!(%error, "no server told its state");
+                tracing::debug!(%error, "cannot get the Raft status from a server");
                 ConsensusStatus {
                     state: ConsensusState::Client,
                     term: 0,

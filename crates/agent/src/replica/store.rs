@@ -1,6 +1,6 @@
-//! The replica on disk: a cache that lets a restarted client answer while no server is available.
+//! The replica on disk: a cache that lets a restarted client serve reads while no server is available.
 //!
-//! Nothing else is lost with it, so a damaged file is dropped with a warning.
+//! It holds no unique data, so a damaged file is discarded with a warning.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +16,8 @@ const HEADER_BYTES: usize = 16;
 /// A saved replica.
 pub(super) struct Saved {
     pub(super) catalog: Catalog,
-    /// Whether the version that saved it knew everything that this version knows. Otherwise rows may be missing.
+    /// Whether the version that saved it knew all tables that this version knows. Otherwise rows may be
+    /// missing.
     pub(super) is_complete: bool,
 }
 
@@ -27,10 +28,10 @@ pub(super) struct ReplicaFile {
 }
 
 impl ReplicaFile {
-    /// Creates the folder of the file.
+    /// Creates the file's directory.
     ///
     /// # Errors
-    /// When the folder cannot be created.
+    /// When the directory cannot be created.
     pub(super) fn open(disk: Arc<dyn Disk>, data: &Path) -> anyhow::Result<Self> {
         let folder = data.join("replica");
         create_private_folder_on(&*disk, &folder)?;
@@ -42,7 +43,7 @@ impl ReplicaFile {
         let read = read_if_there_on(&*self.disk, &self.path)
             .and_then(|bytes| bytes.map(|bytes| decode(&bytes)).transpose());
         read.unwrap_or_else(|error| {
-            tracing::warn!(path = %self.path.display(), %error, "the replica of the last run is dropped");
+            tracing::warn!(path = %self.path.display(), %error, "discarding the saved catalog replica");
             None
         })
     }

@@ -1,5 +1,5 @@
-//! Follows a server: takes its snapshot, its commands and its keep-alive events, and changes to another server when it
-//! is silent.
+//! Follows a server's stream of snapshots, commands and keep-alive events, and switches to another server
+//! when the stream goes silent.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use super::Inner;
 use crate::rpc::messages::{FollowEvent, FollowQuestion};
 use crate::rpc::{Channel, Connection, Method, decode, encode};
 
-/// A stream that is silent for this long is closed: four keep-alive events were missed, in a large cluster two.
+/// Idle timeout of a stream: four missed keep-alive events, or two in a large cluster.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);
-/// How long a client stays at a server without contact to a leader if there are others: the network may have failed between the
-/// servers only. Longer than an election, and than a request waits for a leader.
+/// How long a client stays with a server that has no leader, if there are other servers: that server may be
+/// partitioned from the rest. Longer than an election, and longer than a request waits for a leader.
 const LEADERLESS_MAX: Duration = Duration::from_secs(10);
-/// Pause after the first failure; doubles up to [`PAUSE_MAX`].
+/// Backoff after the first failure. It doubles up to [`PAUSE_MAX`].
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
-/// Longest pause between attempts to follow a server.
+/// Maximum backoff between attempts to follow a server.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Longest snapshot that is taken, in bytes.
+/// Maximum accepted snapshot size in bytes.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 /// Minimum time between saves of a changed replica.
 const SAVE_PAUSE: Duration = Duration::from_mins(1);
@@ -58,7 +58,8 @@ pub(super) async fn run(inner: Arc<Inner>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Saves the replica if it has changed since `saved` changes; returns how many are saved now.
+/// Saves the replica if its change counter differs from `saved`, and returns the counter value that is now on
+/// disk.
 async fn save(inner: &Arc<Inner>, saved: u64) -> u64 {
     let changes = inner.changes.load(Ordering::Acquire);
     let catalog = inner.replica.snapshot();
@@ -70,7 +71,7 @@ async fn save(inner: &Arc<Inner>, saved: u64) -> u64 {
     match inner.platform.blocking(write).await.and_then(std::convert::identity) {
         Ok(()) => changes,
         Err(error) => {
-            tracing::warn!(error = format!("{error:#}"), "the replica cannot be saved");
+            tracing::warn!(error = format!("{error:#}"), "cannot save the catalog replica");
             saved
         }
     }
@@ -93,16 +94,16 @@ async fn follow_servers(inner: &Arc<Inner>) {
         let begin = Instant::now();
         let ended = follow(inner, address).await;
         inner.server.send_replace(None);
-        tracing::debug!(%address, reason = format!("{ended:#}"), "no longer following");
+        tracing::debug!(%address, reason = format!("{ended:#}"), "stopped following a server");
         turn = turn.wrapping_add(1);
         pause =
             if begin.elapsed() > PAUSE_MAX { PAUSE_FIRST } else { pause.saturating_mul(2).min(PAUSE_MAX) };
-        // A change in the list of servers ends the pause.
+        // A change in the list of servers cuts the backoff short.
         drop(tokio::time::timeout(pause, servers.changed()).await);
     }
 }
 
-/// Follows one server; returns the reason why that ended.
+/// Follows one server, and returns the reason why the stream ended.
 async fn follow(inner: &Inner, address: SocketAddr) -> anyhow::Error {
     match try_follow(inner, address).await {
         Ok(()) => anyhow::anyhow!("the server ended the stream"),
@@ -113,8 +114,8 @@ async fn follow(inner: &Inner, address: SocketAddr) -> anyhow::Error {
 async fn try_follow(inner: &Inner, address: SocketAddr) -> anyhow::Result<()> {
     let connection = Connection::open(address, &inner.identity, &inner.spawner).await?;
     let cluster = connection.peer().cluster.clone().context("the server is in no cluster yet")?;
-    ensure!(inner.identity.adopt(&cluster), "the server is of another cluster");
-    // Drops the keys that are left from when this agent was a server.
+    ensure!(inner.identity.adopt(&cluster), "the server is in another cluster");
+    // Drop the KV entries that are left from when this agent was a server.
     let mut catalog = inner.replica.snapshot().of_every_agent();
     // Resume only within the same cluster: the indexes of two clusters have nothing in common.
     let goes_on = catalog.cluster() == Some(&cluster) && inner.is_complete.load(Ordering::Relaxed);
@@ -125,7 +126,9 @@ async fn try_follow(inner: &Inner, address: SocketAddr) -> anyhow::Result<()> {
     let mut fresh = have.is_some();
     let mut led_at = Instant::now();
     loop {
-        let event = tokio::time::timeout(SILENCE_MAX, events.recv()).await.context("the server is silent")?;
+        let event = tokio::time::timeout(SILENCE_MAX, events.recv())
+            .await
+            .context("the server's stream timed out")?;
         let Some(event) = event else { return Ok(()) };
         match decode(&event)? {
             FollowEvent::Snapshot { total, piece } => {
@@ -138,7 +141,7 @@ async fn try_follow(inner: &Inner, address: SocketAddr) -> anyhow::Result<()> {
                     let has_some = inner.replica.load().index() > 0;
                     ensure!(
                         !has_some || catalog.cluster().is_some(),
-                        "the server has nothing of its cluster yet"
+                        "the server has not received its cluster's data yet"
                     );
                     inner.replica.replace(Arc::new(catalog.clone()));
                     inner.changes.fetch_add(1, Ordering::Release);
@@ -152,7 +155,8 @@ async fn try_follow(inner: &Inner, address: SocketAddr) -> anyhow::Result<()> {
                 for (index, bytes) in commands {
                     if index > catalog.index() {
                         let command: Command = decode(&bytes)?;
-                        // Some node's coordinate changes all the time in a large cluster, and all are measured again.
+                        // Coordinates alone are not worth a save: they change constantly in a large cluster
+                        // and are measured again.
                         is_to_save |= !matches!(command, Command::Table(TableCommand::Coordinates(_)));
                         changes.merge(catalog.apply(index, &command).changes);
                     }

@@ -1,4 +1,4 @@
-//! A client against a server that the test plays: the stream, its interruptions, and the requests sent to the server.
+//! Tests of a client against a fake server: the stream, its interruptions, and the requests sent to the server.
 //!
 //! (Client and real server are tested together in `tests/it`, because parts of the agent do not know each other.)
 
@@ -54,23 +54,23 @@ struct State {
     catalog: Catalog,
     questions: Vec<Option<u64>>,
     proposed: usize,
-    /// Number of requests to read what only servers hold.
+    /// Number of reads of server-only data.
     read: usize,
     /// The wait time of the latest blocking read.
     last_wait: Option<Duration>,
-    /// Number of requests to the leader; the first one is never answered.
+    /// Number of operator commands. The first one never gets a response.
     ordered: usize,
     followers: Vec<mpsc::Sender<Bytes>>,
 }
 
-/// Plays the server; `reply` is its answer to writes.
+/// A fake server. `reply` is its response to writes.
 #[derive(Clone)]
-struct Stage {
+struct FakeServer {
     state: Arc<Mutex<State>>,
     reply: Arc<Mutex<Result<ProposeAnswer, RemoteError>>>,
 }
 
-impl Stage {
+impl FakeServer {
     fn new() -> Self {
         let mut catalog = Catalog::default();
         catalog.apply(1, &Command::ClusterBorn { cluster_id: cluster() });
@@ -98,7 +98,7 @@ impl Stage {
 }
 
 #[async_trait]
-impl Handler for Stage {
+impl Handler for FakeServer {
     async fn call(&self, _peer: &Hello, request: Request) -> Answer {
         match request.method {
             Method::Follow => {
@@ -154,7 +154,7 @@ impl Handler for Stage {
                 let answer: OrderAnswer = Ok(OrderReply::Done);
                 Answer::One(encode(&answer))
             }
-            _ => Answer::One(Err(RemoteError::Unavailable("not played".to_owned()))),
+            _ => Answer::One(Err(RemoteError::Unavailable("not implemented".to_owned()))),
         }
     }
 }
@@ -186,28 +186,28 @@ fn names(replica: &Replica) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_client_takes_the_snapshot_then_the_commands_and_resumes_where_it_was() {
-    let (tasks, stage) = (Tasks::default(), Stage::new());
+async fn client_applies_the_snapshot_then_commands_and_resumes_after_reconnecting() {
+    let (tasks, stage) = (Tasks::default(), FakeServer::new());
     let first = Tasks::default();
     let address = stage.start(&first, cluster()).await;
     let (client, replica, servers) = open(&tasks, None, None, vec![]);
     assert!(!client.freshness().known_leader);
     servers.send_replace(vec![address]);
     until("the snapshot", || names(&replica) == ["first"]).await;
-    until("a sign of life", || client.freshness().known_leader).await;
+    until("a keep-alive", || client.freshness().known_leader).await;
     let commands = vec![(4, encode(&node("old")).unwrap()), (7, encode(&node("second")).unwrap())];
     stage.state.lock().catalog.apply(7, &node("second"));
     stage.say(&FollowEvent::Commands(commands)).await;
-    // The barrier waits until the stream has delivered all changes of the discovery part.
+    // The barrier waits until the stream has delivered all discovery changes.
     until("a server to ask", || client.followed().is_some()).await;
     client.barrier(ReadMode::Default).await.unwrap();
-    assert_eq!(names(&replica), ["first", "second"], "what was there already is not applied again");
+    assert_eq!(names(&replica), ["first", "second"], "old commands are not applied again");
     stage.say(&FollowEvent::Alive { index: 50, freshness: FRESH }).await;
-    until("the index of a sign of life", || replica.load().index() == 50).await;
+    until("the index of a keep-alive", || replica.load().index() == 50).await;
 
     first.run_until(async {}).await.unwrap();
     until("the loss is seen", || client.followed().is_none()).await;
-    assert_eq!(names(&replica), ["first", "second"], "the replica answers without servers");
+    assert_eq!(names(&replica), ["first", "second"], "the replica serves reads without servers");
     let address = stage.start(&tasks, cluster()).await;
     servers.send_replace(vec![address]);
     until("another server", || client.followed() == Some(address)).await;
@@ -215,9 +215,9 @@ async fn a_client_takes_the_snapshot_then_the_commands_and_resumes_where_it_was(
 }
 
 #[tokio::test]
-async fn a_restarted_client_answers_without_servers_and_never_mixes_clusters() {
+async fn restarted_client_serves_its_saved_replica_and_never_mixes_clusters() {
     let data = tempfile::tempdir().unwrap();
-    let (tasks, stage) = (Tasks::default(), Stage::new());
+    let (tasks, stage) = (Tasks::default(), FakeServer::new());
     let address = stage.start(&tasks, cluster()).await;
     let first = Tasks::default();
     let (_client, replica, _servers) = open(&first, Some(data.path()), None, vec![address]);
@@ -234,7 +234,7 @@ async fn a_restarted_client_answers_without_servers_and_never_mixes_clusters() {
     let other = ClusterId::from_random(99);
     let mut catalog = Catalog::default();
     catalog.apply(1, &Command::ClusterBorn { cluster_id: other.clone() });
-    let strange = Stage::new();
+    let strange = FakeServer::new();
     strange.state.lock().catalog = catalog;
     let elsewhere = strange.start(&tasks, other.clone()).await;
     let (_client, replica, _servers) = open(&tasks, Some(data.path()), Some(other), vec![address, elsewhere]);
@@ -245,8 +245,8 @@ async fn a_restarted_client_answers_without_servers_and_never_mixes_clusters() {
 }
 
 #[tokio::test]
-async fn a_write_is_repeated_only_when_it_certainly_was_not_done() {
-    let (tasks, stage) = (Tasks::default(), Stage::new());
+async fn write_is_retried_only_if_it_definitely_was_not_applied() {
+    let (tasks, stage) = (Tasks::default(), FakeServer::new());
     let address = stage.start(&tasks, cluster()).await;
     let (client, _replica, _servers) = open(&tasks, None, None, vec![address]);
     assert_eq!(client.propose(node("x")).await.unwrap(), Reply::Done);
@@ -265,10 +265,10 @@ async fn a_write_is_repeated_only_when_it_certainly_was_not_done() {
 }
 
 #[tokio::test]
-async fn keys_that_are_read_at_the_same_time_share_requests_and_every_reader_gets_his() {
+async fn concurrent_kv_reads_share_requests_and_get_their_own_results() {
     const READERS: usize = 200;
-    let (tasks, stage) = (Tasks::default(), Stage::new());
-    // The first values are too long for one answer.
+    let (tasks, stage) = (Tasks::default(), FakeServer::new());
+    // The first values are too long for one response.
     let value = |number: usize| Bytes::from(vec![b'v'; if number < 4 { 3 << 20 } else { number }]);
     for (index, number) in (10..).zip(0..READERS) {
         let key = format!("k{number}");
@@ -281,7 +281,7 @@ async fn keys_that_are_read_at_the_same_time_share_requests_and_every_reader_get
         let query = ServerQuery::Keys(KvQuery::Get { key: format!("k{number}") });
         let mode = if number % 3 == 0 { ReadMode::Default } else { ReadMode::Stale };
         let (answer, _) = client.read(ServerRead::new(query, mode)).await.unwrap();
-        let KvRows::Entries(entries) = answer.rows.into_keys() else { panic!("k{number} is no entry") };
+        let KvRows::Entries(entries) = answer.rows.into_keys() else { panic!("k{number} is not an entry") };
         assert!(entries[0].value == value(number), "k{number}");
     });
     join_all(reads).await;
@@ -290,8 +290,8 @@ async fn keys_that_are_read_at_the_same_time_share_requests_and_every_reader_get
 }
 
 #[tokio::test]
-async fn a_list_of_keys_that_does_not_fit_into_one_answer_fails_for_that_reason() {
-    let (tasks, stage) = (Tasks::default(), Stage::new());
+async fn oversized_kv_list_fails_with_a_size_error() {
+    let (tasks, stage) = (Tasks::default(), FakeServer::new());
     let value = vec![b'v'; FRAME_BYTES_MAX].into();
     let write = KvWrite { key: "long".to_owned(), value, flags: 0, condition: Condition::None };
     stage.state.lock().catalog.apply(10, &Command::KvWrite(write));
@@ -300,13 +300,13 @@ async fn a_list_of_keys_that_does_not_fit_into_one_answer_fails_for_that_reason(
     let query = ServerQuery::Keys(KvQuery::List { prefix: String::new() });
     let error = client.read(ServerRead::new(query, ReadMode::Default)).await.unwrap_err();
     assert!(error.to_string().ends_with(" bytes is too long"), "{error}");
-    assert_eq!(stage.state.lock().read, 1, "the same answer is not asked for again");
+    assert_eq!(stage.state.lock().read, 1, "the read is not retried");
 }
 
 #[tokio::test]
-async fn keys_that_are_read_one_right_after_the_other_share_requests() {
+async fn kv_reads_in_quick_succession_share_requests() {
     const READERS: usize = 50;
-    let (tasks, stage) = (Tasks::default(), Stage::new());
+    let (tasks, stage) = (Tasks::default(), FakeServer::new());
     let address = stage.start(&tasks, cluster()).await;
     let (client, _replica, _servers) = open(&tasks, None, None, vec![address]);
     until("a server to ask", || client.followed().is_some()).await;
@@ -329,8 +329,8 @@ async fn keys_that_are_read_one_right_after_the_other_share_requests() {
 }
 
 #[tokio::test]
-async fn a_blocking_read_that_loses_its_server_waits_for_the_rest_of_its_time_at_the_next_one() {
-    let (tasks, stage) = (Tasks::default(), Stage::new());
+async fn blocking_read_continues_on_the_next_server_with_its_remaining_wait() {
+    let (tasks, stage) = (Tasks::default(), FakeServer::new());
     let address = stage.start(&tasks, cluster()).await;
     let (client, _replica, _servers) = open(&tasks, None, None, vec![address]);
     let query = ServerQuery::Keys(KvQuery::Get { key: "none".to_owned() });
@@ -339,7 +339,7 @@ async fn a_blocking_read_that_loses_its_server_waits_for_the_rest_of_its_time_at
     let read = client.read(ServerRead { query, mode: ReadMode::Default, blocking });
     let losing = async {
         until("the read waits at the server", || stage.state.lock().read >= 1).await;
-        // All that time the server shows no sign of life.
+        // The server sends no keep-alive during this time.
         tokio::time::pause();
         tokio::time::advance(silence).await;
         tokio::time::resume();
@@ -352,8 +352,8 @@ async fn a_blocking_read_that_loses_its_server_waits_for_the_rest_of_its_time_at
 }
 
 #[tokio::test]
-async fn a_session_is_renewed_at_the_next_server_if_the_first_one_dies_before_it_answers() {
-    let (first, tasks, stage) = (Tasks::default(), Tasks::default(), Stage::new());
+async fn session_renewal_is_retried_on_the_next_server_if_the_first_dies() {
+    let (first, tasks, stage) = (Tasks::default(), Tasks::default(), FakeServer::new());
     let dying = stage.start(&first, cluster()).await;
     let next = stage.start(&tasks, cluster()).await;
     let (client, _replica, servers) = open(&tasks, None, None, vec![dying]);
@@ -368,8 +368,8 @@ async fn a_session_is_renewed_at_the_next_server_if_the_first_one_dies_before_it
 }
 
 #[tokio::test]
-async fn a_client_leaves_a_server_that_knows_no_leader_if_there_is_another_one() {
-    let (tasks, lost, led) = (Tasks::default(), Stage::new(), Stage::new());
+async fn client_switches_away_from_a_server_without_a_leader() {
+    let (tasks, lost, led) = (Tasks::default(), FakeServer::new(), FakeServer::new());
     let servers = [lost.start(&tasks, cluster()).await, led.start(&tasks, cluster()).await];
     let (client, replica, _servers) = open(&tasks, None, None, servers.to_vec());
     until("the first server", || client.followed() == Some(servers[0])).await;
@@ -381,7 +381,7 @@ async fn a_client_leaves_a_server_that_knows_no_leader_if_there_is_another_one()
             break;
         }
         tokio::time::pause();
-        // Much less than the silence after which it would leave any server.
+        // Much less than the stream's idle timeout.
         tokio::time::advance(Duration::from_millis(500)).await;
         tokio::time::resume();
     }
@@ -391,9 +391,9 @@ async fn a_client_leaves_a_server_that_knows_no_leader_if_there_is_another_one()
 }
 
 #[tokio::test]
-async fn a_replica_is_not_saved_again_when_only_keys_were_written() {
+async fn kv_writes_alone_do_not_cause_the_replica_to_be_saved() {
     let data = tempfile::tempdir().unwrap();
-    let (tasks, stage) = (Tasks::default(), Stage::new());
+    let (tasks, stage) = (Tasks::default(), FakeServer::new());
     let address = stage.start(&tasks, cluster()).await;
     let mut saved = Vec::new();
     for index in [50, 60] {

@@ -1,4 +1,5 @@
-//! Stopping an agent, or leaving the cluster for good: hands over its leadership and its place as a server first.
+//! Graceful stop and permanent leave. A server first hands over its leadership and, when leaving, its place
+//! as a server.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,11 +10,11 @@ use crate::handle::{Consensus as _, Order, OrderError, OrderReply};
 
 /// How long a leaving server waits for a replacement.
 const SWAP_WAIT: Duration = Duration::from_secs(15);
-/// Pause between two requests for a replacement.
+/// Interval between requests for a replacement.
 const SWAP_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a leaving server waits to be removed from the voters.
 const REMOVAL_WAIT: Duration = Duration::from_secs(2);
-/// Pause between two checks whether it was removed.
+/// Polling interval while waiting for the removal.
 const REMOVAL_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Roles {
@@ -24,9 +25,9 @@ impl Roles {
         }
     }
 
-    /// Leaves the cluster. A server is first replaced by another machine, if possible. `silence` must stop this
-    /// agent's writes to the catalog. Then the other members are told, and the server helps to commit its own
-    /// removal.
+    /// Leaves the cluster. A server is first replaced by another machine, if possible. `silence` must stop
+    /// this agent's writes to the catalog. Then the leave is announced, and the server helps to commit its
+    /// own removal.
     pub(crate) async fn leave(&self, silence: impl FnOnce()) {
         let part = self.part();
         self.hand_over_place(&part).await;
@@ -41,7 +42,7 @@ impl Roles {
         self.leaving.store(true, Ordering::Relaxed);
         let Some(server) = &part.server else { return };
         if !matches!(server.is_initialized().await, Ok(true)) {
-            // Its cluster is not founded yet, so it has no place that another machine could take.
+            // Its cluster has not formed yet, so there is nothing to replace.
             return;
         }
         let swapping = async {
@@ -49,9 +50,9 @@ impl Roles {
                 hand_over_leadership(server).await;
                 match self.switch.order(Order::Depart { id: part.raft_id }).await {
                     Ok(OrderReply::Departing(true)) => {
-                        tracing::info!("another machine is taking the place of this server");
+                        tracing::info!("another machine is replacing this server before it leaves");
                     }
-                    Err(OrderError::Refused(why)) => tracing::debug!(why, "leaving has to wait"),
+                    Err(OrderError::Refused(why)) => tracing::debug!(why, "cannot leave the cluster yet"),
                     Ok(_) | Err(OrderError::NoLeader(_)) => return,
                 }
                 tokio::time::sleep(SWAP_INTERVAL).await;
@@ -65,11 +66,11 @@ impl Roles {
 
 async fn hand_over_leadership(server: &Server) {
     if let Err(error) = server.transfer_leadership(None).await {
-        tracing::warn!("cannot hand over the leadership: {error:#}");
+        tracing::warn!("cannot transfer Raft leadership: {error:#}");
     }
 }
 
-/// The removal of a voter may need that voter's own confirmation.
+/// Waits until this server is not a voter, because committing its removal may need its own acknowledgement.
 async fn wait_for_removal(server: &Server, raft_id: u64) {
     let removed = async {
         loop {
@@ -82,6 +83,6 @@ async fn wait_for_removal(server: &Server, raft_id: u64) {
         }
     };
     if tokio::time::timeout(REMOVAL_WAIT, removed).await.is_err() {
-        tracing::warn!("the other servers did not remove this one within {REMOVAL_WAIT:?}");
+        tracing::warn!("the other servers did not remove this server from Raft within {REMOVAL_WAIT:?}");
     }
 }

@@ -31,7 +31,7 @@ use tokio::time::MissedTickBehavior;
 use self::parts::RunningClient;
 pub(super) use self::parts::{RunningServer, rpc_address};
 pub(super) use self::recovery_promise::Promises;
-use self::standing::Asker;
+use self::standing::StandingClient;
 #[cfg(test)]
 pub(super) use self::switch::BROKE_OFF;
 use self::switch::{Recovery, Switch};
@@ -41,24 +41,25 @@ use super::handle::{Consensus, Replica, Topic};
 use super::membership::Gossip;
 use super::rpc::{Identity, Link, Listener, Router};
 
-/// How often a server without contact to a leader asks whether it still belongs to the servers.
+/// How often a server that has no contact with a leader asks whether it is still a server.
 const STANDING_INTERVAL: Duration = Duration::from_millis(1024);
 /// How often a nominated machine checks whether it has become a voter.
 const PROMOTION_INTERVAL: Duration = Duration::from_millis(50);
-/// Pause after a failed promotion, for example because the RPC port is in use or the disk is full.
+/// Retry delay after a failed promotion, for example because the RPC port is in use or the disk is full.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// How long requests that a client forwarded may still take after it became a server; longer than an election. That
-/// server is no longer watched, so if it fails now, the requester waits this long.
+/// Grace period for requests that a client had forwarded before it became a server. Longer than an election.
+/// The target server is not monitored any more, so if it fails now, the caller waits this long.
 const CLIENT_GRACE: Duration = Duration::from_secs(3);
 
-/// Free bytes on the disk with which a server can become a client: it writes a short file and renames a folder.
+/// Free disk space, in bytes, that a server needs to become a client: it writes a small file and renames a
+/// directory.
 const ROOM_BYTES: u64 = 64 << 10;
 
 /// Facts about the machine that do not change while it runs.
 pub(super) struct Machine {
     pub(super) settings: Settings,
     pub(super) site: Site,
-    /// The way to other agents.
+    /// Network and encryption settings for connections to other agents.
     pub(super) link: Link,
     pub(super) incarnation: Incarnation,
     /// The node id in the catalog.
@@ -71,7 +72,7 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    /// Its identity in connections, for a raft id.
+    /// Builds the machine's RPC identity for a Raft id.
     fn identity(&self, raft_id: u64, cluster: Option<ClusterId>) -> Arc<Identity> {
         Identity::on(self.link.clone(), raft_id, self.settings.node_name.clone(), cluster)
     }
@@ -80,9 +81,9 @@ impl Machine {
 /// The machine's current role.
 #[derive(Clone)]
 pub(super) struct Part {
-    /// The raft server, if the machine is a server.
+    /// The Raft server, if the machine is a server.
     pub(super) server: Option<Server>,
-    /// Its raft id.
+    /// Its Raft id.
     pub(super) raft_id: u64,
     /// The nomination that made it a server; `None` if its configuration did.
     pub(super) nomination: Option<u64>,
@@ -96,7 +97,7 @@ pub(super) struct Roles {
     part: watch::Sender<Part>,
     life: Mutex<u32>,
     leaving: AtomicBool,
-    /// Tasks of a server that has no vote yet. The client keeps running beside it.
+    /// Tasks of a nominated server that is not a voter yet. The client keeps running alongside it.
     nominee: Mutex<Option<Spawner>>,
     recoveries: tokio::sync::Mutex<mpsc::Receiver<Recovery>>,
 }
@@ -118,7 +119,7 @@ pub(super) enum Running {
 }
 
 impl Running {
-    /// Its identity in connections.
+    /// The RPC identity.
     fn identity(&self) -> &Identity {
         match self {
             Self::Server(server) => &server.identity,
@@ -126,7 +127,7 @@ impl Running {
         }
     }
 
-    /// Its tasks.
+    /// The task group.
     fn group(&self) -> &Spawner {
         match self {
             Self::Server(server) => &server.group,
@@ -223,7 +224,7 @@ impl Roles {
                 successor = self.until_succeeded(running.identity()) => return Ok(Next::Join(successor)),
                 Some(recovery) = recoveries.recv() => match running {
                     Running::Server(_) => return Ok(Next::Recover(recovery)),
-                    // A change that is in progress goes on if this is refused.
+                    // A role change in progress continues if the recovery is rejected.
                     Running::Client(client) => {
                         if let Some(recovery) = self.allow_at_client(client, recovery).await {
                             return Ok(Next::Recover(recovery));
@@ -235,7 +236,7 @@ impl Roles {
         }
     }
 
-    /// Whether the shared replica is a server's, which includes the keys.
+    /// Whether the shared replica is a server's, which includes the KV entries.
     #[cfg(test)]
     pub(super) fn is_whole_server(&self) -> bool {
         self.part.borrow().server.is_some() && self.nominee.lock().is_none()
@@ -249,17 +250,17 @@ impl Roles {
         self.machine.replica.load().cluster().cloned()
     }
 
-    /// Waits until a leader with a quorum says that this machine is no longer a server.
+    /// Waits until a leader with a quorum reports that this machine is not a server.
     async fn until_dismissed(&self, running: &RunningServer) -> Standing {
-        let asker = Asker::new(running.identity.clone(), running.group.clone());
+        let asker = StandingClient::new(running.identity.clone(), running.group.clone());
         let part = self.part();
         let mut has_told = false;
         let mut look = timers::ticks(STANDING_INTERVAL);
         loop {
             look.tick().await;
             let settled = running.server.is_in_touch() && running.server.votes();
-            // A new machine asks too: if it was not made a server it would wait forever. Before the cluster is
-            // founded there is no leader to answer.
+            // A new machine asks too, because it would wait forever if it was never made a server. Before the
+            // cluster has formed there is no leader to respond.
             if settled || self.leaving.load(Ordering::Relaxed) {
                 continue;
             }
@@ -270,14 +271,15 @@ impl Roles {
                 }
                 if !std::mem::replace(&mut has_told, true) {
                     tracing::warn!(
-                        "this machine is no longer a server; it becomes a client when its disk has room"
+                        "this machine is no longer a server; it will become a client once its disk has free space"
                     );
                 }
             }
         }
     }
 
-    /// Whether the end of a life can be written. Otherwise the agent would end, at each start again.
+    /// Whether there is disk space to record the end of the server generation. Without it the agent would
+    /// exit, and again at every start.
     fn has_room(&self) -> bool {
         let Machine { settings, site, .. } = &self.machine;
         settings.data_dir.as_deref().is_none_or(|data| may_fit(&*site.disk, data, ROOM_BYTES))
@@ -287,7 +289,7 @@ impl Roles {
         crate::formation::members::server_addresses(&self.gossip.members(), &self.machine.settings.node_name)
     }
 
-    /// Turns a server into a client: stops raft and archives its folder. The replica keeps its content.
+    /// Turns a server into a client: stops Raft and archives its directory. The replica keeps its content.
     async fn demote(&self, server: &Spawner, standing: Standing) -> anyhow::Result<RunningClient> {
         let reason = match standing {
             Standing::Retired => "another machine replaced it, or it was removed",
@@ -308,8 +310,8 @@ impl Roles {
         Ok(client)
     }
 
-    /// Waits for the disk on the async thread: a promotion can be cancelled at any `await`, and then `life` would stay behind
-    /// the disk. It happens once for each change of role.
+    /// Ends the current server generation. Blocks the async thread on purpose: a promotion can be cancelled
+    /// at any `await`, and `life` would then lag behind the disk. This happens once per role change.
     fn end_life(&self) -> anyhow::Result<()> {
         let mut life = self.life.lock();
         *life = disk::retire(&*self.machine.site.disk, self.machine.settings.data_dir.as_deref(), *life)?;
@@ -345,7 +347,8 @@ impl Roles {
         }
     }
 
-    /// This machine's nomination, if it can accept one. Without a disk it could not keep its votes.
+    /// This machine's nomination, if it can accept one. Without a data directory it could not persist its
+    /// votes.
     fn own_nomination(&self) -> Option<Nomination> {
         self.machine.settings.data_dir.as_ref()?;
         let catalog = self.machine.replica.load();
@@ -367,7 +370,7 @@ impl Roles {
         let address = parts::rpc_address(&self.machine.settings);
         let listener = Listener::bind(address, identity.clone(), router.clone()).await?;
         let listener = listener.limited(self.machine.settings.rpc_connections_per_client);
-        tracing::info!(why = %nomination.purpose, "audit: this machine was nominated and becomes a server");
+        tracing::info!(why = %nomination.purpose, "audit: this machine was nominated and is becoming a server");
         // Until the server has all data, the client feeds the shared replica, whose index must not go back.
         let staging = Arc::new(Replica::default());
         let opened = RunningServer::open(
@@ -410,7 +413,7 @@ impl Roles {
         Ok(Some(running))
     }
 
-    /// Stops a server that was about to be promoted, if there is one.
+    /// Stops a nominated server that is not a voter yet, if there is one.
     async fn drop_nominee(&self) -> anyhow::Result<()> {
         let Some(group) = self.nominee.lock().take() else { return Ok(()) };
         self.show(Part { server: None, raft_id: 0, nomination: None });
@@ -418,9 +421,10 @@ impl Roles {
         self.end_life()
     }
 
-    /// Waits until the new server votes and has all data of the client; false if the nomination ended.
+    /// Waits until the new server is a voter and has caught up with the client's replica. Returns false if
+    /// the nomination ended.
     async fn until_it_votes(&self, running: &RunningServer, staging: &Replica, serial: u64) -> bool {
-        let asker = Asker::new(running.identity.clone(), running.group.clone());
+        let asker = StandingClient::new(running.identity.clone(), running.group.clone());
         let mut look = tokio::time::interval(PROMOTION_INTERVAL);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -439,7 +443,7 @@ impl Roles {
         }
     }
 
-    /// The interface to raft for the agent's other parts.
+    /// The interface to Raft for the agent's other parts.
     pub(super) fn consensus(&self) -> Arc<dyn Consensus> {
         self.switch.clone()
     }

@@ -1,4 +1,4 @@
-//! The tasks of a server and of a client. Each is a group that can be stopped while the process runs on.
+//! The tasks of a server and of a client. Each is a group that can be stopped while the process keeps running.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,13 +8,13 @@ use corediscover_model::sync::servers::Policy;
 use tokio::sync::watch;
 
 use super::Machine;
-use super::recovery_promise::PromiseDesk;
+use super::recovery_promise::PromiseHandler;
 use crate::config::Settings;
 use crate::consensus::{self, Peer, Server};
 use crate::formation::members;
 use crate::handle::Replica;
 use crate::leader;
-use crate::management::servers::{self, Stewardship};
+use crate::management::servers::{self, AutopilotTask};
 use crate::management::sessions::SessionClock;
 use crate::management::storage_check;
 use crate::membership::Gossip;
@@ -43,7 +43,8 @@ pub(crate) fn rpc_address(settings: &Settings) -> SocketAddr {
 }
 
 impl RunningServer {
-    /// Opens the log and the catalog, serves RPC, and carries out the leader's duties while this server leads.
+    /// Opens the log and the catalog, serves RPC, and starts the tasks that run while this server is the
+    /// leader.
     pub(super) async fn open(
         machine: &Machine,
         gossip: &Gossip,
@@ -83,7 +84,7 @@ impl RunningServer {
         let server =
             Server::open(server_settings, identity.clone(), replica.clone(), &router, group.clone()).await?;
         let promises = machine.promises.clone();
-        router.set_promises(PromiseDesk { promises, server: server.clone(), platform: platform.clone() });
+        router.set_promises(PromiseHandler { promises, server: server.clone(), platform: platform.clone() });
         server.follow_addresses(gossip.changes());
         group.start("rpc", listener.run(group.clone()));
         let (name, full) = (settings.node_name.clone(), server.storage_changes());
@@ -92,7 +93,7 @@ impl RunningServer {
         group.start("storage check", told);
         let sessions = SessionClock::new(server.clone(), replica.clone(), platform.clone());
         let policy = Policy { mode: settings.replace, replace_after: settings.replace_after };
-        let stewardship = Stewardship::new(servers::Context {
+        let stewardship = AutopilotTask::new(servers::Context {
             server: server.clone(),
             replica: replica.clone(),
             members: gossip.changes(),

@@ -1,4 +1,4 @@
-//! Checks before a successor cluster is founded: all remaining servers are asked whether they object.
+//! Safety checks before a successor cluster is formed: asks all remaining servers whether they object.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -19,11 +19,11 @@ use crate::management::cluster_report::ANSWER_WAIT;
 use crate::rpc::messages::{PromiseAnswer, PromiseQuestion};
 use crate::rpc::{Connection, Identity, Method, RemoteError, RpcError, decode, encode};
 
-/// Hint if a server does not answer.
+/// Hint for a server that does not respond.
 const ADVICE_SILENT: &str =
-    "try again in a moment; if it never answers, stop its agent or insist with -force";
+    "try again in a moment; if it never responds, stop its agent or override with -force";
 
-/// A server of our cluster that answers.
+/// A server of our cluster that responds.
 struct Survivor {
     address: SocketAddr,
     connection: Connection,
@@ -37,8 +37,8 @@ impl Survivor {
 }
 
 impl Roles {
-    /// Returns the reason if this server must not recover the cluster now. Otherwise the servers that answered have
-    /// agreed to it.
+    /// Returns the reason if this server must not recover the cluster now. On success, all servers that
+    /// responded have agreed.
     pub(super) async fn may_recover(
         &self,
         server: &RunningServer,
@@ -51,7 +51,7 @@ impl Roles {
             let leader = mine.leader_name.as_deref().unwrap_or("a server");
             return Err(format!(
                 "the cluster has a leader, so there is nothing to recover; if that leader, {leader}, has lost its quorum, \
-                 recover there"
+                 run the recovery there"
             ));
         }
         #[cfg(test)]
@@ -61,7 +61,7 @@ impl Roles {
         let survivors = self.survivors(server, &own, recovery.force).await?;
         if let Some(ahead) = survivors.iter().find(|other| is_ahead(&other.status, &mine)) {
             return Err(format!(
-                "the log of the server at {} is more up to date ({} against {}): recover there",
+                "the log of the server at {} is more up to date ({}; this server has {}): run the recovery there",
                 ahead.address,
                 last_entry(&ahead.status),
                 last_entry(&mine)
@@ -73,14 +73,15 @@ impl Roles {
         }
         outcome?;
         attempt.settle().map_err(|first| {
-            format!("{first} is recovering the cluster at the same time and goes first: this server joins it")
+            format!("{first} is recovering the cluster at the same time and takes precedence; this server will join it")
         })
     }
 
-    /// The cluster, if it is the one that is meant and this machine can keep a log.
+    /// Returns this machine's cluster, if it is the one that the command names and this machine can persist a
+    /// log.
     fn cluster_to_recover(&self, recovery: &Recovery) -> Result<ClusterId, String> {
         let named = &recovery.cluster;
-        let Some(own) = self.cluster() else { return Err("the cluster was never founded".to_owned()) };
+        let Some(own) = self.cluster() else { return Err("the cluster never formed".to_owned()) };
         if own != *named {
             return Err(format!("this machine is in cluster {own}, not in {named}"));
         }
@@ -90,17 +91,17 @@ impl Roles {
         Ok(own)
     }
 
-    /// Returns the reason if this client must not found a successor from its replica. That would lose all keys, so it needs
-    /// `force`, and no server may be left.
+    /// Returns the reason if this client must not form a successor from its replica. That loses all KV
+    /// entries, so it requires `force` and that no server is left.
     pub(super) async fn may_recover_replica(
         &self,
         client: &RunningClient,
         recovery: &Recovery,
     ) -> Result<(), String> {
         if !recovery.force {
-            return Err("this machine is a client and has no log: recover the cluster at a server. If every server is \
-                        lost for good, repeat the command here with -force: it goes on with the nodes, services and \
-                        checks, but without keys"
+            return Err("this machine is a client and has no log: recover the cluster on a server. If every server is \
+                        permanently lost, repeat the command here with -force: that keeps the nodes, services and \
+                        checks, but loses the KV entries"
                 .to_owned());
         }
         let own = self.cluster_to_recover(recovery)?;
@@ -120,27 +121,28 @@ impl Roles {
                 Ok((connection, _)) if connection.peer().node == self.raft_id() => connection.close(),
                 Ok((connection, status)) => {
                     connection.close();
-                    // One with a new disk has nothing, and waits for a cluster.
+                    // A server with a new disk has no data and is waiting for a cluster.
                     if status.last_log_index > 0 {
                         return Err(format!(
-                            "{} at {address} still answers and may have the keys: recover the cluster there",
+                            "{} at {address} still responds and may have the KV entries: recover the cluster there",
                             connection.peer().name
                         ));
                     }
                 }
                 Err(RpcError::Refused(_)) => self.look_at_stranger(address, &own, true).await?,
-                // It may have a leader and the keys, and would give them up for a successor without keys.
+                // It may have a leader and the KV entries, and would abandon them for a successor that has
+                // none.
                 Err(error)
                     if alive.contains(&address)
                         || error.is_about_trust()
                         || matches!(error, RpcError::Remote(_)) =>
                 {
                     return Err(format!(
-                        "the server at {address} is alive but does not answer ({error}), and may have the keys: try again \
+                        "the server at {address} is alive but does not respond ({error}), and may have the KV entries: try again \
                          in a moment, or stop its agent if its disk is lost"
                     ));
                 }
-                Err(error) => tracing::info!(%address, %error, "a server does not answer"),
+                Err(error) => tracing::info!(%address, %error, "recovery check: a server does not respond"),
             }
         }
         Ok(())
@@ -158,7 +160,8 @@ impl Roles {
         seen.chain(recorded).collect()
     }
 
-    /// All servers of our cluster that answer. Fails if one that does not answer may have founded a successor.
+    /// Returns all servers of our cluster that respond. Fails if one that does not respond may have formed a
+    /// successor.
     async fn survivors(
         &self,
         server: &RunningServer,
@@ -185,15 +188,15 @@ impl Roles {
                 Ok((connection, _)) if connection.peer().node == server.identity.node() => connection.close(),
                 Ok((connection, status)) => survivors.push(Survivor { address, connection, status }),
                 Err(RpcError::Refused(_)) => self.look_at_stranger(address, own, force).await?,
-                // A server that has just founded a successor reopens its port, so an alive but silent one is
-                // suspicious.
+                // A server that has just formed a successor reopens its port, so one that is alive but does
+                // not respond is suspicious.
                 Err(error) if (alive.contains(&address) || error.is_about_trust()) && !force => {
                     return Err(format!(
-                        "the server at {address} is alive but does not answer ({error}); it may be recovering the cluster; \
+                        "the server at {address} is alive but does not respond ({error}); it may be recovering the cluster; \
                          {ADVICE_SILENT}"
                     ));
                 }
-                Err(error) => tracing::info!(%address, %error, "a server does not answer"),
+                Err(error) => tracing::info!(%address, %error, "recovery check: a server does not respond"),
             }
         }
         Ok(survivors)
@@ -237,7 +240,7 @@ impl Roles {
             let catalog = self.machine.replica.load();
             let before = &catalog.servers().predecessors;
             if connection.peer().cluster.as_ref().is_some_and(|theirs| before.contains(theirs)) {
-                tracing::info!(%address, "found a server of a predecessor of this cluster");
+                tracing::info!(%address, "recovery check: found a server of a predecessor of this cluster");
                 return Ok(());
             }
         }
@@ -249,7 +252,7 @@ impl Roles {
                 ));
             }
             Ok(Lineage { cluster, .. }) => {
-                tracing::info!(%address, %cluster, "found a server of an unrelated cluster");
+                tracing::info!(%address, %cluster, "recovery check: found a server of an unrelated cluster");
                 return Ok(());
             }
             Err(error) => format!("{error:#}"),
@@ -258,12 +261,12 @@ impl Roles {
             return Ok(());
         }
         Err(format!(
-            "the server at {address} is in another cluster and does not say whether that is the successor of {own} \
+            "the server at {address} is in another cluster and does not report whether that is the successor of {own} \
              ({silent}); {ADVICE_SILENT}"
         ))
     }
 
-    /// Asks all remaining servers to promise not to found a successor themselves.
+    /// Asks all remaining servers to promise not to form a successor themselves.
     async fn gather_promises(
         &self,
         survivors: &[Survivor],
@@ -289,8 +292,8 @@ impl Roles {
         let mut all = all.chain(taken.iter().map(|(survivor, founder)| (survivor.name(), founder)));
         if let Some((who, founder)) = all.find(|(_, founder)| binding(founder)) {
             return Err(format!(
-                "{who} has promised that {founder} may recover the cluster: repeat the command there; if {founder} is lost \
-                 for good, use -force here"
+                "{who} has promised that {founder} may recover the cluster: repeat the command there; if {founder} is \
+                 permanently lost, use -force here"
             ));
         }
         // The servers that hold older promises must have yielded to this one.
@@ -302,7 +305,7 @@ impl Roles {
         Ok(())
     }
 
-    /// `None` if the server promised it, else the server that it promised the recovery to before.
+    /// Returns `None` if the server grants the promise, or else the name of the server that already holds it.
     async fn ask_promise(
         &self,
         survivor: &Survivor,
@@ -321,12 +324,12 @@ impl Roles {
             Ok(PromiseAnswer::Promised) => Ok(None),
             Ok(PromiseAnswer::Taken { founder }) => Ok(Some(founder)),
             Ok(PromiseAnswer::Recovering) => Err(format!(
-                "{name} at {address} is recovering the cluster at the same time: this server joins it"
+                "{name} at {address} is recovering the cluster at the same time; this server will join it"
             )),
             Ok(PromiseAnswer::InTouch) => Err(format!(
-                "{name} at {address} has contact to a leader of the cluster, so there is nothing to recover"
+                "{name} at {address} is in contact with a leader of the cluster, so there is nothing to recover"
             )),
-            // Servers of older versions do not know such promises.
+            // Servers of older versions do not support recovery promises.
             Err(RpcError::Remote(RemoteError::Unavailable(why))) => {
                 tracing::warn!(name, %address, why, "a remaining server cannot promise not to recover the cluster");
                 Ok(None)
@@ -342,8 +345,8 @@ impl Roles {
     }
 }
 
-/// Whether `theirs` may hold confirmed entries that `mine` lacks. As in raft, the log with the later last term wins,
-/// whatever its length: older entries behind that point were never confirmed.
+/// Whether `theirs` may hold committed entries that `mine` lacks. As in Raft, the log with the later last
+/// term is more up to date regardless of length: the other log's extra entries were never committed.
 fn is_ahead(theirs: &ConsensusStatus, mine: &ConsensusStatus) -> bool {
     match (theirs.last_log_term, mine.last_log_term) {
         (Some(their_term), Some(my_term)) => {
@@ -382,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_with_the_later_last_term_is_ahead_whatever_its_length() {
+    fn later_last_term_is_ahead_regardless_of_log_length() {
         let (longer, later) = (log(Some(2), 500), log(Some(3), 100));
         assert!(is_ahead(&later, &longer) && !is_ahead(&longer, &later));
         assert!(is_ahead(&log(Some(3), 101), &later) && !is_ahead(&later, &log(Some(3), 101)));

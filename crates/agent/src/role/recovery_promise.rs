@@ -1,9 +1,9 @@
-//! Promises not to recover the cluster while another server does. They keep remaining servers that can reach each
-//! other from founding two successors.
+//! Recovery promises: a server promises not to recover the cluster while another server does. This keeps
+//! remaining servers that can reach each other from forming two successors.
 //!
-//! A server asks all others for this promise before it founds a successor. The promise is saved on disk. It holds
-//! until the founder itself yields by making the same promise to another server, until a majority of the cluster
-//! commits another entry, or until an operator overrides it.
+//! A server asks all others for this promise before it forms a successor. The promise is saved on disk. It
+//! holds until the recovering server yields by making the same promise to another server, until a majority of
+//! the cluster commits another entry, or until an operator overrides it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ const FORMAT: Format = Format::new(1);
 struct Record {
     /// The cluster whose quorum is lost.
     cluster: ClusterId,
-    /// Node name of the server that may found the successor.
+    /// Node name of the server that may form the successor.
     founder: String,
     /// The end of our log at that time. Entries committed after it prove a leader with a majority; entries that are
     /// only written may come from a leader that has lost its majority.
@@ -49,7 +49,7 @@ pub(crate) struct Promises {
     answering: Mutex<()>,
 }
 
-/// This machine's own attempt to found a successor.
+/// This machine's own attempt to form a successor.
 #[derive(Debug, Default)]
 struct Attempt {
     /// The server that this attempt yielded to.
@@ -113,7 +113,7 @@ impl Promises {
         if let Some(founder) = made.filter(|founder| founder != asker && !question.released) {
             return Ok(PromiseAnswer::Taken { founder });
         }
-        // Before the promise is on disk, so that our own attempt cannot become final any more.
+        // Yield before saving the promise, so that our own attempt cannot become final in the meantime.
         if !self.give_way(asker) {
             return Ok(PromiseAnswer::Recovering);
         }
@@ -148,9 +148,9 @@ impl Promises {
     }
 
     fn save(&self, record: &Record) -> anyhow::Result<()> {
-        // A server without a data directory never founds a successor.
+        // A server without a data directory never forms a successor.
         let Some(path) = self.data.as_ref().map(|data| data.join(FILE)) else { return Ok(()) };
-        // A repeated request must be answered even if the disk is full.
+        // A repeated request must succeed even if the disk is full.
         if self.load()?.as_ref() == Some(record) {
             return Ok(());
         }
@@ -159,13 +159,13 @@ impl Promises {
 }
 
 /// Handles requests for promises on a server.
-pub(super) struct PromiseDesk {
+pub(super) struct PromiseHandler {
     pub(super) promises: Arc<Promises>,
     pub(super) server: Server,
     pub(super) platform: Arc<dyn Platform>,
 }
 
-impl PromiseDesk {
+impl PromiseHandler {
     async fn answer(&self, peer: &Hello, request: &Request) -> Result<bytes::Bytes, RemoteError> {
         let question: PromiseQuestion = decode(&request.body)?;
         let leader = self.server.leader_changes().borrow().as_ref().map(|leader| leader.id);
@@ -185,7 +185,7 @@ impl PromiseDesk {
 }
 
 #[async_trait]
-impl Handler for PromiseDesk {
+impl Handler for PromiseHandler {
     async fn call(&self, peer: &Hello, request: Request) -> Answer {
         Answer::One(self.answer(peer, &request).await)
     }
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_survives_a_crash_and_ends_when_the_founder_yields_or_a_majority_writes() {
+    fn promise_survives_a_crash_until_it_is_released_or_a_majority_commits() {
         let disk = SimulatedDisk::new(1);
         let ask =
             |asker: &str, released, log| machine("m", &disk).answer(asker, &question(released), log).unwrap();
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_simultaneous_attempts_the_first_name_has_priority() {
+    fn first_name_wins_between_simultaneous_attempts() {
         let (first, second) = (SimulatedDisk::new(1), SimulatedDisk::new(2));
         let (first, second) = (machine("a", &first), machine("b", &second));
         let (one, other) = (first.begin(), second.begin());
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn no_promise_is_made_once_the_own_attempt_is_final() {
+    fn no_promise_is_made_once_the_local_attempt_is_final() {
         let disk = SimulatedDisk::new(1);
         let machine = machine("b", &disk);
         let own = machine.begin();

@@ -1,4 +1,4 @@
-//! Asks the cluster for this server's role. Only the answer of a leader with a quorum can end a server's role.
+//! Queries the cluster for this server's role. Only the response of a leader with a quorum can demote a server.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,22 +13,23 @@ use crate::handle::{Order, OrderReply};
 use crate::rpc::messages::OrderAnswer;
 use crate::rpc::{Channel, Identity, Method, decode, encode};
 
-/// Timeout of one server: the leader asks a majority before it answers.
+/// Timeout per server. The leader contacts a majority before it responds.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
 
-/// Asks servers and keeps the connections to them.
-pub(super) struct Asker {
+/// Queries servers and keeps the connections to them open.
+pub(super) struct StandingClient {
     identity: Arc<Identity>,
     spawner: Spawner,
     channels: Mutex<BTreeMap<SocketAddr, Arc<Channel>>>,
 }
 
-impl Asker {
+impl StandingClient {
     pub(super) fn new(identity: Arc<Identity>, spawner: Spawner) -> Self {
         Self { identity, spawner, channels: Mutex::default() }
     }
 
-    /// The leader's answer, whichever of `servers` is the leader; `None` if none of them leads with a majority.
+    /// Returns the response of whichever of `servers` is the leader, or `None` if none of them leads with a
+    /// majority.
     pub(super) async fn ask(
         &self,
         servers: &[SocketAddr],
@@ -42,10 +43,19 @@ impl Asker {
             match channel.call(Method::OrderHere, question.clone(), ANSWER_WAIT).await {
                 Ok(body) => match decode::<OrderAnswer>(&body) {
                     Ok(Ok(OrderReply::Standing(standing))) => return Some(standing),
-                    Ok(answer) => tracing::debug!(%address, ?answer, "that server does not lead"),
-                    Err(error) => tracing::warn!(%address, %error, "invalid answer"),
+                    Ok(Ok(_)) => {
+                        tracing::debug!(%address, "unexpected response to a query for this server's role");
+                    }
+                    Ok(Err(error)) => {
+                        tracing::debug!(%address, %error, "a server cannot report this server's role");
+                    }
+                    Err(error) => {
+                        tracing::warn!(%address, %error, "invalid response to a query for this server's role");
+                    }
                 },
-                Err(error) => tracing::debug!(%address, %error, "no answer about this server's standing"),
+                Err(error) => {
+                    tracing::debug!(%address, %error, "no response to a query for this server's role");
+                }
             }
         }
         None

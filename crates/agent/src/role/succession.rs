@@ -1,6 +1,6 @@
-//! Recovery after a quorum is lost for good: an operator makes this machine found a successor cluster, or it joins a
-//! successor that it finds. The successor has another cluster id, so machines of the old cluster cannot take part in
-//! its raft.
+//! Recovery from permanent loss of quorum: an operator makes this machine form a successor cluster, or the
+//! machine joins a successor that it discovers. The successor has a new cluster id, so machines of the old
+//! cluster cannot take part in its Raft group.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,9 +21,10 @@ use crate::handle::OrderError;
 use crate::management::cluster_report;
 use crate::rpc::{Identity, Listener, Router};
 
-/// How often to ask servers that may be of a successor, besides each change of the members.
+/// Polling interval for servers that may belong to a successor. They are also queried whenever the members
+/// change.
 const LOOK_INTERVAL: Duration = Duration::from_millis(1024);
-/// The same while no member is such a server.
+/// The polling interval while there are no such servers.
 const CALM_INTERVAL: Duration = Duration::from_millis(4096);
 
 /// The ancestry of a cluster.
@@ -39,8 +40,8 @@ pub(super) struct Lineage {
 
 impl Lineage {
     /// Whether this cluster takes precedence over ours and is related to it: as its successor, or as another
-    /// successor of the same cluster, if two servers that could not reach each other both founded one. It may also be
-    /// our own cluster, since addresses can move between machines.
+    /// successor of the same cluster, if two servers that could not reach each other both formed one. `self`
+    /// may also be our own cluster, since addresses can move between machines.
     fn succeeds(&self, ours: &Self) -> bool {
         let related = |theirs: &ClusterId| *theirs == ours.cluster || ours.predecessors.contains(theirs);
         goes_before(self.rank(), ours.rank()) && self.predecessors.iter().any(related)
@@ -51,9 +52,9 @@ impl Lineage {
     }
 }
 
-/// Which of two related clusters continues, given how often each was recovered and its id: the one recovered more
-/// often, else the one with the smaller id. The machines of the other one join it, and what was written there since
-/// the split is lost.
+/// Whether `theirs` takes precedence over `ours`, each given as epoch and cluster id. The cluster that was
+/// recovered more often wins, and on a tie the one with the smaller id. The machines of the other cluster
+/// join it, and their writes since the split are lost.
 fn goes_before(theirs: (u64, &ClusterId), ours: (u64, &ClusterId)) -> bool {
     theirs.0 > ours.0 || (theirs.0 == ours.0 && theirs.1 < ours.1)
 }
@@ -64,8 +65,8 @@ impl Roles {
         let mut members = self.gossip.changes();
         let mut pause = LOOK_INTERVAL;
         loop {
-            // Look at once when gossip shows a new member: a lost majority that comes back would otherwise continue
-            // as the old cluster for a while.
+            // Check at once when gossip shows a new member: a lost majority that comes back would otherwise
+            // continue as the old cluster for a while.
             let somebody_new = async {
                 if members.changed().await.is_err() {
                     std::future::pending::<()>().await;
@@ -73,8 +74,9 @@ impl Roles {
             };
             let _timed_out = tokio::time::timeout_at(next_tick(pause), somebody_new).await.is_err();
             pause = LOOK_INTERVAL;
-            // An agent that has just joined a successor still has the old cluster's catalog. An agent that lost
-            // contact right after the founding has no cluster in its catalog, only in its birth certificate.
+            // An agent that has just joined a successor still has the old cluster's catalog. An agent that
+            // lost contact right after bootstrap has no cluster in its catalog, only in its bootstrap
+            // certificate.
             let bound = identity.cluster().or_else(|| self.cluster()).or_else(|| self.machine.told.clone());
             let Some(own) = bound else { continue };
             let catalog = self.machine.replica.load();
@@ -97,7 +99,9 @@ impl Roles {
                         let cluster = theirs.cluster;
                         tracing::debug!(%cluster, "found an unrelated cluster");
                     }
-                    Err(error) => tracing::debug!(%address, error = format!("{error:#}"), "no lineage"),
+                    Err(error) => {
+                        tracing::debug!(%address, error = format!("{error:#}"), "cannot get the predecessors of another cluster");
+                    }
                 }
             }
         }
@@ -123,13 +127,13 @@ impl Roles {
         Ok(Lineage { cluster, epoch: report.epoch, predecessors: report.predecessors })
     }
 
-    /// Becomes a client of the successor. This machine's raft folder is archived.
+    /// Becomes a client of the successor. This machine's Raft directory is archived.
     pub(super) async fn join_successor(
         &self,
         running: &Running,
         successor: ClusterId,
     ) -> anyhow::Result<RunningClient> {
-        tracing::warn!(%successor, "audit: our cluster was recovered: this machine joins its successor as a client");
+        tracing::warn!(%successor, "audit: the cluster was recovered: this machine joins its successor as a client");
         self.switch.close().await;
         self.drop_nominee().await?;
         self.show(Part { server: None, raft_id: 0, nomination: None });
@@ -143,14 +147,16 @@ impl Roles {
         self.open_client(Some(successor))
     }
 
-    /// The successor of `cluster` if it was already founded here: a request is repeated when its reply got lost.
+    /// The successor of `cluster`, if it has already been formed. A request is repeated when its response was
+    /// lost.
     fn successor_of(&self, cluster: &ClusterId) -> Option<ClusterId> {
         let catalog = self.machine.replica.load();
         let is_it = catalog.servers().predecessors.last() == Some(cluster);
         if is_it { catalog.cluster().cloned() } else { None }
     }
 
-    /// Returns the command if this client is to found a successor from its replica; otherwise replies to it.
+    /// Returns the command if this client may form a successor from its replica; otherwise replies to the
+    /// command.
     pub(super) async fn allow_at_client(
         &self,
         client: &RunningClient,
@@ -167,7 +173,8 @@ impl Roles {
         None
     }
 
-    /// Founds a successor from this machine's data. A client was allowed to before.
+    /// Forms a successor from this machine's data. On a client, [`Self::allow_at_client`] has already
+    /// approved it.
     pub(super) async fn recover(&self, running: Running, recovery: Recovery) -> anyhow::Result<Running> {
         if let Some(successor) = self.successor_of(&recovery.cluster) {
             recovery.tell(Ok(successor));
@@ -175,10 +182,10 @@ impl Roles {
         }
         let attempt = self.machine.promises.begin();
         if let Running::Server(server) = &running {
-            // Asking servers that are frozen takes longer than a stop may.
+            // Querying servers that hang can take longer than the shutdown timeout.
             let stop = self.machine.spawner.stop_token();
             let checked = stop.run_until_cancelled(self.may_recover(server, &recovery, &attempt)).await;
-            if let Err(refusal) = checked.unwrap_or_else(|| Err("the agent stops".to_owned())) {
+            if let Err(refusal) = checked.unwrap_or_else(|| Err("the agent is stopping".to_owned())) {
                 recovery.tell(Err(OrderError::Refused(refusal)));
                 return Ok(running);
             }
@@ -197,7 +204,7 @@ impl Roles {
         let opened = match self.found(successor.clone(), replica).await {
             Ok(opened) => opened,
             Err(error) => {
-                // The change may already be final: the agent stops, and its next start determines that.
+                // The change may already be final. The agent stops, and finds out at its next start.
                 let text = format!(
                     "{BROKE_OFF}: {}; run the command here again when the agent has restarted",
                     causes(&error)
@@ -217,7 +224,7 @@ impl Roles {
         Ok(Running::Server(opened))
     }
 
-    /// Founds it from the log, or from the `replica` of a client.
+    /// Forms the successor from the log, or from the `replica` of a client.
     async fn found(&self, successor: ClusterId, replica: Option<Catalog>) -> anyhow::Result<RunningServer> {
         let machine = &self.machine;
         let settings = &machine.settings;
@@ -256,7 +263,7 @@ mod tests {
     use super::{Lineage, goes_before};
 
     #[test]
-    fn of_two_successors_exactly_one_yields_and_unrelated_clusters_never_do() {
+    fn exactly_one_of_two_successors_yields_and_unrelated_clusters_never_do() {
         let [first, one, other, stranger] = [1, 2, 3, 4].map(ClusterId::from_random);
         let (smaller, larger) = if one < other { (&one, &other) } else { (&other, &one) };
         assert!(goes_before((1, smaller), (1, larger)) && !goes_before((1, larger), (1, smaller)));
@@ -271,6 +278,6 @@ mod tests {
         assert!(small.succeeds(&large) && !large.succeeds(&small), "they have the same predecessor");
         assert!(small.succeeds(&of(&first, 0, &[])), "it is our successor");
         assert!(!small.succeeds(&of(larger, 1, &[&stranger])) && !small.succeeds(&of(larger, 1, &[])));
-        assert!(!small.succeeds(&small), "its servers may answer at addresses of others");
+        assert!(!small.succeeds(&small), "a cluster does not succeed itself");
     }
 }

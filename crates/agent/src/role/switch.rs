@@ -1,4 +1,4 @@
-//! The agent's interface to raft, which stays the same while the machine changes between client and server.
+//! The agent's interface to Raft, which stays the same while the machine switches between client and server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,8 +30,8 @@ pub(super) struct Switch {
 pub(super) struct Recovery {
     /// The cluster whose quorum is lost.
     pub(super) cluster: ClusterId,
-    /// Whether to continue even if another server that could recover the cluster does not answer, or was promised
-    /// that it may.
+    /// Whether to continue even if another server that could recover the cluster does not respond, or already
+    /// holds a recovery promise.
     pub(super) force: bool,
     outcome: oneshot::Sender<Result<ClusterId, OrderError>>,
 }
@@ -43,10 +43,10 @@ impl Recovery {
     }
 }
 
-/// Beginning of the error if it is unknown whether a successor was founded. The agent stops, and its next start
-/// tells.
-pub(crate) const BROKE_OFF: &str = "the recovery broke off";
-/// Recovery commands that may wait.
+/// Prefix of the error when it is unknown whether a successor was formed. The agent stops, and finds out at
+/// its next start.
+pub(crate) const BROKE_OFF: &str = "the recovery was interrupted";
+/// Capacity of the queue of recovery commands.
 const RECOVERIES_WAITING_MAX: usize = 1;
 
 struct Slot {
@@ -154,7 +154,7 @@ impl Consensus for Switch {
     async fn recover(&self, cluster: ClusterId, force: bool) -> Result<ClusterId, OrderError> {
         let (sender, outcome) = oneshot::channel();
         let recovery = Recovery { cluster, force, outcome: sender };
-        let gone = || OrderError::Refused("the agent stops".to_owned());
+        let gone = || OrderError::Refused("the agent is stopping".to_owned());
         self.recoveries.send(recovery).await.map_err(|_| gone())?;
         outcome.await.map_err(|_| gone())?
     }

@@ -1,7 +1,7 @@
 //! Consistent reads: one request to the leader serves all reads that were waiting when it was sent.
 //!
-//! A read that arrives during a request waits for the next one: the older answer could miss a write that the reader
-//! already knows of.
+//! A read that arrives during a request waits for the next one: the earlier response could miss a write that
+//! the reader already knows of.
 
 use std::future::Future;
 
@@ -13,9 +13,10 @@ use tokio_util::sync::CancellationToken;
 use super::messages::ReadIndex;
 use crate::handle::NoLeader;
 
-/// Most waiting reads; further ones are delayed until there is room in the queue.
+/// Capacity of the read queue. Further reads wait until there is room.
 const READS_WAITING_MAX: usize = 4096;
-/// With so many reads a request is cheap for each of them, and no longer waits for more.
+/// Batch size at which a request is sent without waiting for more reads, because the cost per read is already
+/// low.
 const READS_ENOUGH: usize = 64;
 
 type Waiter = (Instant, oneshot::Sender<Result<ReadIndex, NoLeader>>);
@@ -43,7 +44,7 @@ impl Barrier {
     /// An index that is at least as high as that of every write confirmed before this call.
     ///
     /// # Errors
-    /// If no leader answers before `deadline`.
+    /// If no leader responds before `deadline`.
     pub async fn wait(&self, deadline: Instant) -> Result<ReadIndex, NoLeader> {
         let (answer, answered) = oneshot::channel();
         self.waiting.send((deadline, answer)).await.map_err(|_| NoLeader)?;
@@ -67,8 +68,8 @@ where
             },
             () = stop.cancelled() => return Ok(()),
         }
-        // Reads of tasks that can run now join the request, which costs more than all else that a read needs. On a busy agent
-        // others can run after them; a lone read does not wait for any.
+        // Let runnable tasks add their reads, because the request costs more than the rest of a read. On a
+        // busy agent more may follow them; a lone read is not delayed.
         loop {
             tokio::task::yield_now().await;
             let joined = reads.recv_many(&mut group, READS_WAITING_MAX).now_or_never().unwrap_or(0);
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn reads_that_begin_one_right_after_the_other_share_a_request() {
+    async fn reads_in_quick_succession_share_a_request() {
         let asked = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&asked);
         let stop = CancellationToken::new();
@@ -163,7 +164,7 @@ mod tests {
             assert!(answers.iter().all(Result::is_ok));
             stop.cancel();
         };
-        // Each turn is one of the barrier, then one of the reads.
+        // Each turn polls the barrier first, then the reads.
         let (ended, ()) = futures_util::future::join(task, reads).await;
         ended.unwrap();
         assert_eq!(asked.load(Ordering::Relaxed), 1);

@@ -12,10 +12,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Connection, Identity, Method, RpcError};
 
-/// Pause after the first failed attempt; doubles up to [`RETRY_WAIT_MAX`]. Short enough to reach a restarted server
-/// well within one election timeout.
+/// Backoff after the first failed attempt. It doubles up to [`RETRY_WAIT_MAX`]. Short enough to reach a
+/// restarted server well within one election timeout.
 const RETRY_WAIT_FIRST: Duration = Duration::from_millis(20);
-/// Longest pause between attempts; shorter than a quarter of the time for finding a new leader.
+/// Maximum backoff between attempts: less than a quarter of the time that finding a new leader takes.
 const RETRY_WAIT_MAX: Duration = Duration::from_millis(250);
 
 struct State {
@@ -27,7 +27,7 @@ struct State {
 /// Sends requests to one address and reconnects if necessary.
 pub struct Channel {
     address: SocketAddr,
-    /// The raft id that the server at this address must have.
+    /// The Raft id that the server at this address must have.
     expected: Option<u64>,
     identity: Arc<Identity>,
     spawner: Spawner,
@@ -36,7 +36,7 @@ pub struct Channel {
 }
 
 impl Channel {
-    /// Creates a channel without connecting. With `expected`, a server with another raft id is refused.
+    /// Creates a channel without connecting. With `expected`, a server with another Raft id is rejected.
     pub fn new(
         address: SocketAddr,
         expected: Option<u64>,
@@ -52,7 +52,7 @@ impl Channel {
         self.address
     }
 
-    /// Sends a request and waits for the answer. `wait` includes the time to connect.
+    /// Sends a request and waits for the response. `wait` includes the time to connect.
     ///
     /// # Errors
     /// See [`RpcError`]. After a failure to connect, requests fail at once for a short time.
@@ -60,7 +60,8 @@ impl Channel {
         self.call_speaking(method.protocol(), method, body, wait).await
     }
 
-    /// As [`Self::call`], when what is asked needs an agent that speaks this protocol number: another one is not asked.
+    /// Like [`Self::call`], for a request that needs at least this protocol version. It is not sent to an
+    /// older agent.
     ///
     /// # Errors
     /// See [`RpcError`].
@@ -87,19 +88,19 @@ impl Channel {
         }
     }
 
-    /// Closes the channel for good because the server has moved. Pending requests fail now instead of at their
-    /// timeout.
+    /// Closes the channel permanently because the server has moved. Pending requests fail now instead of at
+    /// their timeout.
     pub fn abandon(&self) {
         self.abandoned.cancel();
     }
 
-    /// Whether the channel was closed for good.
+    /// Whether the channel was closed permanently.
     pub fn is_abandoned(&self) -> bool {
         self.abandoned.is_cancelled()
     }
 
-    /// Drops the connection, so that the next request opens a new one. For a server that does not answer: the
-    /// connection may be dead without TCP having noticed yet.
+    /// Drops the connection, so that the next request opens a new one. Use it when a server does not respond:
+    /// the connection may be dead without TCP having noticed yet.
     pub async fn reset(&self) {
         if let Some(connection) = self.state.lock().await.connection.take() {
             connection.close();

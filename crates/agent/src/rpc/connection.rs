@@ -1,4 +1,4 @@
-//! The client side of a connection: sends requests and matches the answers to them.
+//! The client side of an RPC connection: sends requests and matches responses to them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,11 +15,12 @@ use tokio_util::sync::CancellationToken;
 use super::frame::{
     FRAMES_WAITING_MAX, Frame, KIND_ANSWER, KIND_CANCEL, KIND_END, KIND_ERROR, KIND_MORE, read, write_all,
 };
-use super::handshake::{Met, connect};
+use super::handshake::{Established, connect};
 use super::{FRAME_BYTES_MAX, Hello, Identity, Method, RemoteError, RpcError, decode};
 use crate::telemetry::{CLIENT_RPC, CLIENT_RPC_FAILED};
 
-/// Unread answers of one stream. When there are more, the whole connection waits, and with it the sender.
+/// Maximum number of unread responses in one stream. Beyond that, the whole connection applies backpressure
+/// to the sender.
 const STREAM_WAITING_MAX: usize = 64;
 
 enum Waiter {
@@ -48,7 +49,7 @@ struct Pending<'a> {
 }
 
 impl Pending<'_> {
-    /// Keeps the request open for its stream of answers.
+    /// Keeps the request open for its stream of responses.
     fn keep(mut self) {
         self.id = None;
     }
@@ -58,13 +59,14 @@ impl Drop for Pending<'_> {
     fn drop(&mut self) {
         let Some(id) = self.id else { return };
         if self.shared.waiting.lock().remove(&id).is_some() {
-            // If the queue is full or closed, a late answer is simply ignored.
+            // If the queue is full or closed, a late response is simply ignored.
             drop(self.shared.out.try_send(Frame { id, kind: KIND_CANCEL, body: Bytes::new() }));
         }
     }
 }
 
-/// Fails the pending requests when the connection's task ends. A stop drops that task, and they would wait for their timeouts.
+/// Fails the pending requests when the connection's task ends. Shutdown drops that task, and the requests
+/// would otherwise wait for their timeouts.
 struct Closing {
     shared: Weak<Shared>,
     reason: String,
@@ -89,9 +91,9 @@ impl Connection {
     /// Connects and exchanges the handshake.
     ///
     /// # Errors
-    /// If the agent is unreachable or in another cluster, or one of the two does not prove that it belongs to theirs.
+    /// If the agent is unreachable or in another cluster, or one of the two fails to authenticate.
     pub async fn open(address: SocketAddr, identity: &Identity, spawner: &Spawner) -> Result<Self, RpcError> {
-        let Met { peer, ground, mut reader, writer } = Box::pin(connect(address, identity)).await?;
+        let Established { peer, ground, mut reader, writer } = Box::pin(connect(address, identity)).await?;
         let encryption = identity.encryption().clone();
         let (out, frames) = mpsc::channel(FRAMES_WAITING_MAX);
         let closed = CancellationToken::new();
@@ -102,7 +104,7 @@ impl Connection {
             closed: closed.clone(),
         });
         let theirs = Arc::downgrade(&shared);
-        let closing = Closing { shared: theirs.clone(), reason: "closed by us".to_owned() };
+        let closing = Closing { shared: theirs.clone(), reason: "closed by this agent".to_owned() };
         spawner.start_short("rpc connection", async move {
             let reading = async {
                 loop {
@@ -124,7 +126,7 @@ impl Connection {
                     Ok(()) => "no longer used".to_owned(),
                     Err(error) => error.to_string(),
                 },
-                () = closed.cancelled() => "closed by us".to_owned(),
+                () = closed.cancelled() => "closed by this agent".to_owned(),
                 () = encryption.until_void(ground) => "the cluster's key has changed".to_owned(),
             };
             closing.because(reason);
@@ -142,7 +144,7 @@ impl Connection {
         self.shared.closed.is_cancelled()
     }
 
-    /// Sends a request and waits for its single answer.
+    /// Sends a request and waits for its single response.
     ///
     /// # Errors
     /// See [`RpcError`].
@@ -165,9 +167,10 @@ impl Connection {
         self.shared.closed.cancel();
     }
 
-    /// Sends a request and returns a stream of answers. It ends when the other side ends it or the connection fails.
+    /// Sends a request and returns a stream of responses. The stream ends when the peer closes it or the
+    /// connection fails.
     ///
-    /// The stream must be read promptly: when it is full, it blocks all other answers on this connection.
+    /// The stream must be read promptly: when it is full, it blocks all other responses on this connection.
     ///
     /// # Errors
     /// See [`RpcError`].
@@ -209,7 +212,8 @@ impl Shared {
             };
             if sender.send(frame.body).await.is_err() {
                 self.waiting.lock().remove(&frame.id);
-                // The stream is no longer read. If the queue is full, the next answer causes another cancellation.
+                // The stream's receiver was dropped. If the queue is full, the next response causes another
+                // cancellation.
                 drop(self.out.try_send(Frame { id: frame.id, kind: KIND_CANCEL, body: Bytes::new() }));
             }
             return;
@@ -220,9 +224,9 @@ impl Shared {
             KIND_ANSWER => Ok(frame.body),
             KIND_ERROR => Err(decode(&frame.body).unwrap_or_else(std::convert::identity).into()),
             KIND_END => {
-                Err(RemoteError::Malformed("got a stream instead of a single answer".to_owned()).into())
+                Err(RemoteError::Malformed("got a stream instead of a single response".to_owned()).into())
             }
-            kind => Err(RemoteError::Malformed(format!("unknown kind of answer {kind}")).into()),
+            kind => Err(RemoteError::Malformed(format!("unknown response kind {kind}")).into()),
         };
         // The requester may have stopped waiting.
         drop(answer.send(result));

@@ -1,7 +1,7 @@
-//! Decides whether a connection between agents is encrypted, and what the other agent has to prove.
+//! Decides whether a connection between agents is encrypted, and how the peer must authenticate.
 //!
-//! Connections are protected by the cluster key, by certificates of an authority, or by both. As long as neither is
-//! required, agents without them, such as those of release 0.1, are served in plain text.
+//! Connections are protected by the cluster key, by CA-signed certificates, or by both. As long as neither is
+//! required, agents without them, such as those of release 0.1, are served in plaintext.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,23 +18,23 @@ use tokio::sync::watch;
 use super::RpcError;
 use crate::handle::{ClusterKeys, Keys};
 
-/// The name in certificates that are made at the start. Nobody looks at it.
+/// The name in self-signed certificates. It is never verified.
 const MADE_NAME: &str = "corediscover";
-/// Number of machines whose last logged failure is remembered, so that it is logged once.
+/// Maximum number of machines whose last failure is remembered, so that each failure is logged only once.
 const COMPLAINTS_MAX: usize = 256;
 
-/// What an agent must prove before another one accepts its connection.
+/// The credential that an agent must present before another one accepts its connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Needed {
-    /// That it has the cluster's key.
+    /// The cluster's encryption key.
     Key,
-    /// A certificate of the cluster's authority.
+    /// A certificate signed by the cluster's CA.
     Certificate,
 }
 
 impl Needed {
-    /// A refusal has this number in place of the protocol version, and this enum's text in place of the name, which
-    /// release 0.1 shows to its operator.
+    /// The number that a rejection carries in place of the protocol version. In place of the name it carries
+    /// this enum's `Display` text, which release 0.1 shows to its operator.
     pub(super) fn version(self) -> u32 {
         match self {
             Self::Key => 0,
@@ -42,15 +42,15 @@ impl Needed {
         }
     }
 
-    /// The reverse of it; `None` for a version.
+    /// The inverse of [`Needed::version`]. Returns `None` for a real version.
     pub(super) fn of_version(version: u32) -> Option<Self> {
         [Self::Key, Self::Certificate].into_iter().find(|needed| needed.version() == version)
     }
 
     fn advice(self) -> &'static str {
         match self {
-            Self::Key => "`encrypt` in the configuration gives a machine the cluster's key",
-            Self::Certificate => "`tls.internal_rpc` in the configuration names a machine's certificate",
+            Self::Key => "set the cluster's key with `encrypt` in the configuration",
+            Self::Certificate => "set the machine's certificate with `tls.internal_rpc` in the configuration",
         }
     }
 }
@@ -67,16 +67,16 @@ impl fmt::Display for Needed {
 /// A side of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Side {
-    /// Who has connected.
+    /// The side that connects.
     Client = 1,
-    /// Who listens.
+    /// The side that listens.
     Server = 2,
 }
 
 /// Why a connection was accepted. It is closed when that reason no longer holds, for example after its key was removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ground {
-    /// Plain text was allowed. The value is our side of the connection.
+pub(super) enum TrustBasis {
+    /// Plaintext was allowed. The value is our side of the connection.
     Plain(Side),
     /// Certificates.
     Certificate,
@@ -89,13 +89,13 @@ pub(super) enum Ground {
 pub struct Certificates {
     /// For connections to servers.
     pub connecting: Arc<ClientConfig>,
-    /// For those who connect here; `None` if this agent has no certificate.
+    /// For incoming connections; `None` if this agent has no certificate.
     pub listening: Option<Arc<ServerConfig>>,
     /// The name that the certificates of servers must have (`verify_server_hostname`).
     pub server_name: Option<ServerName<'static>>,
-    /// Whoever connects needs a certificate.
+    /// Whether clients must present a certificate.
     pub verify_incoming: bool,
-    /// Every server needs a certificate.
+    /// Whether servers must present a certificate.
     pub verify_outgoing: bool,
 }
 
@@ -109,21 +109,21 @@ struct Shared {
     /// See [`Encryption::new`].
     never_plain: bool,
     certificates: watch::Sender<Option<Arc<Certificates>>>,
-    made: OnceLock<Made>,
-    /// The last complaint about each machine.
+    made: OnceLock<SelfSigned>,
+    /// The last logged failure for each machine.
     complaints: Mutex<BTreeMap<IpAddr, String>>,
 }
 
-/// TLS with a self-made certificate. It only encrypts; the cluster key proves who the other side is.
+/// TLS with a self-signed certificate. It only encrypts; the cluster key authenticates the peer.
 #[derive(Debug, Clone)]
-struct Made {
+struct SelfSigned {
     connecting: Arc<ClientConfig>,
     listening: Arc<ServerConfig>,
 }
 
 impl Encryption {
-    /// Encrypts with `keys`, and follows their changes. With `never_plain` this agent sends no request to agents
-    /// without a key, even while the cluster moves to one.
+    /// Encrypts with `keys`, and follows their changes. With `never_plain` this agent sends no request to
+    /// agents without a key, even while the cluster migrates to encryption.
     pub fn new(keys: ClusterKeys, never_plain: bool) -> Self {
         Self(Arc::new(Shared { keys, never_plain, ..Shared::default() }))
     }
@@ -133,14 +133,15 @@ impl Encryption {
         self.0.certificates.send_replace(certificates.map(Arc::new));
     }
 
-    /// What holds for a connection that begins now.
-    pub(super) fn terms(&self) -> Terms<'_> {
+    /// The security policy for a connection that starts now.
+    pub(super) fn terms(&self) -> SecurityPolicy<'_> {
         let (keys, certificates) = (self.0.keys.current(), self.0.certificates.borrow().clone());
-        Terms { encryption: self, keys, certificates }
+        SecurityPolicy { encryption: self, keys, certificates }
     }
 
-    /// Waits until a connection that was accepted for this reason must close, because a new one would be refused.
-    pub(super) async fn until_void(&self, ground: Ground) {
+    /// Waits until a connection that was accepted for this reason must close, because a new one would be
+    /// rejected.
+    pub(super) async fn until_void(&self, ground: TrustBasis) {
         let (mut keys, mut certificates) = (self.0.keys.changes(), self.0.certificates.subscribe());
         while self.terms().allow(ground) {
             tokio::select! {
@@ -151,12 +152,12 @@ impl Encryption {
         }
     }
 
-    /// Logs why there is no connection with a machine: once, until the reason changes or there is a connection.
+    /// Logs an authentication failure with a machine once, until the reason changes or a connection succeeds.
     pub(super) fn note(&self, other: IpAddr, error: Option<&RpcError>) {
         let advice = match error {
             Some(RpcError::Unproven { needed, .. }) => needed.advice(),
             Some(RpcError::Untrusted(_)) => {
-                "`corediscover tls cert create` makes certificates; `reload` reads new ones"
+                "`corediscover tls cert create` creates certificates, and `reload` loads them"
             }
             Some(_) => return,
             None => {
@@ -174,41 +175,41 @@ impl Encryption {
         }
         complaints.insert(other, text.clone());
         drop(complaints);
-        tracing::warn!(machine = %other, hint = advice, "no connection between agents: {text}");
+        tracing::warn!(machine = %other, hint = advice, "an RPC connection with another agent failed: {text}");
     }
 
-    fn made(&self) -> Result<&Made, RpcError> {
+    fn made(&self) -> Result<&SelfSigned, RpcError> {
         if let Some(made) = self.0.made.get() {
             return Ok(made);
         }
-        let make = || -> anyhow::Result<Made> {
+        let make = || -> anyhow::Result<SelfSigned> {
             let identity = tls::Identity::throw_away(vec![MADE_NAME.to_owned()])?;
             let connecting = tls::connecting(Trust::Anybody, None)?;
-            Ok(Made { connecting, listening: tls::listening(identity, None)? })
+            Ok(SelfSigned { connecting, listening: tls::listening(identity, None)? })
         };
-        let made = make().map_err(|error| RpcError::Unreachable(format!("no TLS: {error:#}")))?;
+        let made = make().map_err(|error| RpcError::Unreachable(format!("cannot set up TLS: {error:#}")))?;
         Ok(self.0.made.get_or_init(|| made))
     }
 }
 
-/// What holds for one connection.
-pub(super) struct Terms<'a> {
+/// A snapshot of the security policy, for one connection.
+pub(super) struct SecurityPolicy<'a> {
     encryption: &'a Encryption,
     keys: Keys,
     certificates: Option<Arc<Certificates>>,
 }
 
-impl Terms<'_> {
-    fn allow(&self, ground: Ground) -> bool {
+impl SecurityPolicy<'_> {
+    fn allow(&self, ground: TrustBasis) -> bool {
         match ground {
-            Ground::Plain(Side::Client) => self.calls_plain(),
-            Ground::Plain(Side::Server) => self.needed().is_none(),
-            Ground::Certificate => !self.keys.demanded,
-            Ground::Key(id) => self.ring().is_some_and(|ring| ring.get(id).is_some()),
+            TrustBasis::Plain(Side::Client) => self.calls_plain(),
+            TrustBasis::Plain(Side::Server) => self.needed().is_none(),
+            TrustBasis::Certificate => !self.keys.demanded,
+            TrustBasis::Key(id) => self.ring().is_some_and(|ring| ring.get(id).is_some()),
         }
     }
 
-    /// The keys that can be proved.
+    /// The keys that this agent can authenticate with.
     pub(super) fn ring(&self) -> Option<&KeyRing> {
         self.keys.ring.as_deref()
     }
@@ -222,12 +223,12 @@ impl Terms<'_> {
         self.keys.ring.is_some() || self.verifies_servers()
     }
 
-    /// What it wants servers to show.
+    /// The credential that this agent requires of servers.
     pub(super) fn wanted(&self) -> Needed {
         if self.keys.ring.is_some() { Needed::Key } else { Needed::Certificate }
     }
 
-    /// Whether this agent uses plain text with servers that cannot encrypt.
+    /// Whether this agent falls back to plaintext with servers that cannot encrypt.
     pub(super) fn calls_plain(&self) -> bool {
         let never = self.encryption.0.never_plain && self.keys.ring.is_some();
         !self.keys.demanded && !never && !self.verifies_servers()
@@ -238,7 +239,7 @@ impl Terms<'_> {
         !self.keys.demanded && self.verifies_servers()
     }
 
-    /// Whether those who connect may ask for an encrypted connection.
+    /// Whether this agent accepts encrypted connections.
     pub(super) fn answers_encrypted(&self) -> bool {
         self.keys.ring.is_some() || self.has_certificate()
     }
@@ -247,7 +248,7 @@ impl Terms<'_> {
         self.certificates.as_ref().is_some_and(|certificates| certificates.listening.is_some())
     }
 
-    /// What an agent that connects in plain text must have instead; `None` if plain text is accepted.
+    /// The credential that a plaintext client lacks, or `None` if plaintext is accepted.
     pub(super) fn needed(&self) -> Option<Needed> {
         let verifies = self.certificates.as_ref().is_some_and(|certificates| certificates.verify_incoming);
         match (self.keys.demanded, verifies) {
@@ -257,7 +258,7 @@ impl Terms<'_> {
         }
     }
 
-    /// Whether a client needs no key: its certificate was verified, or no client needs anything.
+    /// Whether a client needs no key, because its certificate was verified or clients need no credentials.
     pub(super) fn trusts_client(&self) -> bool {
         !self.keys.demanded && self.has_certificate()
     }
@@ -276,7 +277,7 @@ impl Terms<'_> {
         }
     }
 
-    /// TLS for those who connect here.
+    /// The TLS configuration for incoming connections.
     pub(super) fn listening(&self) -> Result<Arc<ServerConfig>, RpcError> {
         let own = self.certificates.as_ref().and_then(|certificates| certificates.listening.clone());
         own.map_or_else(|| Ok(self.encryption.made()?.listening.clone()), Ok)

@@ -15,24 +15,24 @@ use tokio_util::codec::{FramedRead, LengthDelimitedCodec};
 
 use super::{FRAME_BYTES_MAX, HANDSHAKE_WAIT, Hello, RpcError, decode, encode};
 
-/// Longest handshake in bytes. Limits the memory that an unknown sender can make us reserve.
+/// Maximum handshake size in bytes. Limits the memory that an unauthenticated peer can make us allocate.
 const HELLO_BYTES_MAX: usize = 4 << 10;
 /// Frames of one connection that may wait to be written.
 pub(super) const FRAMES_WAITING_MAX: usize = 1024;
-/// Most frames combined into one write.
+/// Maximum number of frames combined into one write.
 const FRAMES_TOGETHER_MAX: usize = 64;
-/// Size to which the write buffer shrinks after use, so that one snapshot does not occupy memory for ever.
+/// Maximum capacity that the write buffer keeps after use, so that one snapshot does not hold memory forever.
 const BUFFER_BYTES_KEPT: usize = 256 << 10;
 const HEADER_BYTES: usize = 9;
-/// Longest body of a frame in bytes. A longer one would end the connection.
+/// Maximum size of a frame body in bytes. A larger one would make the peer close the connection.
 pub(super) const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - HEADER_BYTES;
 
-/// Kinds of answer frames.
+/// Kinds of response frames.
 pub(super) const KIND_ANSWER: u8 = 0;
 pub(super) const KIND_ERROR: u8 = 0x81;
 pub(super) const KIND_MORE: u8 = 0x82;
 pub(super) const KIND_END: u8 = 0x83;
-/// The requester no longer needs an answer.
+/// The requester has cancelled the request.
 pub(super) const KIND_CANCEL: u8 = 0x84;
 
 /// A frame after the handshake.
@@ -64,13 +64,13 @@ pub(super) async fn shake_hands<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     .await
 }
 
-/// The outcome of a handshake, which ends with an error when it takes too long.
+/// Runs a handshake with a timeout.
 pub(super) async fn in_time<T>(handshake: impl Future<Output = Result<T, RpcError>>) -> Result<T, RpcError> {
     let ended = tokio::time::timeout(HANDSHAKE_WAIT, handshake).await;
     ended.map_err(|_| RpcError::Unreachable(format!("no handshake within {HANDSHAKE_WAIT:?}")))?
 }
 
-/// Sends the frame with which a side begins.
+/// Sends the first frame of a connection.
 pub(super) async fn send_first<W: AsyncWrite + Unpin, T: Serialize>(
     writer: &mut W,
     value: &T,
@@ -83,7 +83,7 @@ pub(super) async fn send_first<W: AsyncWrite + Unpin, T: Serialize>(
     writer.flush().await.map_err(broken)
 }
 
-/// Reads that of the other side. Longer frames may follow.
+/// Reads the peer's first frame, then raises the frame size limit.
 pub(super) async fn receive_first<R: AsyncRead + Unpin, T: DeserializeOwned>(
     reader: &mut FrameReader<R>,
 ) -> Result<T, RpcError> {
@@ -94,7 +94,7 @@ pub(super) async fn receive_first<R: AsyncRead + Unpin, T: DeserializeOwned>(
     Ok(value)
 }
 
-/// Why a handshake failed.
+/// Converts an I/O error during the handshake.
 pub(super) fn broken(error: io::Error) -> RpcError {
     if tls::is_about_certificates(&error) {
         return RpcError::Untrusted(error.to_string());
@@ -114,8 +114,8 @@ pub(super) async fn read<R: AsyncRead + Unpin>(reader: &mut FrameReader<R>) -> i
     Ok(Some(Frame { id, kind, body: bytes }))
 }
 
-/// Writes frames from the queue until it is closed, combining those that are waiting. `may_come`: whether other requests are under
-/// way, whose frames are worth a short wait.
+/// Writes frames from the queue until it is closed, batching those that are waiting. `may_come` returns
+/// whether other requests are in flight, whose frames are worth a short wait.
 pub(super) async fn write_all<W: AsyncWrite + Unpin>(
     mut frames: mpsc::Receiver<Frame>,
     mut writer: W,
@@ -125,7 +125,7 @@ pub(super) async fn write_all<W: AsyncWrite + Unpin>(
     let mut buffer = BytesMut::new();
     while frames.recv_many(&mut waiting, FRAMES_TOGETHER_MAX).await > 0 {
         if may_come() {
-            // A write costs more than all else that a short frame needs. So tasks that can run now add their frames first.
+            // The write is the main cost of a short frame, so let runnable tasks add their frames first.
             tokio::task::yield_now().await;
             let room = FRAMES_TOGETHER_MAX - waiting.len();
             frames.recv_many(&mut waiting, room).now_or_never();
@@ -138,7 +138,7 @@ pub(super) async fn write_all<W: AsyncWrite + Unpin>(
             buffer.put_slice(&frame.body);
         }
         writer.write_all(&buffer).await?;
-        // An encrypted connection keeps the last bytes back until then.
+        // TLS buffers the last bytes until a flush.
         writer.flush().await?;
         buffer.clear();
         if buffer.capacity() > BUFFER_BYTES_KEPT {

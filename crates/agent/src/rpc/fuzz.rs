@@ -12,7 +12,7 @@ use super::frame::{Frame, read, reader, shake_hands, write_all};
 use super::greeting::Session;
 use super::{Hello, Method, PROTOCOL_VERSION, RemoteError, decode};
 
-/// Our name, which nobody learns without the key.
+/// Our name, which must not be revealed to a peer without the key.
 const SECRET_NAME: &str = "the-name-of-this-agent";
 
 /// Reads a handshake and frames. Each frame that was read must be encoded to the same bytes again.
@@ -39,11 +39,11 @@ pub fn greetings(bytes: &[u8]) {
     let mut sent = Vec::new();
     let met = session.greet_client(&mut reader(bytes), &mut sent, &ours, &refusal).now_or_never();
     let is_told = sent.windows(SECRET_NAME.len()).any(|part| part == SECRET_NAME.as_bytes());
-    assert_eq!(is_told, matches!(met, Some(Ok(_))), "only who proves the key is told who is there");
+    assert_eq!(is_told, matches!(met, Some(Ok(_))), "the name is revealed only to peers with the key");
     drop(session.greet_server(&mut reader(bytes), &mut Vec::new(), &ours).now_or_never());
 }
 
-/// A ring, the greeting of its owner, and what that answers to strangers.
+/// Returns a keyring, its owner's greeting, and the rejection that the owner sends to unauthenticated peers.
 fn parties() -> (KeyRing, Hello, Hello) {
     let key = ClusterKey::new(&[1; 32]).expect("a key may have 32 bytes");
     let hello =
@@ -52,14 +52,14 @@ fn parties() -> (KeyRing, Hello, Hello) {
     (KeyRing::new(key), hello(PROTOCOL_VERSION, SECRET_NAME), refusal)
 }
 
-/// What a client, a server and a server that refuses send.
+/// The greetings of clients with and without the key, and of a server that accepts or rejects them.
 pub fn greeting_seeds() -> Vec<Vec<u8>> {
     let (ring, ours, refusal) = parties();
     let session = |ring| Session { ring, binding: [0; BINDING_BYTES], is_trusted: false };
     let [mut client, mut stranger, mut server, mut refused] = [const { Vec::new() }; 4];
     for (ring, sent) in [(Some(&ring), &mut client), (None, &mut stranger)] {
         let met = session(ring).greet_server(&mut reader(&b""[..]), sent, &ours).now_or_never();
-        assert!(met.unwrap().is_err(), "nobody answers");
+        assert!(met.unwrap().is_err(), "there is no server");
     }
     for (heard, sent) in [(&client, &mut server), (&stranger, &mut refused)] {
         drop(
@@ -71,7 +71,7 @@ pub fn greeting_seeds() -> Vec<Vec<u8>> {
 
 /// The handshake has a timeout, which needs tokio's clock, and the writer waits for other tasks.
 fn runtime() -> Runtime {
-    Builder::new_current_thread().enable_time().build().expect("a runtime without threads can be made")
+    Builder::new_current_thread().enable_time().build().expect("a current-thread runtime can be built")
 }
 
 fn written(runtime: &Runtime, frame: Frame) -> Option<Frame> {

@@ -1,4 +1,4 @@
-//! The first frame of each side inside an encrypted connection: who it is, and the proof that it has the cluster's key.
+//! The first frame that each side sends inside TLS: its identity, and proof that it has the cluster's key.
 //!
 //! The client sends its frame first. The server sends its own identity only after it has verified the client's proof.
 
@@ -8,18 +8,18 @@ use corediscover_model::key_ring::{ClusterKey, KEYS_MAX, KeyRing};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::encryption::{Ground, Needed, Side};
+use super::encryption::{Needed, Side, TrustBasis};
 use super::frame::{FrameReader, receive_first, send_first};
 use super::{Hello, RpcError, decode, encode};
 
-/// What the cluster key is used for here.
+/// The domain separation label for proofs made with the cluster key.
 const USAGE: &str = "rpc";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Greeting {
-    /// An encoded [`Hello`]: the proofs are about these bytes.
+    /// An encoded [`Hello`]. The proofs cover these bytes.
     hello: Bytes,
-    /// Of a client, one for each of its keys; of a server, one for the key that both have.
+    /// A client sends one proof for each of its keys; a server sends one for the key that both have.
     #[serde(default)]
     proofs: Vec<Bytes>,
 }
@@ -28,7 +28,7 @@ struct Greeting {
 pub(super) struct Session<'a> {
     /// Our keys.
     pub(super) ring: Option<&'a KeyRing>,
-    /// What only the two ends of this connection know.
+    /// The TLS channel binding, which only the two ends of this connection know.
     pub(super) binding: [u8; BINDING_BYTES],
     /// Whether the other side needs no key.
     pub(super) is_trusted: bool,
@@ -41,7 +41,7 @@ impl Session<'_> {
         [&[side as u8][..], &self.binding, hello].concat()
     }
 
-    /// The first of our keys that the greeting proves.
+    /// The first of our keys for which the greeting has a valid proof.
     fn key_of(&self, side: Side, greeting: &Greeting) -> Option<&ClusterKey> {
         let message = self.message(side, &greeting.hello);
         let proofs = greeting.proofs.iter().take(KEYS_MAX);
@@ -67,28 +67,29 @@ impl Session<'_> {
         reader: &mut FrameReader<R>,
         writer: &mut W,
         ours: &Hello,
-    ) -> Result<(Hello, Ground), RpcError> {
+    ) -> Result<(Hello, TrustBasis), RpcError> {
         let keys = self.ring.into_iter().flat_map(KeyRing::keys);
         send_first(writer, &self.greeting(Side::Client, ours, keys)?).await?;
         let answer: Greeting = receive_first(reader).await?;
         let theirs: Hello = decode(&answer.hello)?;
         match self.key_of(Side::Server, &answer) {
-            Some(key) => Ok((theirs, Ground::Key(key.id()))),
+            Some(key) => Ok((theirs, TrustBasis::Key(key.id()))),
             None if self.is_trusted && Needed::of_version(theirs.version).is_none() => {
-                Ok((theirs, Ground::Certificate))
+                Ok((theirs, TrustBasis::Certificate))
             }
             None => Err(RpcError::unproven(Needed::Key, theirs)),
         }
     }
 
-    /// Greets who has connected to us. Nothing else may be read before this succeeds. A stranger gets `refusal`.
+    /// Greets a client that has connected. Nothing else may be read before this succeeds. An unauthenticated
+    /// client gets `refusal`.
     pub(super) async fn greet_client<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         &self,
         reader: &mut FrameReader<R>,
         writer: &mut W,
         ours: &Hello,
         refusal: &Hello,
-    ) -> Result<(Hello, Ground), RpcError> {
+    ) -> Result<(Hello, TrustBasis), RpcError> {
         let greeting: Greeting = receive_first(reader).await?;
         let theirs: Hello = decode(&greeting.hello)?;
         let key = self.key_of(Side::Client, &greeting);
@@ -97,6 +98,6 @@ impl Session<'_> {
             return Err(RpcError::unproven(Needed::Key, theirs));
         }
         send_first(writer, &self.greeting(Side::Server, ours, key.into_iter())?).await?;
-        Ok((theirs, key.map_or(Ground::Certificate, |key| Ground::Key(key.id()))))
+        Ok((theirs, key.map_or(TrustBasis::Certificate, |key| TrustBasis::Key(key.id()))))
     }
 }

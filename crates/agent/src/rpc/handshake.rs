@@ -1,4 +1,5 @@
-//! Begins a connection between agents: with TLS if both sides support it, otherwise in plain text if that is allowed.
+//! Establishes a connection between agents: with TLS if both sides support it, otherwise in plaintext if that
+//! is allowed.
 //!
 //! The first byte shows whether the client uses TLS. Release 0.1, and agents that have neither a key nor a certificate,
 //! do not understand TLS: the client then connects again without it.
@@ -9,28 +10,28 @@ use corediscover_host::net::{ReadHalf, Stream, WriteHalf};
 use corediscover_host::tls::{HANDSHAKE_RECORD, is_about_plain_answer};
 use corediscover_model::names::ClusterId;
 
-use super::encryption::{Ground, Needed, Side, Terms};
+use super::encryption::{Needed, SecurityPolicy, Side, TrustBasis};
 use super::frame::{FrameReader, broken, in_time, reader, shake_hands};
 use super::greeting::Session;
 use super::{CONNECT_WAIT, Hello, Identity, RpcError};
 
-/// A connection whose two sides know each other.
-pub(super) struct Met {
+/// A connection that has completed the handshake.
+pub(super) struct Established {
     pub(super) peer: Hello,
-    pub(super) ground: Ground,
+    pub(super) ground: TrustBasis,
     pub(super) reader: FrameReader<ReadHalf>,
     pub(super) writer: WriteHalf,
 }
 
 /// Connects to the server at this address.
-pub(super) async fn connect(address: SocketAddr, identity: &Identity) -> Result<Met, RpcError> {
+pub(super) async fn connect(address: SocketAddr, identity: &Identity) -> Result<Established, RpcError> {
     let encryption = identity.encryption();
     let terms = encryption.terms();
     let met = if terms.calls_encrypted() {
         let stream = dial(address, identity).await?;
         match in_time(encrypt(stream, address.ip(), identity, &terms)).await {
             Err(error) if terms.calls_plain() => {
-                tracing::debug!(%address, %error, "no encryption with a server: trying without");
+                tracing::debug!(%address, %error, "cannot encrypt the connection to a server, falling back to plaintext");
                 call_plain(address, identity).await
             }
             met => met,
@@ -50,43 +51,43 @@ async fn dial(address: SocketAddr, identity: &Identity) -> Result<Stream, RpcErr
         .map_err(|error| RpcError::Unreachable(format!("{address}: {error}")))
 }
 
-async fn call_plain(address: SocketAddr, identity: &Identity) -> Result<Met, RpcError> {
+async fn call_plain(address: SocketAddr, identity: &Identity) -> Result<Established, RpcError> {
     greet_plain(dial(address, identity).await?, Side::Client, &identity.hello()).await
 }
 
-async fn greet_plain(stream: Stream, side: Side, ours: &Hello) -> Result<Met, RpcError> {
+async fn greet_plain(stream: Stream, side: Side, ours: &Hello) -> Result<Established, RpcError> {
     let (read_half, mut writer) = stream.into_split();
     let mut reader = reader(read_half);
     let peer = shake_hands(&mut reader, &mut writer, ours).await?;
-    Ok(Met { peer, ground: Ground::Plain(side), reader, writer })
+    Ok(Established { peer, ground: TrustBasis::Plain(side), reader, writer })
 }
 
 async fn encrypt(
     stream: Stream,
     to: IpAddr,
     identity: &Identity,
-    terms: &Terms<'_>,
-) -> Result<Met, RpcError> {
+    terms: &SecurityPolicy<'_>,
+) -> Result<Established, RpcError> {
     let (config, name) = terms.connecting(to)?;
     let encrypted = stream.encrypt(config, name).await;
     let (stream, binding) = encrypted.map_err(|error| {
-        // An agent that has nothing to encrypt with.
+        // A plaintext response comes from an agent that has neither a key nor a certificate.
         if is_about_plain_answer(&error) { RpcError::lacking(terms.wanted()) } else { broken(error) }
     })?;
     let (read_half, mut writer) = stream.into_split();
     let mut reader = reader(read_half);
     let session = Session { ring: terms.ring(), binding, is_trusted: terms.trusts_server() };
     let (peer, ground) = session.greet_server(&mut reader, &mut writer, &identity.hello()).await?;
-    Ok(Met { peer, ground, reader, writer })
+    Ok(Established { peer, ground, reader, writer })
 }
 
-/// Accepts a connection. `formed` returns the id of our cluster if it has formed: a refused machine learns it, so that
-/// it does not found a second cluster.
+/// Accepts a connection. `formed` returns the id of our cluster if it has formed. A rejected machine receives
+/// that id, so that it does not bootstrap a second cluster.
 pub(super) async fn accept(
     mut stream: Stream,
     identity: &Identity,
     formed: impl Fn() -> Option<ClusterId>,
-) -> Result<Met, RpcError> {
+) -> Result<Established, RpcError> {
     let terms = identity.encryption().terms();
     let met = if terms.answers_encrypted() {
         let first = in_time(async { stream.first_byte().await.map_err(broken) }).await?;
@@ -109,14 +110,14 @@ pub(super) async fn accept(
 async fn decrypt(
     stream: Stream,
     identity: &Identity,
-    terms: &Terms<'_>,
+    terms: &SecurityPolicy<'_>,
     formed: impl Fn() -> Option<ClusterId>,
-) -> Result<Met, RpcError> {
+) -> Result<Established, RpcError> {
     let (stream, binding) = stream.accept_encrypted(terms.listening()?).await.map_err(broken)?;
     let (read_half, mut writer) = stream.into_split();
     let mut reader = reader(read_half);
     let session = Session { ring: terms.ring(), binding, is_trusted: terms.trusts_client() };
     let refusal = identity.refusal(Needed::Key, formed());
     let (peer, ground) = session.greet_client(&mut reader, &mut writer, &identity.hello(), &refusal).await?;
-    Ok(Met { peer, ground, reader, writer })
+    Ok(Established { peer, ground, reader, writer })
 }

@@ -1,4 +1,4 @@
-//! Who talks to whom: agents with and without a key or a certificate, over real sockets on loopback.
+//! Handshake tests for agents with and without a key or a certificate, over real sockets on loopback.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use corediscover_host::tls::{self, Authorities, Trust};
 use corediscover_model::key_ring::{ClusterKey, KeyRing};
 use corediscover_model::names::ClusterId;
 
-use super::encryption::{Ground, Needed, Side};
+use super::encryption::{Needed, Side, TrustBasis};
 use super::handshake::{accept, connect};
 use super::tests::{Echo, WAIT};
 use super::{Certificates, Channel, Encryption, Identity, Link, Listener, Method, Router, RpcError};
@@ -19,7 +19,7 @@ use crate::handle::{ClusterKeys, Keys};
 
 const SERVER: u64 = 7;
 /// A connection that is not encrypted, as its client sees it.
-const PLAIN: Ground = Ground::Plain(Side::Client);
+const PLAIN: TrustBasis = TrustBasis::Plain(Side::Client);
 
 fn cluster() -> ClusterId {
     ClusterId::from_random(1)
@@ -29,7 +29,7 @@ fn key(byte: u8) -> ClusterKey {
     ClusterKey::new(&[byte; 32]).unwrap()
 }
 
-/// An agent with these keys, the primary one first. `demanded`: it talks only to those who have one of them.
+/// An agent with these keys, the primary one first. With `demanded`, peers must have one of them.
 fn with_keys(bytes: &[u8], demanded: bool) -> Link {
     let mut ring: Option<KeyRing> = None;
     for byte in bytes {
@@ -43,8 +43,8 @@ fn with_keys(bytes: &[u8], demanded: bool) -> Link {
     Link { encryption: Encryption::new(keys, false), ..Link::default() }
 }
 
-/// What a connection stands on for the one who asks for it.
-async fn meet(client: Link, server: Link) -> Result<Ground, RpcError> {
+/// Connects `client` to `server` and returns the reason for which the client accepted the connection.
+async fn meet(client: Link, server: Link) -> Result<TrustBasis, RpcError> {
     let at = if matches!(server.network, Network::Host) { "127.81.0.8:0" } else { "10.0.0.1:0" };
     let listener = server.network.listen(at.parse().unwrap()).await.unwrap();
     let address: SocketAddr = listener.address().unwrap();
@@ -54,7 +54,7 @@ async fn meet(client: Link, server: Link) -> Result<Ground, RpcError> {
         let mut met = Vec::new();
         loop {
             let (stream, _) = listener.accept().await.unwrap();
-            // One that is refused may come back in another way.
+            // A rejected client may reconnect in plaintext.
             met.extend(accept(stream, &server, || Some(cluster())).await);
         }
     };
@@ -63,26 +63,26 @@ async fn meet(client: Link, server: Link) -> Result<Ground, RpcError> {
             assert_eq!(met.peer.node, SERVER);
             met.ground
         }),
-        () = serving => unreachable!("it serves until the client has an answer"),
+        () = serving => unreachable!("it serves until the client has a result"),
     }
 }
 
-fn is_told(met: &Result<Ground, RpcError>, needs: Needed) -> bool {
+fn is_told(met: &Result<TrustBasis, RpcError>, needs: Needed) -> bool {
     matches!(met, Err(RpcError::Unproven { needed, .. }) if *needed == needs)
 }
 
 #[tokio::test]
-async fn agents_with_a_common_key_talk_encrypted_and_others_as_long_as_no_key_is_demanded() {
-    let by = |byte| Some(Ground::Key(key(byte).id()));
+async fn shared_key_encrypts_and_plaintext_works_unless_a_key_is_required() {
+    let by = |byte| Some(TrustBasis::Key(key(byte).id()));
     let plain = Some(PLAIN);
     for (client, server, wanted) in [
         ((&[][..], false), (&[][..], false), plain),
         ((&[1], true), (&[1], true), by(1)),
         ((&[1], false), (&[1], true), by(1)),
-        // While the key is changed.
+        // During key rotation.
         ((&[1, 2], true), (&[2], true), by(2)),
         ((&[1], true), (&[2, 1], true), by(1)),
-        // While a cluster moves to a key, and with earlier releases.
+        // During the migration to encryption, and with earlier releases.
         ((&[1], false), (&[], false), plain),
         ((&[], false), (&[1], false), plain),
         ((&[1], false), (&[2], false), plain),
@@ -102,8 +102,8 @@ async fn agents_with_a_common_key_talk_encrypted_and_others_as_long_as_no_key_is
 }
 
 #[tokio::test(start_paused = true)]
-async fn simulated_agents_talk_under_the_same_conditions() {
-    let by = Some(Ground::Key(key(1).id()));
+async fn simulated_network_follows_the_same_rules() {
+    let by = Some(TrustBasis::Key(key(1).id()));
     for (client, server, wanted) in [
         ((&[][..], false), (&[][..], false), Some(PLAIN)),
         ((&[1], true), (&[1], true), by),
@@ -123,14 +123,14 @@ async fn simulated_agents_talk_under_the_same_conditions() {
 }
 
 #[tokio::test]
-async fn a_machine_without_the_key_hears_in_clear_which_living_server_it_has_met() {
+async fn rejection_reveals_the_server_and_cluster_ids() {
     let refused = meet(with_keys(&[], false), with_keys(&[1], true)).await.unwrap_err();
     assert!(refused.to_string().starts_with("key needed"), "{refused}");
     assert_eq!(refused, RpcError::Unproven { needed: Needed::Key, node: SERVER, cluster: Some(cluster()) });
     assert!(refused.nothing_done() && refused.is_about_trust());
 }
 
-/// An agent with a certificate of the authority `own`, which verifies those of others as it is told.
+/// An agent with a certificate from the CA `own`. `incoming` and `outgoing` set how it verifies peers.
 fn with_certificate(own: &Signer, incoming: bool, outgoing: Option<&str>) -> Link {
     let identity = own.sign("server.dc1.consul");
     let authorities = own.authorities();
@@ -150,7 +150,7 @@ fn with_certificate(own: &Signer, incoming: bool, outgoing: Option<&str>) -> Lin
     link
 }
 
-/// An authority for tests, with its files.
+/// A test CA with its files.
 struct Signer(tempfile::TempDir);
 
 impl Signer {
@@ -187,11 +187,11 @@ impl Signer {
 }
 
 #[tokio::test]
-async fn agents_with_certificates_talk_if_one_authority_has_signed_both() {
+async fn agents_connect_if_the_same_ca_signed_both_certificates() {
     let (ours, other) = (Signer::new(), Signer::new());
     let nobody = || with_keys(&[], false);
     let strict = |signer: &Signer| with_certificate(signer, true, Some("server.dc1.consul"));
-    assert_eq!(meet(strict(&ours), strict(&ours)).await, Ok(Ground::Certificate));
+    assert_eq!(meet(strict(&ours), strict(&ours)).await, Ok(TrustBasis::Certificate));
     assert!(is_told(&meet(nobody(), strict(&ours)).await, Needed::Certificate));
     assert!(is_told(&meet(strict(&ours), nobody()).await, Needed::Certificate));
     for (client, server) in [
@@ -203,15 +203,15 @@ async fn agents_with_certificates_talk_if_one_authority_has_signed_both() {
         let met = meet(client, server).await;
         assert!(met.as_ref().is_err_and(RpcError::is_about_trust), "{met:?}");
     }
-    // Before all machines verify.
+    // While verification is not enabled on all machines yet.
     let lenient = || with_certificate(&ours, false, None);
     assert_eq!(meet(lenient(), lenient()).await, Ok(PLAIN));
     assert_eq!(meet(nobody(), lenient()).await, Ok(PLAIN));
-    assert_eq!(meet(strict(&ours), lenient()).await, Ok(Ground::Certificate));
+    assert_eq!(meet(strict(&ours), lenient()).await, Ok(TrustBasis::Certificate));
 }
 
 #[tokio::test]
-async fn a_connection_ends_when_what_it_stands_on_is_no_longer_enough() {
+async fn connection_closes_when_its_credentials_become_insufficient() {
     let keys = ClusterKeys::default();
     let encryption = Encryption::new(keys.clone(), false);
     let old = KeyRing::new(key(1));
@@ -226,16 +226,16 @@ async fn a_connection_ends_when_what_it_stands_on_is_no_longer_enough() {
     };
     let with = |ring: &KeyRing, demanded| keys.set(Keys { ring: Some(Arc::new(ring.clone())), demanded });
     with(&old, false);
-    assert!(!ended(PLAIN).await && !ended(Ground::Key(key(1).id())).await);
+    assert!(!ended(PLAIN).await && !ended(TrustBasis::Key(key(1).id())).await);
     with(&both, true);
-    assert!(ended(PLAIN).await && ended(Ground::Certificate).await);
-    assert!(!ended(Ground::Key(key(1).id())).await);
+    assert!(ended(PLAIN).await && ended(TrustBasis::Certificate).await);
+    assert!(!ended(TrustBasis::Key(key(1).id())).await);
     with(&new, true);
-    assert!(ended(Ground::Key(key(1).id())).await && !ended(Ground::Key(key(2).id())).await);
+    assert!(ended(TrustBasis::Key(key(1).id())).await && !ended(TrustBasis::Key(key(2).id())).await);
 }
 
 #[tokio::test]
-async fn a_proof_is_worth_nothing_in_another_connection_or_from_the_other_side() {
+async fn proof_cannot_be_replayed_or_reflected() {
     use super::greeting::Session;
 
     let ring = KeyRing::new(key(1));
@@ -252,10 +252,13 @@ async fn a_proof_is_worth_nothing_in_another_connection_or_from_the_other_side()
     }
     let mut echo = super::frame::reader(&sent[..]);
     let fooled = session(1).greet_server(&mut echo, &mut Vec::new(), &hello).await;
-    assert!(matches!(fooled, Err(RpcError::Unproven { .. })), "a client takes its own proof for a server's");
+    assert!(
+        matches!(fooled, Err(RpcError::Unproven { .. })),
+        "the client accepted its own proof as the server's"
+    );
 }
 
-/// Serves as an agent with this way to the others, which is in a living cluster.
+/// Starts a server of a formed cluster on this link.
 async fn serve(link: Link, tasks: &Tasks) -> SocketAddr {
     let router = Arc::new(Router::default());
     router.set_consensus(Echo);
@@ -267,7 +270,7 @@ async fn serve(link: Link, tasks: &Tasks) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn who_looks_for_a_living_cluster_without_the_key_finds_it() {
+async fn probe_finds_an_existing_cluster_without_credentials() {
     let tasks = Tasks::default();
     for demanding in [with_keys(&[1], true), with_certificate(&Signer::new(), true, None)] {
         let address = serve(demanding, &tasks).await;

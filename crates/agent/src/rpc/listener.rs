@@ -20,25 +20,25 @@ use super::frame::{
     BODY_BYTES_MAX, FRAMES_WAITING_MAX, Frame, KIND_ANSWER, KIND_CANCEL, KIND_END, KIND_ERROR, KIND_MORE,
     read, write_all,
 };
-use super::handshake::{Met, accept};
+use super::handshake::{Established, accept};
 use super::{Answer, Handler, Hello, Identity, Method, RemoteError, Request, RpcError, encode};
 use crate::connection_limits::{Connections, Slot};
 use crate::telemetry::{RPC_ACCEPT, RPC_ERROR, RPC_QUERY, RPC_REQUEST};
 
-/// Most connections from machines that are not servers. A client has two, so 1,000 clients have 2,000 when only one
-/// server is left. After a power failure of all machines, as many dead connections may remain until the kernel closes
-/// them.
+/// Maximum number of connections from machines that are not servers. A client has two, so 1,000 clients have
+/// 2,000 when only one server is left. After a power failure of all machines, as many dead connections may
+/// remain until the kernel closes them.
 const CONNECTIONS_MAX: usize = 4096;
-/// Most connections from known servers; they are reserved. A server has up to four: for forwarded requests, entries,
-/// heartbeats and snapshots. All connections allowed here and in the HTTP API together use a third of the 65,536 file
-/// descriptors that our units allow.
+/// Number of connections reserved for known servers. A server has up to four: for forwarded requests,
+/// entries, heartbeats and snapshots. All connections allowed here and in the HTTP API together use a third
+/// of the 65,536 file descriptors that our systemd units allow.
 const CONNECTIONS_OF_SERVERS_MAX: usize = 256;
-/// Most connections from one address (Consul's `rpc_max_conns_per_client`): enough for a few agents behind one
-/// address, including connections that they have lost without closing.
+/// Maximum number of connections from one address (Consul's `rpc_max_conns_per_client`): enough for a few
+/// agents behind one address, including connections that they have lost without closing.
 const CONNECTIONS_PER_ADDRESS_MAX: usize = 100;
-/// Most requests in progress on one connection, including blocking reads of keys.
+/// Maximum number of requests in flight on one connection, including blocking KV reads.
 const REQUESTS_MAX: usize = 4096;
-/// Pause after a failed accept, for example for lack of file descriptors.
+/// Delay after a failed accept, for example for lack of file descriptors.
 const ACCEPT_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
 
 /// Selects the handler of a request. Handlers are added while the agent starts, before or after it listens.
@@ -100,13 +100,13 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// With another limit for the connections of one address, if there is one.
+    /// Overrides the per-address connection limit, if one is given.
     #[must_use]
     pub fn limited(self, per_address_max: Option<usize>) -> Self {
         Self { per_address_max: per_address_max.unwrap_or(self.per_address_max), ..self }
     }
 
-    /// Binds the port. Requests are only answered once [`Listener::run`] is called.
+    /// Binds the port. Requests are served only once [`Listener::run`] is called.
     ///
     /// # Errors
     /// If the address is in use or does not exist on this machine.
@@ -134,7 +134,7 @@ impl Listener {
     /// The bound address; a port of 0 was replaced by a real one.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// If the socket's local address cannot be read.
     pub fn address(&self) -> std::io::Result<SocketAddr> {
         self.socket.address()
     }
@@ -162,12 +162,12 @@ impl Listener {
                     refused += 1;
                     // Logged at powers of two: the first time at once, and a flood does not fill the log.
                     if refused.is_power_of_two() {
-                        let hint = "`ss -tn` shows which machine has so many";
-                        tracing::warn!(%from, times = refused, hint, "too many RPC connections: one is closed");
+                        let hint = "`ss -tn` shows which machine holds them";
+                        tracing::warn!(%from, times = refused, hint, "refusing an RPC connection: too many are open");
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection");
+                    tracing::warn!(%error, "cannot accept an RPC connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -194,7 +194,7 @@ impl Listener {
             };
             match ended {
                 Ok(()) => {}
-                Err(error @ RpcError::Refused(_)) => tracing::warn!(%from, %error, "RPC refused"),
+                Err(error @ RpcError::Refused(_)) => tracing::warn!(%from, %error, "rejected an incoming RPC connection"),
                 Err(error) if error.is_about_trust() => {
                     identity.encryption().note(from.ip(), Some(&error));
                 }
@@ -206,9 +206,9 @@ impl Listener {
 
 async fn serve(stream: Stream, identity: &Identity, router: &Router, slot: &Slot) -> Result<(), RpcError> {
     let lost = |error: std::io::Error| RpcError::Lost(error.to_string());
-    // A handshake needs much more memory than what follows.
+    // Boxed, because the handshake future is much larger than the rest.
     let met = Box::pin(accept(stream, identity, || router.formed())).await?;
-    let Met { peer, ground, mut reader, writer } = met;
+    let Established { peer, ground, mut reader, writer } = met;
     let (out, frames) = mpsc::channel(FRAMES_WAITING_MAX);
     let answering = async {
         let mut under_way = FuturesUnordered::new();
@@ -264,7 +264,7 @@ async fn answer(router: &Router, peer: &Hello, frame: Frame, out: &mpsc::Sender<
     }
     match answer {
         Answer::One(Ok(body)) if body.len() > BODY_BYTES_MAX => {
-            let reason = format!("an answer of {} bytes is too long", body.len());
+            let reason = format!("a response of {} bytes is too long", body.len());
             send(out, error(id, &RemoteError::Failed(reason))).await;
         }
         Answer::One(Ok(body)) => send(out, Frame { id, kind: KIND_ANSWER, body }).await,
@@ -302,10 +302,10 @@ mod tests {
 
     const SERVER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 1, 0, 1));
 
-    struct Knowing;
+    struct KnownServerEcho;
 
     #[async_trait]
-    impl Handler for Knowing {
+    impl Handler for KnownServerEcho {
         async fn call(&self, _peer: &Hello, request: Request) -> Answer {
             Answer::One(Ok(request.body))
         }
@@ -317,7 +317,7 @@ mod tests {
 
     async fn listener() -> Listener {
         let router = Arc::new(Router::default());
-        router.set_consensus(Knowing);
+        router.set_consensus(KnownServerEcho);
         Listener::bind("127.81.0.6:0".parse().unwrap(), Identity::new(1, "one", None), router).await.unwrap()
     }
 

@@ -1,4 +1,4 @@
-//! Requests and answers between agents, except those of the raft protocol.
+//! RPC request and response types, except those of the Raft protocol.
 
 use bytes::Bytes;
 use corediscover_model::catalog::{KvAnswer, KvQuery, Reply, ServerAnswer, ServerQuery};
@@ -9,8 +9,8 @@ use crate::handle::{
     Blocking, Freshness, NoLeader, OrderError, OrderReply, ProposeError, ReadMode, ServerRead,
 };
 
-/// Answer to [`super::Method::Propose`] and [`super::Method::ProposeHere`], whose request is an encoded command: the
-/// log index and the catalog's reply.
+/// Response to [`super::Method::Propose`] and [`super::Method::ProposeHere`], whose request is an encoded
+/// command: the log index and the catalog's reply.
 pub type ProposeAnswer = Result<(u64, Reply), ProposeError>;
 
 /// Request of [`super::Method::ReadIndex`] and [`super::Method::ReadIndexHere`].
@@ -30,13 +30,13 @@ pub struct ReadIndex {
     pub discovery: u64,
 }
 
-/// Answer to [`ReadIndexQuestion`].
+/// Response to [`ReadIndexQuestion`].
 pub type ReadIndexAnswer = Result<ReadIndex, NoLeader>;
 
-/// Answer to [`super::Method::Order`] and [`super::Method::OrderHere`].
+/// Response to [`super::Method::Order`] and [`super::Method::OrderHere`].
 pub type OrderAnswer = Result<OrderReply, OrderError>;
 
-/// Request of [`super::Method::Promise`]: the sender wants to found a successor of this cluster.
+/// Request of [`super::Method::Promise`]: the sender wants to form a successor of this cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PromiseQuestion {
     /// The cluster whose quorum is lost.
@@ -45,37 +45,37 @@ pub struct PromiseQuestion {
     pub released: bool,
 }
 
-/// Answer to [`PromiseQuestion`].
+/// Response to [`PromiseQuestion`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PromiseAnswer {
-    /// This server will not found a successor, even after a restart, unless the requester yields.
+    /// This server will not form a successor, even after a restart, unless the requester yields.
     Promised,
-    /// This server has already promised it to another one.
+    /// This server has already made the promise to another server.
     Taken {
         /// The other server's node name.
         founder: String,
     },
-    /// This server is about to found a successor itself.
+    /// This server is about to form a successor itself.
     Recovering,
-    /// This server has contact to a leader, so the quorum is not lost.
+    /// This server is in contact with a leader, so the quorum is not lost.
     InTouch,
 }
 
-/// Answer to [`super::Method::Read`], whose question is a [`ServerRead`].
+/// Response to [`super::Method::Read`], whose request is a [`ServerRead`].
 pub type ServerReadAnswer = Result<(ServerAnswer, Freshness), NoLeader>;
 
-/// Question of [`super::Method::KvRead`], the only such read that release 0.1 knows.
+/// Request of [`super::Method::KvRead`], the only read of server-only data that release 0.1 supports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvReadQuestion {
-    /// Which keys.
+    /// The KV entries to read.
     pub query: KvQuery,
-    /// How fresh.
+    /// The consistency mode.
     pub mode: ReadMode,
-    /// Wait for a change first.
+    /// Set for a blocking query.
     pub blocking: Option<Blocking>,
 }
 
-/// Answer to [`KvReadQuestion`].
+/// Response to [`KvReadQuestion`].
 pub type KvReadAnswer = Result<(KvAnswer, Freshness), NoLeader>;
 
 impl From<KvReadQuestion> for ServerRead {
@@ -84,14 +84,14 @@ impl From<KvReadQuestion> for ServerRead {
     }
 }
 
-/// Question of [`super::Method::Follow`].
+/// Request of [`super::Method::Follow`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FollowQuestion {
     /// The last index that the requester's replica has; `None` if it is empty.
     pub have: Option<u64>,
 }
 
-/// One answer in the stream for [`FollowQuestion`].
+/// One event in the response stream for [`FollowQuestion`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FollowEvent {
     /// The next part of a snapshot of the discovery data; complete after `total` bytes.

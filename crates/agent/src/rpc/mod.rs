@@ -1,8 +1,8 @@
-//! RPC between agents (port 8300): frames over TCP, with many concurrent requests and streams of answers per
+//! RPC between agents (port 8300): frames over TCP, with many concurrent requests and response streams per
 //! connection.
 //!
 //! This module handles connections, their encryption, timeouts and limits; handlers interpret the requests. The handshake
-//! contains the sender's cluster id, and agents of different clusters refuse each other (I1).
+//! contains the sender's cluster id, and agents of different clusters reject each other (I1).
 
 mod barrier;
 mod channel;
@@ -44,12 +44,14 @@ pub use self::encryption::{Certificates, Encryption, Needed};
 pub use self::listener::{Listener, Router};
 pub use self::server_read::server_read;
 
-/// Deepest nesting of values. Ours have ten levels; deeper nested batches could overflow the stack while they are
-/// decoded.
+/// Maximum nesting depth of values. Ours have ten levels; more deeply nested batches could overflow the stack
+/// during decoding.
 const DEPTH_MAX: usize = 64;
-/// Version of the frames. Both sides must have the same; what may be asked says [`Hello::protocol`].
+/// Version of the frame format, which must match on both sides. [`Hello::protocol`] determines which requests
+/// are supported.
 pub const PROTOCOL_VERSION: u32 = 1;
-/// Longest frame in bytes: enough for a recursive read of keys, or for a group of log entries with values of 512 KiB.
+/// Maximum frame size in bytes: enough for a recursive KV read, or for a batch of log entries with values of
+/// 512 KiB.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;
 /// Timeout for the other side's handshake.
 pub const HANDSHAKE_WAIT: Duration = Duration::from_secs(3);
@@ -74,25 +76,25 @@ pub enum Method {
     Propose = 6,
     /// Returns the index that a consistent read must have applied.
     ReadIndex = 7,
-    /// Reads keys.
+    /// Reads KV entries.
     KvRead = 8,
     /// Streams the discovery data and its changes.
     Follow = 9,
-    /// Returns the state of raft.
+    /// Returns the state of Raft.
     Status = 10,
-    /// A message of the protocol that founds a cluster without etcd.
+    /// A message of the protocol that bootstraps a cluster without etcd.
     Birth = 11,
-    /// As `Propose`, but only the leader answers. Prevents forwarding in circles.
+    /// Like `Propose`, but never forwarded, so only the leader can serve it. Prevents forwarding loops.
     ProposeHere = 12,
-    /// As `ReadIndex`, but only the leader answers.
+    /// Like `ReadIndex`, but only the leader can serve it.
     ReadIndexHere = 13,
-    /// A request to the leader about the servers.
+    /// An operator command for the leader.
     Order = 14,
-    /// As `Order`, but only the leader answers.
+    /// Like `Order`, but only the leader can serve it.
     OrderHere = 15,
-    /// Asks for the promise to let the sender found a successor cluster.
+    /// Requests the promise to let the sender form a successor cluster.
     Promise = 16,
-    /// Read what only servers hold.
+    /// Reads server-only data.
     Read = 17,
 }
 
@@ -125,7 +127,7 @@ impl Method {
         .find(|method| *method as u8 == byte)
     }
 
-    /// The protocol number of the first release that knows it. Agents of earlier ones are not asked.
+    /// The protocol version that introduced this method. It is not sent to older agents.
     pub fn protocol(self) -> u32 {
         match self {
             Self::Read => 2,
@@ -133,12 +135,12 @@ impl Method {
         }
     }
 
-    /// Whether it asks for data, or how fresh that is.
+    /// Whether the method reads data or a read index.
     pub fn is_read(self) -> bool {
         matches!(self, Self::ReadIndex | Self::ReadIndexHere | Self::KvRead | Self::Read)
     }
 
-    /// Whether it belongs to the raft protocol itself, which only members of one cluster speak.
+    /// Whether it belongs to the Raft protocol itself, which only members of one cluster speak.
     pub fn is_raft(self) -> bool {
         matches!(
             self,
@@ -154,11 +156,11 @@ pub struct Hello {
     pub version: u32,
     /// The sender's cluster, if it is in one.
     pub cluster: Option<ClusterId>,
-    /// The sender's raft id.
+    /// The sender's Raft id.
     pub node: u64,
     /// The sender's name in the catalog.
     pub name: String,
-    /// The protocol number that the sender speaks; release 0.1 does not tell it.
+    /// The sender's protocol version. Release 0.1 does not send it.
     #[serde(default = "first_protocol")]
     pub protocol: u32,
 }
@@ -167,7 +169,7 @@ fn first_protocol() -> u32 {
     protocol::FIRST
 }
 
-/// An agent's way to the others. Clones share it.
+/// An agent's network and encryption settings for connections to other agents. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct Link {
     /// The network.
@@ -193,12 +195,12 @@ impl Identity {
         Self::on(Link::default(), node, name, cluster)
     }
 
-    /// The same with this way to the others.
+    /// Like [`Identity::new`], on the given link.
     pub fn on(link: Link, node: u64, name: impl Into<String>, cluster: Option<ClusterId>) -> Arc<Self> {
         Arc::new(Self { node, name: name.into(), cluster: RwLock::new(cluster), link })
     }
 
-    /// An identity with the same way to the others that belongs to no cluster.
+    /// An identity on the same link that belongs to no cluster.
     pub fn stranger(&self) -> Arc<Self> {
         Self::on(self.link.clone(), 0, self.name.clone(), None)
     }
@@ -215,7 +217,7 @@ impl Identity {
         self.link.network.connect(self.link.from, to).await
     }
 
-    /// This agent's raft id.
+    /// This agent's Raft id.
     pub fn node(&self) -> u64 {
         self.node
     }
@@ -251,8 +253,8 @@ impl Identity {
         }
     }
 
-    /// The answer to a machine that has not proved that it belongs to the cluster. It says what is needed, and has only
-    /// the ids of this server and of its cluster.
+    /// The handshake for a machine that failed to authenticate. It names the missing credential, and reveals
+    /// only the ids of this server and of its cluster.
     fn refusal(&self, needed: Needed, formed: Option<ClusterId>) -> Hello {
         Hello {
             version: needed.version(),
@@ -270,13 +272,13 @@ impl Identity {
         }
         if other.version != PROTOCOL_VERSION {
             return Err(RpcError::Refused(format!(
-                "{} speaks RPC version {}, we speak {PROTOCOL_VERSION}",
+                "{} uses RPC version {}, but this agent uses {PROTOCOL_VERSION}",
                 other.name, other.version
             )));
         }
         match (self.cluster(), &other.cluster) {
             (Some(ours), Some(theirs)) if ours != *theirs => Err(RpcError::Refused(format!(
-                "{} belongs to cluster {theirs}, we belong to cluster {ours}: different clusters do not talk",
+                "{} belongs to cluster {theirs}, but this agent belongs to cluster {ours}",
                 other.name
             ))),
             _ => Ok(()),
@@ -293,11 +295,11 @@ pub struct Request {
     pub body: Bytes,
 }
 
-/// A handler's answer.
+/// A handler's response.
 pub enum Answer {
-    /// A single answer, or an error.
+    /// A single response, or an error.
     One(Result<Bytes, RemoteError>),
-    /// A stream of answers, which ends when the sender is dropped.
+    /// A stream of responses, which ends when the sender is dropped.
     Many(mpsc::Receiver<Bytes>),
 }
 
@@ -321,10 +323,10 @@ pub trait Handler: Send + Sync + 'static {
 /// Why the other side did not handle a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum RemoteError {
-    /// The method has no handler there, or not yet; nothing was done.
+    /// The peer has no handler for the method, or not yet; nothing was done.
     #[error("not handled by that agent: {0}")]
     Unavailable(String),
-    /// We have too many requests in progress there; nothing was done.
+    /// Too many of our requests are in flight at the peer; nothing was done.
     #[error("too many requests at once")]
     Busy,
     /// The request was malformed; nothing was done.
@@ -335,39 +337,39 @@ pub enum RemoteError {
     Failed(String),
 }
 
-/// Why a request got no answer.
+/// Why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RpcError {
     /// One side refuses to communicate with the other.
     #[error("refused: {0}")]
     Refused(String),
-    /// One of the two agents has not proved that it belongs to the cluster; the request was not sent.
-    #[error("{needed}: agents of this cluster talk only to those who have it too")]
+    /// One of the two agents failed to authenticate; the request was not sent.
+    #[error("{needed}: agents of this cluster accept only peers that also have it")]
     Unproven {
-        /// What it has to show.
+        /// The missing credential.
         needed: Needed,
-        /// The raft id of the other agent.
+        /// The Raft id of the other agent.
         node: u64,
-        /// The other agent's cluster, if that lives and is told.
+        /// The other agent's cluster, if it has formed and the agent revealed it.
         cluster: Option<ClusterId>,
     },
     /// One of the two agents does not accept the other's certificate; nothing was sent.
-    #[error("a certificate is not accepted: {0}")]
+    #[error("certificate rejected: {0}")]
     Untrusted(String),
     /// Not connected; the request was not sent.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// The connection failed before the answer arrived. The request may or may not have been handled.
+    /// The connection failed before the response arrived. The request may or may not have been handled.
     #[error("the connection was lost: {0}")]
     Lost(String),
     /// Timeout. The request may or may not have been handled.
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     Timeout(Duration),
     /// The other side returned an error.
     #[error(transparent)]
     Remote(#[from] RemoteError),
-    /// The agent of this name does not know the request, and was not asked.
-    #[error("{0} runs an earlier version, which does not know this feature: upgrade every server first")]
+    /// The named agent does not support the request, so it was not sent.
+    #[error("{0} runs an earlier version, which does not support this feature: upgrade every server first")]
     TooOld(String),
 }
 
@@ -376,12 +378,12 @@ impl RpcError {
         Self::Unproven { needed, node: other.node, cluster: other.cluster }
     }
 
-    /// The same about an agent that has not told who it is.
+    /// Like [`RpcError::unproven`], for an agent that has not identified itself.
     fn lacking(needed: Needed) -> Self {
         Self::Unproven { needed, node: 0, cluster: None }
     }
 
-    /// Whether the other agent lives, and one of the two does not accept the other for want of a key or a certificate.
+    /// Whether the other agent is alive, but one side rejected the other because of a key or a certificate.
     pub fn is_about_trust(&self) -> bool {
         matches!(self, Self::Unproven { .. } | Self::Untrusted(_))
     }
@@ -399,7 +401,7 @@ impl RpcError {
         }
     }
 
-    /// Whether the request can be sent again now. `is_repeatable`: it may be handled twice.
+    /// Whether the request can be retried. `is_repeatable` means that it is idempotent.
     pub fn may_repeat(&self, is_repeatable: bool) -> bool {
         self.nothing_done() || (is_repeatable && matches!(self, Self::Lost(_)))
     }

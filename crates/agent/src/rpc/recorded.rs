@@ -1,5 +1,6 @@
-//! Messages that release 0.1 sent (`tests/fixtures/protocol-1`): this version reads them, and sends the same bytes for the same
-//! values, because agents of both releases meet while a cluster is upgraded.
+//! Compatibility tests with messages recorded from release 0.1 (`tests/fixtures/protocol-1`). This version
+//! must decode them and encode the same values to the same bytes, because both releases run side by side
+//! during an upgrade.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -34,13 +35,13 @@ pub(crate) fn recorded(name: &str) -> Bytes {
     recorded_by(protocol::FIRST, name)
 }
 
-/// The bytes of a message that this protocol number brought.
+/// The bytes of a message that this protocol version introduced.
 pub(crate) fn recorded_by(protocol: u32, name: &str) -> Bytes {
     let path = format!("{FOLDER}/protocol-{protocol}/{name}");
     Bytes::from(std::fs::read(&path).unwrap_or_else(|error| panic!("{path}: {error}")))
 }
 
-/// The value of a message, which is written with the same bytes again.
+/// Decodes a recorded message, and asserts that it encodes to the same bytes.
 #[track_caller]
 pub(crate) fn value<T: Serialize + DeserializeOwned>(name: &str) -> T {
     let bytes = recorded(name);
@@ -58,7 +59,7 @@ pub(crate) fn assert_value<T: Serialize + DeserializeOwned + PartialEq + Debug>(
     assert_eq!(value::<T>(name), *wanted, "{name}");
 }
 
-/// `now` is what `before` was, and one more field at the end of its last struct, which earlier releases skip.
+/// Asserts that `now` is `before` plus one field at the end of its last struct, which earlier releases skip.
 #[track_caller]
 pub(crate) fn assert_extended(now: &[u8], before: &[u8], field: &str) {
     let (same, added) = now.split_at(before.len());
@@ -81,7 +82,7 @@ fn freshness(nanos: u32) -> Freshness {
 }
 
 #[tokio::test]
-async fn a_connection_begins_as_it_always_did() {
+async fn handshake_keeps_the_format_of_the_first_release() {
     let hello = |cluster, node, name: &str| Hello {
         version: 1,
         cluster,
@@ -136,7 +137,7 @@ fn requests_keep_their_numbers() {
 }
 
 #[test]
-fn writes_are_answered_as_they_always_were() {
+fn write_responses_keep_the_format_of_the_first_release() {
     assert_value("rpc/propose.answer.done", &ProposeAnswer::Ok((7, Reply::Done)));
     assert_value("rpc/propose.answer.bool", &ProposeAnswer::Ok((14, Reply::Bool(true))));
     let missing = CatalogError::MissingService { node: "outside".to_owned() };
@@ -146,7 +147,7 @@ fn writes_are_answered_as_they_always_were() {
 }
 
 #[test]
-fn reads_are_asked_and_answered_as_they_always_were() {
+fn reads_keep_the_format_of_the_first_release() {
     assert_value("rpc/read-index", &ReadIndexQuestion { mode: ReadMode::Default });
     assert_value("rpc/read-index.answer", &ReadIndexAnswer::Ok(ReadIndex { index: 5, discovery: 5 }));
     assert_value("rpc/read-index.answer.no-leader", &ReadIndexAnswer::Err(NoLeader));
@@ -176,7 +177,7 @@ fn reads_are_asked_and_answered_as_they_always_were() {
 }
 
 #[test]
-fn replicas_are_kept_fresh_as_they_always_were() {
+fn replica_stream_keeps_the_format_of_the_first_release() {
     assert_value("rpc/follow", &FollowQuestion { have: None });
     assert_value("rpc/follow.alive", &FollowEvent::Alive { index: 5, freshness: freshness(17_776_713) });
     let born = Bytes::from_static(b"\x81\xa7Servers\x81\xa4Born\x81\xa7servers\x05");
@@ -198,7 +199,7 @@ fn replicas_are_kept_fresh_as_they_always_were() {
 }
 
 #[test]
-fn births_and_recoveries_are_agreed_on_as_they_always_were() {
+fn bootstrap_and_recovery_keep_the_format_of_the_first_release() {
     let BirthRequest::Accept { certificate, proposer, to } = value("rpc/birth.accept") else {
         panic!("another request")
     };
@@ -218,7 +219,7 @@ fn births_and_recoveries_are_agreed_on_as_they_always_were() {
 }
 
 #[test]
-fn requests_to_the_leader_and_its_reports_are_as_they_always_were() {
+fn operator_commands_and_reports_keep_the_format_of_the_first_release() {
     assert_value("rpc/order.report", &Order::Report);
     assert_value("rpc/order.standing", &Order::Standing { id: M5, nomination: None });
     assert_value("rpc/order.transfer", &Order::Transfer(Some(Which::Id("nobody".to_owned()))));
@@ -229,7 +230,7 @@ fn requests_to_the_leader_and_its_reports_are_as_they_always_were() {
     let bytes = recorded("rpc/order.answer.report");
     let answer: OrderAnswer = decode(&bytes).unwrap();
     assert_extended(&encode(&answer).unwrap(), &bytes, "holds");
-    let Ok(OrderReply::Report(report)) = answer else { panic!("another answer") };
+    let Ok(OrderReply::Report(report)) = answer else { panic!("another response") };
     assert_eq!((report.wanted, report.replace_after_ms, report.servers.len()), (5, 30_000, 5));
     let leader = &report.servers[0];
     assert_eq!(

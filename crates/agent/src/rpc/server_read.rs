@@ -7,16 +7,17 @@ use super::messages::{KvReadAnswer, KvReadQuestion, ServerReadAnswer};
 use super::{Method, RemoteError, RpcError, decode, encode};
 use crate::handle::{Freshness, NoLeader, ReadError, ServerRead};
 
-/// Sends a read with `ask`. A server of release 0.1 can only read keys, and has a message of its own for that.
+/// Sends a read with `ask`. A server of release 0.1 can only read KV entries, and has a separate method for
+/// that.
 ///
 /// # Errors
-/// When no server answers, or the one that was asked cannot.
-pub async fn server_read<Asked>(
+/// When no server responds, or the server reports an error.
+pub async fn server_read<Fut>(
     read: &ServerRead,
-    ask: impl Fn(Method, Bytes) -> Asked + Send + Sync,
+    ask: impl Fn(Method, Bytes) -> Fut + Send + Sync,
 ) -> Result<(ServerAnswer, Freshness), ReadError>
 where
-    Asked: Future<Output = Result<Bytes, RpcError>> + Send,
+    Fut: Future<Output = Result<Bytes, RpcError>> + Send,
 {
     let question = encode(read).map_err(|_| NoLeader)?;
     match (ask(Method::Read, question).await, &read.query) {
@@ -35,14 +36,14 @@ where
     }
 }
 
-/// Reads keys as release 0.1 understands it.
-async fn read_keys<Asked>(
+/// Reads KV entries with the method of release 0.1.
+async fn read_keys<Fut>(
     read: &ServerRead,
     query: &KvQuery,
-    ask: &(impl Fn(Method, Bytes) -> Asked + Send + Sync),
+    ask: &(impl Fn(Method, Bytes) -> Fut + Send + Sync),
 ) -> KvReadAnswer
 where
-    Asked: Future<Output = Result<Bytes, RpcError>> + Send,
+    Fut: Future<Output = Result<Bytes, RpcError>> + Send,
 {
     let question = KvReadQuestion { query: query.clone(), mode: read.mode, blocking: read.blocking };
     let question = encode(&question).map_err(|_| NoLeader)?;
@@ -52,6 +53,6 @@ where
 
 #[allow(clippy::needless_pass_by_value, reason = "for `map_err`")]
 fn no_answer(error: RpcError) -> NoLeader {
-    tracing::debug!(%error, "no server answered a read");
+    tracing::debug!(%error, "no server responded to a forwarded read");
     NoLeader
 }

@@ -64,7 +64,7 @@ async fn start(tasks: &Tasks, own: Option<ClusterId>) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn concurrent_requests_on_one_connection_get_their_own_answers() {
+async fn concurrent_requests_on_one_connection_get_their_own_responses() {
     let tasks = Tasks::default();
     let address = start(&tasks, None).await;
     let channel = Channel::new(address, Some(1), Identity::new(2, "two", None), tasks.spawner());
@@ -84,7 +84,7 @@ async fn concurrent_requests_on_one_connection_get_their_own_answers() {
 }
 
 #[tokio::test]
-async fn a_stream_delivers_answers_in_order_and_ends() {
+async fn stream_delivers_responses_in_order_and_ends() {
     let tasks = Tasks::default();
     let address = start(&tasks, None).await;
     let connection =
@@ -97,7 +97,7 @@ async fn a_stream_delivers_answers_in_order_and_ends() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_too_long_does_not_end_the_connection() {
+async fn oversized_response_does_not_close_the_connection() {
     let tasks = Tasks::default();
     let address = start(&tasks, None).await;
     let connection =
@@ -108,7 +108,7 @@ async fn an_answer_that_is_too_long_does_not_end_the_connection() {
 }
 
 #[tokio::test]
-async fn another_cluster_and_another_node_are_refused() {
+async fn rejects_another_cluster_and_an_unexpected_node() {
     let tasks = Tasks::default();
     let address = start(&tasks, Some(cluster(1))).await;
     let open = |own: Option<ClusterId>| {
@@ -116,7 +116,7 @@ async fn another_cluster_and_another_node_are_refused() {
         async move { Connection::open(address, &Identity::new(2, "two", own), &spawner).await }
     };
     let Err(RpcError::Refused(text)) = open(Some(cluster(2))).await else { panic!("not refused") };
-    assert!(text.contains("different clusters do not talk"), "{text}");
+    assert!(text.contains("but this agent belongs to cluster"), "{text}");
     assert_eq!(open(Some(cluster(1))).await.unwrap().peer().cluster, Some(cluster(1)));
     assert_eq!(open(None).await.unwrap().peer().node, 1);
     let channel = Channel::new(address, Some(7), Identity::new(2, "two", None), tasks.spawner());
@@ -146,7 +146,7 @@ async fn a_stop_fails_pending_requests_without_waiting_for_their_timeout() {
     let connection =
         Connection::open(address, &Identity::new(2, "two", None), &client.spawner()).await.unwrap();
     let unanswered = connection.call(Method::KvRead, Bytes::new(), WAIT);
-    // Requests are sent in order, so the first one is pending when the second has its answer.
+    // Requests are sent in order, so the first one is pending when the second has its response.
     let stop = client.run_until(connection.call(Method::Status, Bytes::new(), WAIT));
     let (answer, stopped) = tokio::join!(biased; unanswered, stop);
     stopped.unwrap();

@@ -47,7 +47,7 @@ pub(crate) struct Sockets {
 /// Locks the data directory until the returned file is dropped: two agents would overwrite each other's state.
 pub(crate) fn lock(settings: &Settings) -> anyhow::Result<Option<Box<dyn Held>>> {
     let Some(folder) = &settings.data_dir else { return Ok(None) };
-    let advice = "give a folder that this user may write to with -data-dir";
+    let advice = "set -data-dir to a directory that this user can write to";
     refuse_consul_server(folder)?;
     create_private_folder(folder).hint(advice)?;
     lock_folder(&HostDisk, folder, &folder.join(LOCK_FILE)).map(Some)
@@ -58,7 +58,7 @@ pub(crate) fn incarnation(settings: &Settings, site: &Site) -> anyhow::Result<In
     let fresh = || Incarnation::from_random(site.platform.random_bits());
     let Some(folder) = &settings.data_dir else { return Ok(fresh()) };
     create_private_folder_on(&*site.disk, folder)
-        .hint("give a folder that this user may write to with -data-dir")?;
+        .hint("set -data-dir to a directory that this user can write to")?;
     read_or_make(&*site.disk, &folder.join(INCARNATION_FILE), fresh)
 }
 
@@ -82,11 +82,11 @@ fn read_or_make(
     }
     let incarnation = fresh();
     write_atomic_on(disk, path, format!("{incarnation}\n").as_bytes(), MODE_PRIVATE)
-        .hint("give a folder that this user may write to with -data-dir")?;
+        .hint("set -data-dir to a directory that this user can write to")?;
     Ok(incarnation)
 }
 
-/// The settings of the HTTP API. Its limits are lowered if this process may not have enough files and sockets open.
+/// The settings of the HTTP API. Its connection limit is lowered if the file descriptor limit is too low.
 pub(crate) fn http_settings(
     settings: &Settings,
     open_files_max: u64,
@@ -142,7 +142,7 @@ pub(crate) fn http_addresses(settings: &Settings) -> Vec<http::Address> {
     addresses
 }
 
-/// Parses an address from a birth certificate, with or without a port.
+/// Parses an address from a bootstrap certificate, with or without a port.
 pub(crate) fn rpc_address(text: &str, port: u16) -> anyhow::Result<SocketAddr> {
     if let Ok(address) = text.parse::<SocketAddr>() {
         return Ok(address);
@@ -150,7 +150,7 @@ pub(crate) fn rpc_address(text: &str, port: u16) -> anyhow::Result<SocketAddr> {
     let ip: IpAddr = text
         .trim_matches(['[', ']'])
         .parse()
-        .with_context(|| format!("the birth certificate names `{text}`, which is not an address"))?;
+        .with_context(|| format!("the bootstrap certificate contains `{text}`, which is not an address"))?;
     Ok(SocketAddr::new(ip, port))
 }
 
@@ -189,7 +189,7 @@ pub(crate) fn definitions(
     Ok((services, settings.checks.iter().map(check).collect::<anyhow::Result<_>>()?))
 }
 
-/// What the HTTP API reports about this agent.
+/// The facts that the HTTP API reports about this agent.
 pub(crate) fn identity(settings: &Settings, node_id: &str, sockets: &Sockets) -> Identity {
     let mut listeners = BTreeMap::from([("serf_lan".to_owned(), sockets.gossip)]);
     let first = |list: &[SocketAddr]| list.first().copied();
@@ -249,7 +249,7 @@ fn debug_config(settings: &Settings, sockets: &Sockets) -> BTreeMap<String, Valu
     .collect()
 }
 
-/// What the agent's ACLs need. `waits` is what [`Settings::waits_for_acls`] says.
+/// The agent's ACL setup. `waits` is the result of [`Settings::waits_for_acls`].
 pub(crate) fn acl_setup(
     settings: &Settings,
     waits: bool,
@@ -279,8 +279,8 @@ pub(crate) fn dns_settings(settings: &Settings) -> anyhow::Result<DnsSettings> {
         let address = address.with_context(|| format!("the recursor `{text}` is not an address"))?;
         if settings.ports.dns == Some(address.port()) && settings.dns.contains(&address.ip()) {
             return Err(fault(
-                format!("the recursor {address} is this agent's own DNS"),
-                "give -recursor another DNS server, such as your network's",
+                format!("the recursor {address} is this agent's own DNS server"),
+                "set -recursor to another DNS server, such as your network's",
             ));
         }
         recursors.push(address);
@@ -295,7 +295,7 @@ pub(crate) fn dns_settings(settings: &Settings) -> anyhow::Result<DnsSettings> {
     })
 }
 
-/// Which instances DNS gives out, how many of them, and for how long.
+/// The DNS policy: which instances are returned, how many, and with which TTLs.
 fn dns_policy(settings: &Settings) -> Policy {
     let seconds = |number: u32| std::time::Duration::from_secs(number.into());
     Policy {
@@ -334,7 +334,7 @@ pub(crate) fn leading(server: &Server, spawner: &Spawner) -> watch::Receiver<boo
     receiver
 }
 
-/// Reports the state of the start to systemd; does nothing without systemd.
+/// Reports the service state to systemd. Does nothing without systemd.
 pub(crate) fn notify(state: sd_notify::NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!("cannot notify systemd: {error}");
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_find_the_address_of_gossip_where_consul_has_it() {
+    fn debug_config_has_the_gossip_address_under_consuls_key() {
         let gossip = "0.0.0.0:8301".parse().unwrap();
         let sockets = Sockets { gossip, rpc: None, dns: Vec::new(), http: Vec::new(), https: Vec::new() };
         let shown = debug_config(&settings(r#"{"bind_addr": "127.0.0.1"}"#), &sockets);
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn configured_addresses_stand_beside_those_of_the_agent() {
+    fn tagged_addresses_are_added_but_cannot_override_lan() {
         let addresses = r#""tagged_addresses": {"public": "192.0.2.1", "lan": "192.0.2.2"}"#;
         let settings = settings(&format!(r#"{{"bind_addr": "127.0.0.1", {addresses}}}"#));
         let addresses = local_settings(&settings, "id").unwrap().node.tagged_addresses.unwrap();

@@ -20,7 +20,7 @@ use crate::local::LocalState;
 use crate::rpc::Encryption;
 use crate::watches::{self, Watches};
 
-/// Reload requests that may wait; any more are refused at once.
+/// Capacity of the reload queue. Further requests are rejected at once.
 const REQUESTS_WAITING_MAX: usize = 16;
 
 /// A channel for reload requests.
@@ -32,9 +32,9 @@ pub(crate) fn desk() -> (mpsc::Sender<ReloadRequest>, mpsc::Receiver<ReloadReque
 pub(crate) struct Parts {
     pub(crate) local: Arc<LocalState>,
     pub(crate) https: Option<Https>,
-    /// Of connections to other agents.
+    /// TLS for connections to other agents.
     pub(crate) encryption: Encryption,
-    /// Of checks.
+    /// TLS for checks.
     pub(crate) connectors: Arc<ArcSwap<Connectors>>,
     /// Absent in tests.
     pub(crate) watches: Option<Watches>,
@@ -74,7 +74,7 @@ async fn reload(source: &Arc<Source>, parts: &Parts) -> anyhow::Result<()> {
     let read = runtime::spawn_blocking(move || {
         let settings = reader.read()?;
         let definitions = assembly::definitions(&settings)?;
-        // A port that the new settings close stays as it is until the restart that closes it.
+        // If the new settings disable HTTPS, the listener keeps its certificate until the next restart.
         let renewed = serves_https && settings.ports.https.is_some();
         let tls = renewed.then(|| Https::read(&settings)).transpose()?;
         let certificates = rpc_certificates::read(&settings)?;
@@ -83,7 +83,7 @@ async fn reload(source: &Arc<Source>, parts: &Parts) -> anyhow::Result<()> {
         anyhow::Ok((settings, definitions, (tls, certificates, of_checks), watches))
     });
     let (settings, (services, checks), (tls, certificates, of_checks), prepared) =
-        read.await.context("the reading was interrupted")??;
+        read.await.context("reading the configuration was interrupted")??;
     let (services_count, checks_count) = (services.len(), checks.len());
     local.reload(services, checks).await?;
     if let (Some(https), Some(tls)) = (https, tls) {
@@ -98,7 +98,7 @@ async fn reload(source: &Arc<Source>, parts: &Parts) -> anyhow::Result<()> {
     let others = source.take(settings);
     if !others.is_empty() {
         tracing::warn!(
-            "changed settings that take effect after a restart of the agent: {}",
+            "these changed settings take effect only after the agent restarts: {}",
             others.join(", ")
         );
     }
@@ -145,7 +145,7 @@ mod tests {
     }
 
     impl Subject {
-        #[allow(clippy::disallowed_methods, reason = "a test's task of its own")]
+        #[allow(clippy::disallowed_methods, reason = "the test owns this task")]
         fn start(text: &str) -> Self {
             let folder = tempfile::tempdir().unwrap();
             let file = folder.path().join("agent.json");
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn certificates_of_checks_are_read_again() {
+    async fn reload_reads_the_check_certificates_again() {
         let subject = Subject::start("{}");
         subject.write(r#"{"enable_agent_tls_for_checks": true, "ca_file": "/none/ca.pem"}"#);
         let told = subject.reload().await.unwrap_err();
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_invalid_file_changes_nothing_and_the_error_names_file_and_reason() {
+    async fn invalid_file_changes_nothing_and_is_named_in_the_error() {
         let mut subject = Subject::start(r#"{"service": {"name": "a"}}"#);
         for (text, reason) in [
             (r#"{"service": {"name": "b"}"#, "EOF while parsing"),

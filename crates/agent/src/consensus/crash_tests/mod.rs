@@ -18,7 +18,7 @@ use histories::panics::first_panic;
 use histories::say;
 
 use self::recovery::{Explored, damage_everything, explore, recover, recover_after_crash};
-use self::run::{Known, LOG, Run, SNAPSHOTS};
+use self::run::{LOG, Progress, Run, SNAPSHOTS};
 
 /// Seeds that always run. Add the seed of every failure that is found.
 const SEEDS: std::ops::Range<u64> = 1..7;
@@ -34,7 +34,7 @@ fn seeds() -> Vec<u64> {
     }
     let default = if histories::soak::is_on() { FRESH_RUNS } else { 0 };
     let fresh = number("COREDISCOVER_CRASH_RUNS").unwrap_or(default);
-    // Short, because it is typed to repeat a run.
+    // Keep the seed short, because it is typed in to reproduce a run.
     let fresh = (0..fresh).map(|_| uuid::Uuid::new_v4().as_u64_pair().0 % 1_000_000_000_000);
     SEEDS.chain(fresh).collect()
 }
@@ -48,14 +48,14 @@ fn recorded(seed: u64) -> Run {
     run
 }
 
-/// Runs a test with each seed; a failure says how to repeat it.
+/// Runs a test with each seed. On failure, prints the command that reproduces it.
 fn play(what: &str, mut one: impl FnMut(u64)) {
     let seeds = seeds();
     say(&format!("{what}: COREDISCOVER_CRASH_SEED= {seeds:?}"));
     for seed in seeds {
         let played = first_panic(|| one(seed));
         if let Err(why) = played {
-            panic!("{why}\nplay it again: COREDISCOVER_CRASH_SEED={seed} cargo test --lib crash_tests");
+            panic!("{why}\nto reproduce: COREDISCOVER_CRASH_SEED={seed} cargo test --lib crash_tests");
         }
     }
 }
@@ -69,7 +69,7 @@ fn a_crash_at_any_moment_loses_no_acknowledged_write() {
         for folder in [LOG, SNAPSHOTS] {
             disk.create_folder(Path::new(folder)).unwrap();
         }
-        let (mut known, mut random) = (Known::default(), seed);
+        let (mut known, mut random) = (Progress::default(), seed);
         let journal = run.disk.journal();
         for (at, event) in journal.iter().enumerate() {
             disk.apply(event);
@@ -83,13 +83,13 @@ fn a_crash_at_any_moment_loses_no_acknowledged_write() {
     });
     let Explored { moments, whole, crashes } = total;
     say(&format!(
-        "{crashes} crashes at {moments} moments, at {whole} of them with every subset of what was not synced"
+        "{crashes} crashes at {moments} crash points, {whole} of them with every subset of unsynced writes"
     ));
-    assert!(whole * 2 > moments, "most moments are looked at as a whole");
+    assert!(whole * 2 > moments, "most crash points are explored exhaustively");
 }
 
 #[test]
-fn a_failed_sync_ends_acknowledgements_and_loses_no_acknowledged_write() {
+fn failed_sync_stops_acknowledgements_and_loses_no_acknowledged_write() {
     play("failed syncs", |seed| (0..12).map(|more| seed ^ (more << 32)).for_each(fail_a_sync));
 }
 
@@ -127,7 +127,7 @@ fn fail_a_sync(seed: u64) {
         recover_after_crash(
             &disk,
             &run.history,
-            Known { done: at, ..run.known },
+            Progress { done: at, ..run.known },
             &format!("seed {seed}, twice"),
         );
     }
@@ -149,7 +149,7 @@ fn fill_the_disk(seed: u64) {
         if step % 10 == 9 {
             run.disk.set(|faults| faults.capacity = None);
             run.settle();
-            assert!(run.waiting.is_empty(), "seed {seed}: with room again everything is acknowledged");
+            assert!(run.waiting.is_empty(), "seed {seed}: all writes are acknowledged once there is space");
         }
         // A full disk is tested with appends only: reopening the log may itself need space.
         let full = (5..9).contains(&(step % 10));
@@ -168,7 +168,7 @@ fn fill_the_disk(seed: u64) {
 }
 
 #[test]
-fn damage_is_harmless_or_refused_with_file_and_offset() {
+fn corruption_is_harmless_or_reported_with_file_and_offset() {
     play("damage", |seed| {
         let mut run = recorded(seed);
         // An idle writer seals the last frame, so that damage in that frame is detected too.

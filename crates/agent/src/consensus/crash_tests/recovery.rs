@@ -9,7 +9,7 @@ use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage as _};
 use openraft::type_config::TypeConfigExt as _;
 
-use super::run::{History, Known, LOG, Run, SNAPSHOTS, content_of, settings, store};
+use super::run::{History, LOG, Progress, Run, SNAPSHOTS, content_of, settings, store};
 use crate::consensus::log::Log;
 use crate::consensus::types::{Entry, LogId, Proposal, TypeConfig};
 
@@ -18,25 +18,25 @@ const EXHAUSTIVE_MAX: usize = 8;
 /// Number of random subsets that are tried when there are more pieces.
 const SAMPLES: usize = 16;
 
-/// How much the test has covered.
+/// Coverage counters.
 #[derive(Default)]
 pub(super) struct Explored {
     /// Changes of the disk after which a crash was simulated.
     pub(super) moments: u64,
-    /// Those where every subset of the unsynced pieces was tried.
+    /// Crash points at which every subset of the unsynced pieces was tried.
     pub(super) whole: u64,
     pub(super) crashes: u64,
 }
 
-/// Opens the storage on `disk` and returns the number of the operation whose result it finds. When the storage refuses
-/// to open, the inner result is that error.
+/// Opens the storage on `disk` and returns the number of the last operation that it reflects. If the storage
+/// fails to open, the inner result holds that error.
 ///
 /// # Errors
-/// How the recovered state contradicts the history.
+/// When the recovered state contradicts the history.
 pub(super) fn recover(
     disk: &SimulatedDisk,
     history: &History,
-    known: Known,
+    known: Progress,
 ) -> Result<Result<usize, String>, String> {
     let opened = store(disk).and_then(|store| {
         let snapshot = store.load()?;
@@ -58,25 +58,25 @@ pub(super) fn recover(
     let range = known.done..=known.begun;
     match range.clone().rev().find(|at| history.contents[*at] == found) {
         Some(at) => Ok(Ok(at)),
-        None => Err(format!("the log is what it was after none of the operations {range:?}: {found:?}")),
+        None => Err(format!("the log matches the state after none of the operations {range:?}: {found:?}")),
     }
 }
 
-/// As [`recover`], after a crash without damage, which must never be refused.
+/// Like [`recover`], for a crash without corruption, after which the storage must always open.
 pub(super) fn recover_after_crash(
     disk: &SimulatedDisk,
     history: &History,
-    known: Known,
+    known: Progress,
     what: &str,
 ) -> usize {
     match recover(disk, history, known) {
         Ok(Ok(at)) => at,
-        Ok(Err(refused)) => panic!("{what}: a mere crash is refused: {refused}"),
+        Ok(Err(refused)) => panic!("{what}: recovery failed after a plain crash: {refused}"),
         Err(wrong) => panic!("{what}: {wrong}"),
     }
 }
 
-/// Restarts and writes more, as raft does; then the power fails. Everything acknowledged in between must survive.
+/// Restarts, appends as Raft would, then cuts the power. Every write acknowledged in between must survive.
 pub(super) fn work_on(disk: &SimulatedDisk, random: &mut u64, what: &str) {
     let (store, (mut log, mut pump)) = (store(disk).unwrap(), Log::open_pumped(settings(disk)).unwrap());
     let mut content = content_of(&log);
@@ -98,7 +98,8 @@ pub(super) fn work_on(disk: &SimulatedDisk, random: &mut u64, what: &str) {
     }
     disk.lose_power(|piece| mix(random) >> (piece % 60) & 1 == 1);
     let opened = Log::open_pumped(settings(disk));
-    let log = opened.unwrap_or_else(|error| panic!("{what}: a mere crash is refused: {error:#}")).0;
+    let log =
+        opened.unwrap_or_else(|error| panic!("{what}: recovery failed after a plain crash: {error:#}")).0;
     assert_eq!(content_of(&log), content, "{what}");
     let position = self::store(disk).unwrap().load().unwrap().and_then(|(meta, _)| meta.last_log_id);
     assert!(content.purged <= position, "{what}: purged up to {:?}, snapshot {position:?}", content.purged);
@@ -108,7 +109,7 @@ pub(super) fn work_on(disk: &SimulatedDisk, random: &mut u64, what: &str) {
 pub(super) fn explore(
     disk: &SimulatedDisk,
     history: &History,
-    known: Known,
+    known: Progress,
     random: &mut u64,
     what: &str,
     explored: &mut Explored,
@@ -117,7 +118,7 @@ pub(super) fn explore(
     let subsets = subsets(pieces, random);
     for kept in &subsets {
         let bits: String = kept.iter().map(|kept| if *kept { '1' } else { '0' }).collect();
-        let what = format!("{what}, kept of its pieces {bits}");
+        let what = format!("{what}, surviving pieces {bits}");
         let lost = disk.copy();
         lost.lose_power(|piece| kept[piece]);
         if mix(random).is_multiple_of(8) {
@@ -136,7 +137,7 @@ pub(super) fn explore(
         // Raft acts on the recovered log, so another power failure must not change it.
         lost.lose_power(|_| false);
         let later =
-            recover_after_crash(&lost, history, Known { done: at, ..known }, &format!("{what}, twice"));
+            recover_after_crash(&lost, history, Progress { done: at, ..known }, &format!("{what}, twice"));
         assert_eq!(history.contents[later], history.contents[at]);
     }
     // Only the process is killed: the kernel still shows its writes, though they may not be on the disk yet.
@@ -148,7 +149,7 @@ pub(super) fn explore(
     recover_after_crash(
         &killed,
         history,
-        Known { done: at, ..known },
+        Progress { done: at, ..known },
         &format!("{what}, killed, then no power"),
     );
     explored.moments += 1;
@@ -156,8 +157,8 @@ pub(super) fn explore(
     explored.crashes += subsets.len() as u64 + 1;
 }
 
-/// Which of the unsynced pieces survive: all subsets when there are few pieces. Otherwise none, all, only one of the
-/// first, all but one of the first or of the last, and some random subsets.
+/// Chooses which unsynced pieces survive: every subset if there are few pieces. Otherwise none, all, exactly
+/// one of the first few, all but one of the first or last few, and some random subsets.
 fn subsets(pieces: usize, random: &mut u64) -> Vec<Vec<bool>> {
     if pieces <= EXHAUSTIVE_MAX {
         return (0_u32..1 << pieces)
@@ -173,7 +174,8 @@ fn subsets(pieces: usize, random: &mut u64) -> Vec<Vec<bool>> {
     subsets
 }
 
-/// Damages every file in many ways and restarts. Returns how often the damage was refused and how often it was harmless.
+/// Corrupts every file in many ways and restarts. Returns how often the corruption was detected and how often
+/// it was harmless.
 pub(super) fn damage_everything(run: &Run, what: &str) -> (u32, u32) {
     let (mut refused, mut harmless) = (0, 0);
     let mut random = 1;

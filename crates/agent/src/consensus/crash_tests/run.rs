@@ -1,4 +1,4 @@
-//! The storage of a server at work on a simulated disk, with the expected content after each operation.
+//! Runs a server's storage on a simulated disk and records the expected content after each operation.
 
 use std::collections::VecDeque;
 use std::io;
@@ -56,14 +56,14 @@ impl Content {
 
 /// The progress of a run at some moment, as numbers of operations and of snapshots.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Known {
+pub(super) struct Progress {
     pub(super) begun: usize,
     pub(super) done: usize,
     pub(super) snapshots_begun: usize,
     pub(super) snapshots_done: usize,
 }
 
-impl Known {
+impl Progress {
     pub(super) fn note(&mut self, note: u64) {
         let number = usize::try_from(note & NUMBER).unwrap();
         match note & !NUMBER {
@@ -84,7 +84,7 @@ pub(super) struct History {
 
 pub(super) type Answer = Pin<Box<dyn Future<Output = bool>>>;
 
-/// The storage of a server at work.
+/// A server's storage under test.
 pub(super) struct Run {
     pub(super) disk: SimulatedDisk,
     pub(super) random: u64,
@@ -92,7 +92,7 @@ pub(super) struct Run {
     pub(super) pump: Pump,
     pub(super) store: SnapshotStore,
     pub(super) history: History,
-    pub(super) known: Known,
+    pub(super) known: Progress,
     /// Operations that are not acknowledged yet.
     pub(super) waiting: VecDeque<(usize, Answer)>,
     pub(super) term: u64,
@@ -118,7 +118,7 @@ impl Run {
         let (log, pump) = Log::open_pumped(settings(&disk)).unwrap();
         let store = store(&disk).unwrap();
         let history = History { contents: vec![Content::default()], snapshots: vec![None] };
-        let (known, waiting) = (Known::default(), VecDeque::new());
+        let (known, waiting) = (Progress::default(), VecDeque::new());
         Self { disk, random: seed, log, pump, store, history, known, waiting, term: 1 }
     }
 
@@ -174,7 +174,7 @@ impl Run {
         let number = self.begin(|content| content.vote = Some(vote));
         let mut log = self.log.clone();
         let mut answer: Answer = Box::pin(async move { log.save_vote(&vote).await.is_ok() });
-        // Polling the answer once puts the vote into the queue.
+        // Polling the future once queues the vote.
         if (&mut answer).now_or_never().is_none() {
             self.waiting.push_back((number, answer));
         }
@@ -248,17 +248,20 @@ impl Run {
         (self.log, self.pump) = Log::open_pumped(settings(&self.disk)).unwrap();
         self.store = store(&self.disk).unwrap();
         let snapshot = self.store.load().unwrap().and_then(|(meta, _)| meta.last_log_id);
-        // The recovered content counts from now on: whatever is missing was never acknowledged.
+        // Continue from the recovered content: anything missing was never acknowledged.
         let found = content_of(&self.log);
         let range = self.known.done..=self.known.begun;
-        let at = range.rev().find(|at| self.history.contents[*at] == found).expect("a reopened log is whole");
+        let at = range
+            .rev()
+            .find(|at| self.history.contents[*at] == found)
+            .expect("the reopened log matches a recorded state");
         // Later operations build on the recovered content, so it gets the next number.
         let content = self.history.contents[at].clone();
         self.history.contents.push(content);
         let number = self.history.contents.len() - 1;
         self.note(BEGUN, number);
         self.note(DONE, number);
-        // As raft does, purge the entries that the snapshot holds.
+        // As Raft does, purge the entries that the snapshot covers.
         if let Some(upto) = snapshot.filter(|upto| Some(*upto) > self.content().purged) {
             self.begin(|content| content.purge(upto));
             self.log.purge(upto).now_or_never().unwrap().unwrap();

@@ -28,9 +28,9 @@ pub(super) struct Closed {
 
 /// The segment that follows the active one.
 enum Next {
-    /// There is none; with the reason if it could not be created.
+    /// Not created yet. Holds the error if creating it failed.
     Missing(Option<Arc<str>>),
-    /// A thread is creating it; with the reason why an earlier attempt failed.
+    /// A thread is creating it. Holds the error of an earlier attempt, if any.
     Making(JoinHandle<io::Result<Segment>>, Option<Arc<str>>),
     Ready(Segment),
 }
@@ -129,7 +129,7 @@ impl Files {
             offset = offset.next_multiple_of(SECTOR_BYTES as u64);
         }
         if offset + buffer.len() as u64 > self.active.capacity {
-            self.go_on(buffer.len())?;
+            self.rotate(buffer.len())?;
             told = self.encode(buffer, group, committed)?;
             offset = self.offset;
         }
@@ -144,9 +144,14 @@ impl Files {
         Ok(told.purged)
     }
 
-    fn encode(&self, buffer: &mut Vec<u8>, group: &[Job], committed: Option<LogId>) -> io::Result<Told> {
+    fn encode(
+        &self,
+        buffer: &mut Vec<u8>,
+        group: &[Job],
+        committed: Option<LogId>,
+    ) -> io::Result<FrameEffects> {
         record::begin_frame(buffer);
-        let mut told = Told { marks: self.marks.clone(), highest: None, purged: false };
+        let mut told = FrameEffects { marks: self.marks.clone(), highest: None, purged: false };
         let first = self.offset == segment::HEADER_BYTES as u64 && self.active.sequence > 1;
         if first || group.is_empty() {
             record::encode(&Record::Checkpoint(self.marks.clone()), buffer)?;
@@ -179,7 +184,7 @@ impl Files {
     }
 
     /// Switches to the next segment, which must hold a checkpoint and a frame of `length` bytes.
-    fn go_on(&mut self, length: usize) -> io::Result<()> {
+    fn rotate(&mut self, length: usize) -> io::Result<()> {
         let mut checkpoint = Vec::new();
         record::encode(&Record::Checkpoint(self.marks.clone()), &mut checkpoint)?;
         let need = (segment::HEADER_BYTES + checkpoint.len() + length.next_multiple_of(ALIGNMENT)) as u64;
@@ -217,7 +222,7 @@ impl Files {
         made
     }
 
-    /// Takes the result of creating a segment. A full disk is no error here.
+    /// Records the result of creating a segment. A full disk is not an error here.
     fn made(&mut self, made: std::thread::Result<io::Result<Segment>>) -> io::Result<()> {
         self.next = match made {
             Ok(Ok(segment)) => {
@@ -229,12 +234,13 @@ impl Files {
                 Next::Missing(Some(error.to_string().into()))
             }
             Ok(Err(error)) => return Err(error),
-            Err(_) => return Err(io::Error::other("the thread that makes log segments panicked")),
+            Err(_) => return Err(io::Error::other("the thread that creates log segments panicked")),
         };
         Ok(())
     }
 
-    /// Creates the next segment in time: when the active one is half full and, after the disk was full, whenever `retry` is set.
+    /// Creates the next segment in advance: when the active one is half full and, after the disk was full,
+    /// whenever `retry` is set.
     ///
     /// # Errors
     /// When the disk reports an error other than that it is full.
@@ -278,8 +284,9 @@ impl Files {
         self.made_in_vain
     }
 
-    /// Whether work is left for later: the next segment is missing or being created, or purged segments are not removed yet.
-    pub(super) fn wants_care(&self) -> bool {
+    /// Whether maintenance is pending: the next segment is missing or being created, or purged segments are
+    /// not removed yet.
+    pub(super) fn needs_maintenance(&self) -> bool {
         self.unremoved || matches!(&self.next, Next::Making(..) | Next::Missing(Some(_)))
     }
 
@@ -301,8 +308,9 @@ impl Files {
         if self.unremoved { self.remove_purged() } else { Ok(()) }
     }
 
-    /// Removes the segments whose entries are all purged. On some full disks removing fails because it needs space
-    /// itself; the segments then stay for now. That is no error, because the group that purged them is already durable.
+    /// Removes the segments whose entries are all purged. On some file systems removal needs space and fails
+    /// on a full disk; the segments then stay for now. That is not an error, because the purge record is
+    /// already durable.
     fn remove_purged(&mut self) -> io::Result<()> {
         let removed = self.remove_oldest();
         match removed {
@@ -310,7 +318,7 @@ impl Files {
                 if !std::mem::replace(&mut self.unremoved, true) {
                     let folder = self.settings.folder.display();
                     tracing::warn!(
-                        "there is no room to remove purged segments of the log in {folder}: {error}"
+                        "not enough disk space to remove purged Raft log segments in {folder}: {error}"
                     );
                 }
                 Ok(())
@@ -338,7 +346,7 @@ impl Files {
 }
 
 /// The state after a frame, valid once the frame is durable.
-struct Told {
+struct FrameEffects {
     marks: Marks,
     highest: Option<u64>,
     purged: bool,
@@ -346,11 +354,12 @@ struct Told {
 
 impl Drop for Files {
     fn drop(&mut self) {
-        // Wait for the segment that is being created: it must be complete or removed before the folder is opened again.
+        // Wait for the segment that is being created: it must be complete or removed before the directory is
+        // opened again.
         if let Next::Making(thread, _) = std::mem::replace(&mut self.next, Next::Missing(None))
             && !matches!(thread.join(), Ok(Ok(_)))
         {
-            tracing::warn!("the next log segment was not made");
+            tracing::warn!("cannot create the next Raft log segment");
         }
     }
 }

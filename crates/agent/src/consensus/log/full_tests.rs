@@ -21,8 +21,8 @@ fn simulated(disk: &SimulatedDisk) -> (Log, JoinSet<()>) {
 }
 
 #[tokio::test(start_paused = true)]
-#[allow(clippy::disallowed_methods, reason = "what is started here is awaited here")]
-async fn a_log_on_a_full_disk_warns_early_still_takes_votes_and_recovers() {
+#[allow(clippy::disallowed_methods, reason = "the test awaits the tasks that it spawns")]
+async fn full_disk_is_reported_early_still_stores_votes_and_recovers() {
     let disk = SimulatedDisk::new(2);
     let (mut log, _tasks) = simulated(&disk);
     let space = log.space();
@@ -41,7 +41,7 @@ async fn a_log_on_a_full_disk_warns_early_still_takes_votes_and_recovers() {
     }
     let mut rooms = soon(seen).await.unwrap();
     rooms.dedup();
-    assert_eq!(rooms, [Room::Enough, Room::Low, Room::Full], "each is announced while there is still room");
+    assert_eq!(rooms, [Room::Enough, Room::Low, Room::Full], "each level is reported before space runs out");
     assert!(space.borrow().why.is_some());
     log.save_vote(&Vote::new(5, 1)).await.unwrap();
     disk.set(|faults| faults.capacity = None);
@@ -52,7 +52,7 @@ async fn a_log_on_a_full_disk_warns_early_still_takes_votes_and_recovers() {
 }
 
 #[tokio::test(start_paused = true)]
-#[allow(clippy::disallowed_methods, reason = "what is started here is awaited here")]
+#[allow(clippy::disallowed_methods, reason = "the test awaits the tasks that it spawns")]
 async fn writes_that_do_not_fit_wait_in_order_until_there_is_space() {
     let disk = SimulatedDisk::new(2);
     let (mut log, _tasks) = simulated(&disk);
@@ -81,7 +81,7 @@ async fn writes_that_do_not_fit_wait_in_order_until_there_is_space() {
 }
 
 #[tokio::test(start_paused = true)]
-#[allow(clippy::disallowed_methods, reason = "what is started here is awaited here")]
+#[allow(clippy::disallowed_methods, reason = "the test awaits the tasks that it spawns")]
 async fn a_server_that_stops_does_not_wait_for_space() {
     let disk = SimulatedDisk::new(2);
     let (log, mut tasks) = simulated(&disk);
@@ -97,11 +97,11 @@ async fn a_server_that_stops_does_not_wait_for_space() {
 
 /// Fails the test when `work` waits for space.
 async fn soon<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_mins(1), work).await.expect("it waits for room")
+    tokio::time::timeout(Duration::from_mins(1), work).await.expect("must not wait for disk space")
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_purge_that_cannot_remove_segments_on_a_full_disk_removes_them_later() {
+async fn purged_segments_are_removed_once_the_disk_has_space() {
     let full: [fn(&mut Faults); 2] =
         [|faults| faults.full_for_removing = true, |faults| faults.full_for_names = true];
     for full in full {

@@ -23,7 +23,7 @@ pub fn segment(bytes: &[u8]) {
     if let Ok(records) = decode(bytes) {
         let mut again = Vec::new();
         for record in &records {
-            encode(record, &mut again).expect("what was read can be written");
+            encode(record, &mut again).expect("a decoded record can be encoded");
         }
         assert_eq!(decode(&again).as_ref(), Ok(&records));
     }

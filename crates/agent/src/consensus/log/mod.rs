@@ -1,8 +1,8 @@
-//! The durable log of a server: our own write-ahead log, or the same without files for `-dev`.
+//! A server's Raft log: a custom write-ahead log, or an in-memory one for `-dev`.
 //!
-//! Entries since the last purge are also held in memory, so that replication and apply never read the disk. Nothing is
-//! acknowledged before fdatasync (I6). [`record`] describes the format, and [`recovery`] which damage is cut off and
-//! which is refused.
+//! Entries since the last purge are also held in memory, so that replication and apply never read the disk.
+//! Nothing is acknowledged before fdatasync (I6). [`record`] describes the format, and [`recovery`] which
+//! damage is truncated and which is a fatal error.
 
 mod files;
 #[cfg(test)]
@@ -43,7 +43,8 @@ use super::types::{Entry, LogId, TypeConfig, Vote};
 pub(super) const SEGMENT_BYTES_FIRST: u64 = 8 << 20;
 /// Maximum size of a segment in bytes. Each segment is twice as long as the one before, up to this size.
 pub(super) const SEGMENT_BYTES_MAX: u64 = 64 << 20;
-/// Maximum number of appends that wait for the disk. Further ones wait in raft, which then takes no more proposals.
+/// Maximum number of appends that wait for the disk. Further appends block Raft, which then accepts no more
+/// proposals.
 const APPENDS_WAITING_MAX: usize = 1024;
 /// Maximum bytes of commands that replication reads at once: about as much as one RPC frame should hold.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -52,7 +53,7 @@ const READ_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug, Clone)]
 pub(super) struct LogSettings {
     pub(super) disk: Arc<dyn Disk>,
-    /// The folder of the segments; nothing else may be in it.
+    /// The directory of the segments. It must contain nothing else.
     pub(super) folder: PathBuf,
     /// Bytes of the first segment.
     pub(super) first_bytes: u64,
@@ -61,7 +62,7 @@ pub(super) struct LogSettings {
 }
 
 impl LogSettings {
-    /// Settings with the usual segment sizes.
+    /// Settings with the default segment sizes.
     pub(super) fn in_folder(disk: Arc<dyn Disk>, folder: &Path) -> Self {
         Self {
             disk,
@@ -89,15 +90,15 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// A log that is lost when the process ends (`-dev`).
+    /// A log that is lost when the process exits (`-dev`).
     pub(super) fn in_memory() -> Self {
         Self::with(Content::default(), None)
     }
 
-    /// Opens or creates the log in a folder that no other process uses (see [`super::directory`]).
+    /// Opens or creates the log in a directory that no other process uses (see [`super::directory`]).
     ///
     /// # Errors
-    /// When a file is damaged beyond a torn tail, with the file and the offset, or when the disk reports an error.
+    /// On an I/O error, or on damage other than a torn tail. The error then names the file and the offset.
     pub(super) fn open(settings: LogSettings) -> anyhow::Result<Self> {
         let shown = settings.folder.display().to_string();
         let (content, files) = Self::read(settings)?;
@@ -105,7 +106,8 @@ impl Log {
         Ok(Self::with(content, Some(writer)))
     }
 
-    /// As [`Log::open`], but the caller runs the writer: as a task of a simulation, which may drop it to simulate a crash.
+    /// Like [`Log::open`], but the caller runs the writer as a simulation task, and can drop it to simulate a
+    /// crash.
     #[cfg(test)]
     pub(super) fn open_pumped(settings: LogSettings) -> anyhow::Result<(Self, Pump)> {
         let (content, files) = Self::read(settings)?;
@@ -116,7 +118,7 @@ impl Log {
     fn read(settings: LogSettings) -> anyhow::Result<(Content, Files)> {
         let (disk, folder) = (Arc::clone(&settings.disk), settings.folder.clone());
         disk.create_folder(&folder)
-            .with_context(|| format!("cannot create the folder {}", folder.display()))?;
+            .with_context(|| format!("cannot create the directory {}", folder.display()))?;
         if let Some(parent) = folder.parent() {
             disk.sync_folder(parent).with_context(|| format!("cannot sync {}", parent.display()))?;
         }
@@ -148,7 +150,7 @@ impl Log {
         content.marks.purged.is_none() && content.entries.iter().all(|entry| entry.log_id.index == 0)
     }
 
-    /// The index of the last entry. Other servers get an entry only after it is here.
+    /// The index of the last entry. An entry is replicated only after it is in this log.
     pub(super) fn last_index(&self) -> u64 {
         let content = self.content.read();
         let last = content.entries.back().map(|entry| entry.log_id).or(content.marks.purged);
@@ -160,7 +162,7 @@ impl Log {
         self.content.read().bytes
     }
 
-    /// Watches how much space there is.
+    /// Watches the free disk space.
     pub(super) fn space(&self) -> watch::Receiver<Space> {
         match &self.writer {
             Some(writer) => writer.space(),
@@ -168,7 +170,7 @@ impl Log {
         }
     }
 
-    /// Makes writes that wait for space fail, because the server stops.
+    /// Fails the writes that are waiting for disk space. Called when the server shuts down.
     pub(super) fn give_up(&self) {
         if let Some(writer) = &self.writer {
             writer.stop();
@@ -279,7 +281,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         if let Some(writer) = &self.writer {
             let (done, written) = oneshot::channel();
             writer.put(Job::Vote(*vote, done))?;
-            written.await.map_err(|_| io::Error::other("the log writer is gone"))??;
+            written.await.map_err(|_| io::Error::other("the log writer has stopped"))??;
         }
         self.content.write().marks.vote = Some(*vote);
         Ok(())

@@ -1,4 +1,4 @@
-//! The queue between raft and the log writer, and the space on the disk that the writer reports.
+//! The job queue between Raft and the log writer, and the disk space status that the writer reports.
 
 use std::collections::VecDeque;
 use std::io;
@@ -58,7 +58,7 @@ struct Waiting {
     jobs: VecDeque<Job>,
     /// The newest committed position that is not written yet; it is written together with the next job.
     committed: Option<LogId>,
-    /// Whether the writer's thread waits without a time limit.
+    /// Whether the writer thread is waiting without a timeout.
     is_idle: bool,
     stop: bool,
     failed: Option<Failure>,
@@ -69,18 +69,18 @@ struct Waiting {
 pub(super) enum Wake {
     /// There is work.
     Work,
-    /// No work came within the waiting time.
+    /// The wait timed out.
     Pause,
 }
 
-/// What [`Queue::take`] returns besides the jobs.
+/// The result of [`Queue::take`], besides the jobs.
 pub(super) struct Taken {
     pub(super) committed: Option<LogId>,
     /// No more jobs will come.
     pub(super) stop: bool,
 }
 
-/// Jobs in order, from raft to the writer.
+/// A FIFO queue of jobs from Raft to the writer.
 pub(super) struct Queue {
     waiting: Mutex<Waiting>,
     /// Wakes a writer that runs as a thread.
@@ -124,7 +124,7 @@ impl Queue {
     pub(super) fn put_committed(&self, committed: LogId) {
         let mut waiting = self.waiting.lock();
         waiting.committed = Some(committed);
-        // This follows every write, and a thread with a time limit would wake up only to wait on.
+        // This is called after every write, and a thread that waits with a timeout would wake up for nothing.
         if waiting.is_idle {
             self.changed.notify_one();
         }
@@ -132,7 +132,7 @@ impl Queue {
         self.woken.notify_one();
     }
 
-    /// Refuses new jobs; the writer ends after those in the queue.
+    /// Rejects new jobs. The writer exits after the queued ones.
     pub(super) fn stop(&self) {
         self.waiting.lock().stop = true;
         self.ring();
@@ -148,7 +148,7 @@ impl Queue {
         self.space.subscribe()
     }
 
-    /// Publishes how much space there is; returns whether that has changed.
+    /// Publishes the disk space status and returns whether it changed.
     pub(super) fn set_space(&self, space: Space) -> bool {
         self.space.send_if_modified(|present| {
             let changed = *present != space;
@@ -172,12 +172,12 @@ impl Queue {
         Taken { committed: waiting.committed.take(), stop: waiting.stop && waiting.jobs.is_empty() }
     }
 
-    /// Whether the writer should end; there may still be jobs in the queue.
+    /// Whether the writer should exit. There may still be jobs in the queue.
     pub(super) fn stopping(&self) -> bool {
         self.waiting.lock().stop
     }
 
-    /// Refuses new jobs from now on, and returns those in the queue.
+    /// Rejects new jobs from now on, and returns the queued ones.
     pub(super) fn fail(&self, failure: &Failure) -> VecDeque<Job> {
         let mut waiting = self.waiting.lock();
         waiting.failed = Some(failure.clone());
@@ -185,11 +185,11 @@ impl Queue {
     }
 
     fn wakes(waiting: &Waiting, patience: Option<Duration>) -> bool {
-        // A writer with a time limit writes the committed position when that time is over.
+        // A writer that waits with a timeout writes the committed position when the timeout expires.
         !waiting.jobs.is_empty() || waiting.stop || (patience.is_none() && waiting.committed.is_some())
     }
 
-    /// Blocks the thread until there is work, or until `patience` is over.
+    /// Blocks the thread until there is work or the timeout `patience` expires.
     pub(super) fn wait(&self, patience: Option<Duration>) -> Wake {
         let deadline = patience.map(|patience| std::time::Instant::now() + patience);
         let mut waiting = self.waiting.lock();
@@ -209,7 +209,7 @@ impl Queue {
         Wake::Work
     }
 
-    /// Blocks the thread until `patience` is over or the writer should stop.
+    /// Blocks the thread until the timeout `patience` expires or the writer should stop.
     pub(super) fn hold(&self, patience: Duration) {
         let deadline = std::time::Instant::now() + patience;
         let mut waiting = self.waiting.lock();

@@ -38,7 +38,7 @@ pub(super) enum Record {
     Vote(Vote),
     /// The committed position. It saves work after a restart, but nothing depends on it.
     Committed(LogId),
-    /// Removes the entries after this one, because a leader overruled them.
+    /// Removes the entries after this one, because they conflict with the leader's log.
     Truncate(Option<LogId>),
     /// Removes the entries up to this one, because a snapshot holds them.
     Purge(LogId),
@@ -57,7 +57,7 @@ pub(super) struct Marks {
 /// Why the records of a frame with a correct checksum cannot be decoded.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub(super) enum DecodeError {
-    /// The record ends early; the writer was faulty.
+    /// The record is truncated, which indicates a bug in the writer.
     #[error("a record ends early")]
     Short,
     /// Written by a later version.

@@ -1,7 +1,7 @@
 //! Opens a log: reads the files on disk into entries and marks.
 //!
-//! A torn tail (the last frame, which was never acknowledged) is cut off. Any other damage is refused with the file and
-//! the offset, because skipping it could lose an acknowledged write (I6).
+//! A torn tail (the last frame, which was never acknowledged) is truncated. Any other damage is an error that
+//! names the file and the offset, because skipping it could lose an acknowledged write (I6).
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -16,10 +16,11 @@ use super::segment::{self, Segment};
 use super::weight;
 use crate::consensus::types::{Entry, LogId};
 
-const ADVICE: &str = "if other servers live, stop this one, move its data directory away and let it join again as a new machine; never delete single files";
+const ADVICE: &str = "if other servers are running, stop this one, move its data directory away and let it \
+                      rejoin as a new machine; never delete individual files";
 
 const ADVICE_WRITABLE: &str =
-    "make room on the disk, or mount it writable, and start again: what was acknowledged is kept";
+    "free up disk space or remount the disk read-write, then restart; no acknowledged write is lost";
 
 /// The entries and marks of a log, in memory.
 #[derive(Debug, Default)]
@@ -89,7 +90,7 @@ impl Content {
 }
 
 fn next(index: u64) -> anyhow::Result<u64> {
-    index.checked_add(1).context("no entry can follow the last number that there is")
+    index.checked_add(1).context("the log index overflows")
 }
 
 /// A log read from disk.
@@ -99,7 +100,7 @@ pub(super) struct Recovered {
     pub(super) closed: VecDeque<Closed>,
     /// The segment to continue, the offset of its next frame, and the highest index of an entry in it.
     pub(super) active: Option<(Segment, u64, Option<u64>)>,
-    /// A segment made ahead of need.
+    /// A segment created in advance.
     pub(super) spare: Option<Segment>,
     /// Ordinal of the next frame.
     pub(super) ordinal: u64,
@@ -113,7 +114,7 @@ pub(super) struct Recovered {
 /// accepted here is therefore made durable again: the file names are synced, and the last frame is written once more.
 ///
 /// # Errors
-/// When a file is damaged, with the file and the offset.
+/// When a file is damaged. The error names the file and the offset.
 pub(super) fn recover(disk: &dyn Disk, folder: &Path) -> anyhow::Result<Recovered> {
     let mut recovered = Recovered {
         content: Content::default(),
@@ -134,13 +135,13 @@ pub(super) fn recover(disk: &dyn Disk, folder: &Path) -> anyhow::Result<Recovere
         let scan = segment::scan(&bytes, segment.salt, last_ordinal);
         if let (Some((file, offset)), false) = (&torn, scan.frames.is_empty()) {
             return Err(anyhow::anyhow!(
-                "{file} is damaged at offset {offset}: whole frames follow in {shown}"
+                "{file} is damaged at offset {offset}: intact frames follow in {shown}"
             ))
             .hint(ADVICE);
         }
         if let Some(behind) = scan.whole_behind {
             return Err(anyhow::anyhow!(
-                "{shown} is damaged at offset {}: a broken frame has a whole one behind it, at offset {behind}",
+                "{shown} is damaged at offset {}: a broken frame is followed by an intact one at offset {behind}",
                 scan.end
             ))
             .hint(ADVICE);
@@ -165,10 +166,10 @@ pub(super) fn recover(disk: &dyn Disk, folder: &Path) -> anyhow::Result<Recovere
             last_frame = Some((segment.path.clone(), *offset as u64, bytes[*offset..end].to_vec()));
         }
         if scan.torn {
-            tracing::warn!(file = %shown, offset = scan.end, "cutting a torn frame off the end of the log");
+            tracing::warn!(file = %shown, offset = scan.end, "truncating a torn write at the end of the Raft log");
             segment
                 .cut(scan.end as u64)
-                .with_context(|| format!("cannot cut the torn end of {shown}"))
+                .with_context(|| format!("cannot truncate the torn write at the end of {shown}"))
                 .hint(ADVICE_WRITABLE)?;
             torn = Some((shown, scan.end));
         }

@@ -1,13 +1,13 @@
-//! How much space the log has, and what can still be written. These are pure functions.
+//! Classifies the space that is left for the log. These are pure functions.
 //!
-//! A segment has its full length from the start, so its unused part belongs to the log whatever else fills the disk.
-//! When the next segment cannot be created, only that part is left. First large writes are refused, then everything
-//! except raft's own records (votes, marks, a new leader's first entry), for which a part is reserved. A server with a
-//! full disk therefore remains a member that votes, answers and applies entries.
+//! A segment is preallocated, so its unused part belongs to the log even if other files fill the disk. When
+//! the next segment cannot be created, only that part is left. First large writes are rejected, then
+//! everything except Raft's own records (votes, marks, a new leader's first entry), for which space is
+//! reserved. A server with a full disk therefore remains a member that votes, responds and applies entries.
 
 use std::sync::Arc;
 
-/// One part in this many of a segment is reserved for raft's own records.
+/// `1 / RESERVE_PART` of a segment is reserved for Raft's own records.
 const RESERVE_PART: u64 = 4;
 
 /// How much can still be written.
@@ -18,9 +18,9 @@ pub(in crate::consensus) enum Room {
     Enough,
     /// There is no next segment, but this one has space left.
     Low,
-    /// Only raft's own records still fit.
+    /// Only Raft's own records still fit.
     Full,
-    /// A record of raft does not fit, and waits.
+    /// One of Raft's own records does not fit and is waiting for space.
     Stuck,
 }
 
@@ -28,7 +28,7 @@ pub(in crate::consensus) enum Room {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::consensus) struct Space {
     pub(in crate::consensus) room: Room,
-    /// The error of the disk, when there is not enough space.
+    /// The I/O error, if there is not enough space.
     pub(in crate::consensus) why: Option<Arc<str>>,
 }
 
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn a_quarter_of_the_last_segment_is_reserved_for_raft() {
-        assert_eq!(room(8000, 7999, true), Room::Enough, "the next one is there");
+        assert_eq!(room(8000, 7999, true), Room::Enough, "the next segment exists");
         assert_eq!(room(8000, 4000, false), Room::Low);
         assert_eq!(room(8000, 5999, false), Room::Low);
         assert_eq!(room(8000, 6000, false), Room::Full);

@@ -1,7 +1,7 @@
 //! Segment files: creates, names, lists and reads them.
 //!
-//! A segment is created at its full length and filled with zeros. An append then changes no file metadata, so one
-//! fdatasync makes it durable. The meaning of the frames is not known here.
+//! A segment is created at its full length and filled with zeros. An append then changes no file metadata, so
+//! one fdatasync makes it durable. This module does not interpret the content of frames.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,16 +15,16 @@ use super::record::{ALIGNMENT, Frame, frame_at};
 
 /// First bytes of every segment.
 const MAGIC: [u8; 8] = *b"CDRAFTLG";
-/// Layout of segment, frame and record. A reader refuses any other.
+/// Version of the segment, frame and record layout. A reader rejects any other version.
 const FORMAT_VERSION: u32 = 1;
-/// magic 8, version 4, zero 4, sequence 8, salt 8, zero 28, checksum 4.
+/// Field sizes in bytes: magic 8, version 4, zeros 4, sequence 8, salt 8, zeros 28, checksum 4.
 pub(super) const HEADER_BYTES: usize = 64;
 const EXTENSION: &str = "log";
 const EXTENSION_UNFINISHED: &str = "new";
 /// Zeros are written in pieces of this many bytes.
 const ZEROS_BYTES: usize = 1 << 20;
-/// Bytes that a disk damages together. A seal begins at a multiple of this, so that damage to the frame before it does
-/// not destroy the seal too.
+/// The unit in which a disk corrupts data. A seal begins at a multiple of this, so that damage to the frame
+/// before it does not destroy the seal too.
 pub(super) const SECTOR_BYTES: usize = 512;
 
 /// An open segment.
@@ -45,10 +45,10 @@ pub(super) fn path_of(folder: &Path, sequence: u64) -> PathBuf {
     folder.join(format!("{sequence:020}.{EXTENSION}"))
 }
 
-/// Creates a segment of `capacity` bytes under a temporary name, fills it, and gives it its name.
+/// Creates a segment of `capacity` bytes under a temporary name, fills it with zeros, and renames it.
 ///
 /// # Errors
-/// When the disk reports an error, above all that no space is left; the unfinished file is then removed.
+/// On an I/O error, most often a full disk. The unfinished file is then removed.
 pub(super) fn create(disk: &dyn Disk, folder: &Path, sequence: u64, capacity: u64) -> io::Result<Segment> {
     let path = path_of(folder, sequence);
     let unfinished = path.with_extension(EXTENSION_UNFINISHED);
@@ -107,7 +107,7 @@ pub(super) fn list(disk: &dyn Disk, folder: &Path) -> anyhow::Result<Vec<u64>> {
                     .and_then(|stem| stem.parse().ok())
                     .with_context(|| format!("{} is not a log segment", path.display()))?,
             ),
-            _ => bail!("{} does not belong into the log folder", path.display()),
+            _ => bail!("{} does not belong in the Raft log directory", path.display()),
         }
     }
     sequences.sort_unstable();
@@ -120,13 +120,13 @@ pub(super) fn list(disk: &dyn Disk, folder: &Path) -> anyhow::Result<Vec<u64>> {
 /// Opens a segment and reads all of it.
 ///
 /// # Errors
-/// When the file is no segment, has another format version, or has a damaged header.
+/// When the file is not a segment, has another format version, or has a damaged header.
 pub(super) fn open(disk: &dyn Disk, folder: &Path, sequence: u64) -> anyhow::Result<(Segment, Vec<u8>)> {
     let path = path_of(folder, sequence);
     let file = disk.open(&path).with_context(|| format!("cannot open {}", path.display()))?;
     let bytes = disk.read(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let shown = path.display();
-    ensure!(bytes.len() >= HEADER_BYTES, "{shown} is damaged at offset 0: the header is cut off");
+    ensure!(bytes.len() >= HEADER_BYTES, "{shown} is damaged at offset 0: the header is truncated");
     ensure!(bytes[0..8] == MAGIC, "{shown} is damaged at offset 0: this is not a log segment");
     let number = |from: usize| u64::from_le_bytes(std::array::from_fn(|at| bytes[from + at]));
     let version = u32::from_le_bytes(std::array::from_fn(|at| bytes[8 + at]));
@@ -144,7 +144,7 @@ pub(super) fn open(disk: &dyn Disk, folder: &Path, sequence: u64) -> anyhow::Res
     Ok((Segment { file, path, sequence, salt, capacity }, bytes))
 }
 
-/// The whole frames at the start of a segment, and what follows them.
+/// The intact frames at the start of a segment, and the state of the bytes after them.
 pub(super) struct Scan<'a> {
     /// Each frame with its offset.
     pub(super) frames: Vec<(usize, Frame<'a>)>,
@@ -152,7 +152,7 @@ pub(super) struct Scan<'a> {
     pub(super) end: usize,
     /// Whether there are bytes after `end` that are not zero: a frame that was being written when the machine stopped.
     pub(super) torn: bool,
-    /// The offset of an intact frame after a broken one. That is damage.
+    /// The offset of an intact frame after a broken one, which indicates corruption.
     pub(super) whole_behind: Option<usize>,
 }
 

@@ -156,7 +156,7 @@ fn disk_with(segment: &[u8]) -> SimulatedDisk {
 }
 
 #[tokio::test]
-async fn a_power_loss_at_any_byte_keeps_exactly_the_frames_that_were_whole() {
+async fn power_loss_at_any_byte_keeps_exactly_the_complete_frames() {
     let (bytes, frames) = one_segment(&SimulatedDisk::new(1), 6).await;
     for cut in HEADER_BYTES..=frames[5].1 {
         let whole = frames.iter().filter(|(_, end)| *end <= cut).count();
@@ -175,7 +175,7 @@ async fn a_power_loss_at_any_byte_keeps_exactly_the_frames_that_were_whole() {
 }
 
 #[tokio::test]
-async fn damage_before_the_last_frame_is_refused_with_the_file_and_the_offset() {
+async fn damage_before_the_last_frame_is_reported_with_file_and_offset() {
     let (bytes, frames) = one_segment(&SimulatedDisk::new(1), 5).await;
     let path = path_of(Path::new(FOLDER), 1);
     for at in 0..frames[4].1 {
@@ -185,7 +185,7 @@ async fn damage_before_the_last_frame_is_refused_with_the_file_and_the_offset() 
         let hit = frames.iter().position(|(start, end)| (*start..*end).contains(&at));
         match (hit, at < HEADER_BYTES) {
             (Some(4), _) => assert_eq!(entries(&opened.unwrap()).await.len(), 4, "the last may be torn"),
-            (None, false) => assert_eq!(entries(&opened.unwrap()).await.len(), 5, "padding means nothing"),
+            (None, false) => assert_eq!(entries(&opened.unwrap()).await.len(), 5, "padding is ignored"),
             (hit, _) => {
                 let Err(error) = opened else { panic!("damage at {at} went unnoticed") };
                 let report = corediscover_host::hint::report(&error);
@@ -199,7 +199,7 @@ async fn damage_before_the_last_frame_is_refused_with_the_file_and_the_offset() 
 }
 
 #[tokio::test]
-async fn damage_in_the_last_frame_is_refused_once_the_log_was_idle_or_closed() {
+async fn damage_in_the_last_frame_is_detected_once_it_is_sealed() {
     let folder = tempfile::tempdir().unwrap();
     let mut log = open(folder.path());
     log.blocking_append([entry(1, 0, 40), entry(1, 1, 40)]).await.unwrap();
@@ -228,7 +228,7 @@ async fn damage_in_the_last_frame_is_refused_once_the_log_was_idle_or_closed() {
 }
 
 #[tokio::test]
-async fn a_missing_segment_and_damage_in_an_older_one_are_refused() {
+async fn missing_or_damaged_older_segment_is_an_error() {
     let folder = tempfile::tempdir().unwrap();
     let mut log = open(folder.path());
     for index in 0..200 {
@@ -247,7 +247,7 @@ async fn a_missing_segment_and_damage_in_an_older_one_are_refused() {
     };
     for bad in [zeroed, last_broken] {
         write_atomic(&second, &bad, MODE_PRIVATE).unwrap();
-        assert!(Log::open(settings(folder.path())).is_err(), "what was acknowledged is never skipped");
+        assert!(Log::open(settings(folder.path())).is_err(), "acknowledged entries are never skipped");
     }
     std::fs::remove_file(&second).unwrap();
     let Err(error) = Log::open(settings(folder.path())) else { panic!("opened without segment 2") };
@@ -255,7 +255,7 @@ async fn a_missing_segment_and_damage_in_an_older_one_are_refused() {
 }
 
 #[tokio::test]
-async fn a_user_value_that_looks_like_a_frame_does_not_make_a_torn_tail_look_like_damage() {
+async fn frame_embedded_in_a_value_is_not_mistaken_for_a_real_one() {
     let (bytes, frames) = one_segment(&SimulatedDisk::new(1), 2).await;
     let disk = disk_with(&bytes);
     let mut log = open_on(&disk);
@@ -282,7 +282,7 @@ async fn a_user_value_that_looks_like_a_frame_does_not_make_a_torn_tail_look_lik
 }
 
 #[tokio::test]
-async fn a_log_that_cannot_be_written_acknowledges_nothing_any_more() {
+async fn nothing_is_acknowledged_after_a_write_error() {
     let folder = tempfile::tempdir().unwrap();
     let inner = folder.path().join("log");
     let mut log = open(&inner);
@@ -295,14 +295,14 @@ async fn a_log_that_cannot_be_written_acknowledges_nothing_any_more() {
             break;
         }
     }
-    let text = failed.expect("the next segment cannot be made");
+    let text = failed.expect("the next segment cannot be created");
     assert!(text.contains("cannot write the log in "), "{text}");
     assert!(log.blocking_append([entry(1, 500, 1)]).await.is_err());
     assert!(log.save_vote(&Vote::new(9, 9)).await.is_err());
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_log_runs_as_a_task_on_a_simulated_disk_and_survives_kills_and_losses_of_power() {
+async fn log_on_a_simulated_disk_survives_kills_and_power_loss() {
     let disk = SimulatedDisk::new(11);
     disk.set(|faults| faults.delay = Some(Duration::from_millis(1)..Duration::from_millis(30)));
     let (mut next, mut stops) = (0, 0);
@@ -312,7 +312,7 @@ async fn the_log_runs_as_a_task_on_a_simulated_disk_and_survives_kills_and_losse
         let mut tasks = tokio::task::JoinSet::new();
         tasks.spawn(pump.run(move || delays.delay()));
         let found = entries(&log).await;
-        assert!(found.len() as u64 >= next, "life {life}: {} of {next} entries are there", found.len());
+        assert!(found.len() as u64 >= next, "start {life}: found {} of {next} entries", found.len());
         next = found.len() as u64;
         disk.set(|faults| faults.stop_in = (life % 2 == 1).then_some(3 * life));
         for _ in 0..life + 3 {
@@ -358,7 +358,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
-    fn a_reopened_log_is_the_same_as_one_that_was_never_closed(steps in steps()) {
+    fn reopened_log_equals_one_that_was_never_closed(steps in steps()) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let folder = tempfile::tempdir().unwrap();

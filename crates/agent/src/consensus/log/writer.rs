@@ -1,8 +1,9 @@
-//! The log writer: combines many jobs into one write and one fdatasync, then answers them.
+//! The log writer: combines many jobs into one write and one fdatasync, then acknowledges them.
 //!
-//! After the first failure the content of the disk is unknown. Nothing is written or acknowledged any more, and every
-//! job is answered with that failure. A full disk is no failure: all jobs wait in order until there is space. The order
-//! matters because raft takes an acknowledged vote as proof that all entries before it are on disk.
+//! After the first failure the content of the disk is unknown, so nothing more is written or acknowledged,
+//! and every job fails with that error. A full disk is not a failure: all jobs wait in order until there is
+//! space. The order matters because Raft takes an acknowledged vote as proof that all entries before it are
+//! on disk.
 
 use std::io;
 use std::sync::Arc;
@@ -19,25 +20,26 @@ use super::queue::{Failure, Job, Queue, Wake};
 use super::room::{Room, Space};
 use crate::consensus::types::LogId;
 
-/// How long a committed position may wait for another write that it can share, and how long the last frame may be
-/// without a seal.
+/// Maximum time that a committed position waits to be batched with another write, and that the last frame
+/// stays unsealed.
 const COMMITTED_WAIT: Duration = Duration::from_millis(100);
-/// Time between checks of a full disk: the server recovers this soon after somebody has freed space.
+/// Polling interval while the disk is full. The server recovers within this time after space is freed.
 const ROOM_PAUSE: Duration = Duration::from_secs(1);
-/// The same when the disk wrongly reports that there is space (a quota): each attempt writes a segment of zeros.
+/// Polling interval if the disk reports free space that cannot be used (a quota). Each attempt writes a
+/// segment of zeros.
 const VAIN_PAUSE: Duration = Duration::from_secs(10);
 
-/// Raft's handle to the writer. Dropping it writes the queued jobs and ends the writer.
+/// Raft's handle to the writer. Dropping it writes the queued jobs and stops the writer.
 pub(super) struct Writer {
     queue: Arc<Queue>,
     thread: Mutex<Option<JoinHandle<()>>>,
-    /// Cancelled when the task that writes, if there is one, has ended.
+    /// Cancelled when the writer task, if there is one, has exited.
     #[cfg(test)]
     pumped: Option<tokio_util::sync::CancellationToken>,
 }
 
 impl Writer {
-    /// Starts a thread that writes.
+    /// Starts the writer thread.
     ///
     /// # Errors
     /// When no thread can be started.
@@ -48,10 +50,10 @@ impl Writer {
             let mut wake = Wake::Work;
             loop {
                 wake = match core.round(wake) {
-                    Then::End => return,
-                    Then::Again => Wake::Work,
-                    Then::Wait(patience) => core.queue.wait(patience),
-                    Then::Hold => {
+                    NextStep::End => return,
+                    NextStep::Again => Wake::Work,
+                    NextStep::Wait(patience) => core.queue.wait(patience),
+                    NextStep::Hold => {
                         core.queue.hold(ROOM_PAUSE);
                         Wake::Pause
                     }
@@ -67,7 +69,7 @@ impl Writer {
         })
     }
 
-    /// A writer that the caller runs, by the returned [`Pump`].
+    /// Creates a writer that the caller drives through the returned [`Pump`].
     #[cfg(test)]
     pub(super) fn pumped(files: Files) -> (Self, Pump) {
         let queue = Arc::new(Queue::default());
@@ -76,7 +78,7 @@ impl Writer {
         (Self { queue, thread: Mutex::default(), pumped: Some(ended) }, pump)
     }
 
-    /// Waits until the task that writes has ended.
+    /// Waits until the writer task has exited.
     #[cfg(test)]
     pub(super) async fn ended(&self) {
         if let Some(ended) = &self.pumped {
@@ -97,24 +99,24 @@ impl Writer {
         self.queue.put_committed(committed);
     }
 
-    /// Watches how much space there is.
+    /// Watches the free disk space.
     pub(super) fn space(&self) -> watch::Receiver<Space> {
         self.queue.space()
     }
 
-    /// Takes no further jobs. Jobs that wait for space fail, the others are written.
+    /// Stops accepting jobs. Jobs that are waiting for space fail, and the others are written.
     pub(super) fn stop(&self) {
         self.queue.stop();
     }
 
-    /// Writes the queued jobs and ends the writer.
+    /// Writes the queued jobs and stops the writer.
     pub(super) fn close(&self) {
         self.queue.stop();
         let thread = self.thread.lock().take();
         if let Some(thread) = thread
             && thread.join().is_err()
         {
-            tracing::error!("the log writer panicked");
+            tracing::error!("the Raft log writer panicked");
         }
     }
 }
@@ -131,24 +133,24 @@ pub(in crate::consensus) struct Pump(Core, tokio_util::sync::CancellationToken);
 
 #[cfg(test)]
 impl Pump {
-    /// Runs one round; returns whether another may have work now. `idle`: no job came for a while.
+    /// Runs one round and returns whether there may be more work. `idle` simulates a wait that timed out.
     pub(in crate::consensus) fn step(&mut self, idle: bool) -> bool {
-        self.0.round(if idle { Wake::Pause } else { Wake::Work }) == Then::Again
+        self.0.round(if idle { Wake::Pause } else { Wake::Work }) == NextStep::Again
     }
 
-    /// Writes until the log is closed; each write takes as long as `delay` says.
+    /// Writes until the log is closed. `delay` returns the latency of each write.
     pub(in crate::consensus) async fn run(mut self, mut delay: impl FnMut() -> Duration) {
         let mut wake = Wake::Work;
         loop {
             wake = match self.0.round(wake) {
-                Then::End => return self.1.cancel(),
-                Then::Again => Wake::Work,
-                Then::Wait(patience) => {
+                NextStep::End => return self.1.cancel(),
+                NextStep::Again => Wake::Work,
+                NextStep::Wait(patience) => {
                     let wake = self.0.queue.wait_as_task(patience).await;
                     tokio::time::sleep(delay()).await;
                     wake
                 }
-                Then::Hold => {
+                NextStep::Hold => {
                     self.0.queue.hold_as_task(ROOM_PAUSE).await;
                     Wake::Pause
                 }
@@ -157,9 +159,9 @@ impl Pump {
     }
 }
 
-/// What the writer does after a round.
+/// The writer's next action after a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Then {
+enum NextStep {
     End,
     /// There may be more to do.
     Again,
@@ -184,8 +186,8 @@ impl Core {
         Self { queue, files, group: Vec::new(), committed: None, looked: None }
     }
 
-    /// Takes the queued jobs, makes them durable and answers them.
-    fn round(&mut self, wake: Wake) -> Then {
+    /// Takes the queued jobs, makes them durable and acknowledges them.
+    fn round(&mut self, wake: Wake) -> NextStep {
         // A group that waits for space is tried again unchanged.
         let mut stop = false;
         if self.group.is_empty() {
@@ -199,18 +201,18 @@ impl Core {
         let idle = wake == Wake::Pause || stop;
         let marks = self.committed.is_some() || self.files.unsealed();
         if self.group.is_empty() && !(idle && marks) {
-            return match (stop, marks, self.files.wants_care()) {
-                (true, ..) => Then::End,
-                (_, true, _) => Then::Wait(Some(COMMITTED_WAIT)),
-                (_, _, true) => Then::Wait(Some(ROOM_PAUSE)),
-                _ => Then::Wait(None),
+            return match (stop, marks, self.files.needs_maintenance()) {
+                (true, ..) => NextStep::End,
+                (_, true, _) => NextStep::Wait(Some(COMMITTED_WAIT)),
+                (_, _, true) => NextStep::Wait(Some(ROOM_PAUSE)),
+                _ => NextStep::Wait(None),
             };
         }
         match self.files.commit(&self.group, self.committed) {
             Ok(()) => {
                 self.committed = None;
                 self.group.drain(..).for_each(|job| job.answer(Ok(())));
-                Then::Again
+                NextStep::Again
             }
             Err(error) if is_full(&error) => self.wait_for_room(&error),
             Err(error) => self.fail(&error),
@@ -237,34 +239,40 @@ impl Core {
         }
         let folder = self.files.settings.folder.display();
         if let Some(why) = space.why {
-            tracing::warn!(room = ?space.room, %why, "there is no room for the log in {folder}");
+            let room = match space.room {
+                Room::Enough => "enough",
+                Room::Low => "low",
+                Room::Full => "full",
+                Room::Stuck => "writes blocked",
+            };
+            tracing::warn!(room, %why, "not enough disk space for the Raft log in {folder}");
         } else {
-            tracing::info!("there is room again for the log in {folder}");
+            tracing::info!("disk space is available again for the Raft log in {folder}");
         }
     }
 
-    fn wait_for_room(&mut self, error: &io::Error) -> Then {
+    fn wait_for_room(&mut self, error: &io::Error) -> NextStep {
         if self.queue.stopping() {
             return self.fail(error);
         }
         if self.group.is_empty() {
-            // Without jobs there are only marks to write. Nobody waits for them, so they are dropped.
+            // Without jobs there are only marks to write. Nothing waits for them, so they are dropped.
             self.committed = None;
             self.files.skip_seal();
             self.say(self.files.space());
-            return Then::Again;
+            return NextStep::Again;
         }
         let space = Space { room: Room::Stuck, why: Some(error.to_string().into()) };
         self.say(space);
-        Then::Hold
+        NextStep::Hold
     }
 
-    fn fail(&mut self, error: &io::Error) -> Then {
+    fn fail(&mut self, error: &io::Error) -> NextStep {
         let folder = self.files.settings.folder.display();
         let failure = Failure(error.kind(), format!("cannot write the log in {folder}: {error}").into());
         tracing::error!("{}", failure.1);
         self.group.extend(self.queue.fail(&failure));
         self.group.drain(..).for_each(|job| job.answer(Err(failure.error())));
-        Then::End
+        NextStep::End
     }
 }

@@ -1,8 +1,9 @@
-//! Reads a machine's role from its data directory. The raft log is the only truth (I3).
+//! Reads a machine's role from its data directory. The Raft log is the only source of truth (I3).
 //!
-//! A machine with a raft folder is a server, whatever its flags say. When it stops being one, the folder is archived,
-//! never deleted. If it becomes a server again it gets a new raft id, because the log and vote of the old id are
-//! gone. The number of such changes is called the machine's `life`.
+//! A machine with a Raft directory is a server, regardless of its flags. When it stops being one, the
+//! directory is archived, never deleted. If it becomes a server again it gets a new Raft id, because the log
+//! and vote of the old id are gone. The number of times that this has happened is the machine's server
+//! generation, called `life` in the code.
 
 use std::path::Path;
 
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::consensus;
 
-/// File with the number of the current life; absent in the first one.
+/// File with the current server generation. Absent in generation 0.
 const LIFE_FILE: &str = "raft-life.json";
 const LIFE_FORMAT: Format = Format::new(1);
 
@@ -29,7 +30,7 @@ struct Record {
 /// The role of a machine at its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Start {
-    /// The number of the current life; 0 if the machine has never stopped being a server.
+    /// The current server generation; 0 if the machine has never stopped being a server.
     pub(crate) life: u32,
     /// Whether it starts as a server.
     pub(crate) server: bool,
@@ -37,7 +38,8 @@ pub(crate) struct Start {
     pub(crate) by_flags: bool,
 }
 
-/// Determines the machine's role. `flags` says whether the flags ask for a server; they only count in the first life.
+/// Determines the machine's role. `flags` is whether the flags ask for a server, which only applies in
+/// generation 0.
 pub(crate) fn look(
     disk: &dyn Disk,
     data: Option<&Path>,
@@ -59,8 +61,8 @@ pub(crate) fn look(
         // A crash interrupted `succeed`; nothing else leaves this state.
         install_successor(disk, data)?;
     } else if let Err(error) = forget_successor(disk, data) {
-        // The rest of a recovery that was not completed. A later life would mistake it for its own log, so it must be
-        // removed. The current life can continue with it, and does not end before it is removed.
+        // Leftovers of an incomplete recovery. A later generation would mistake them for its own log, so they
+        // must be removed. The current generation can run with them, but cannot end until they are removed.
         if !(is_there(disk, &folder)? && lacks_room(&error)) {
             return Err(error);
         }
@@ -74,7 +76,7 @@ pub(crate) fn look(
     Ok(Start { life, server: there || by_flags, by_flags })
 }
 
-/// Whether the machine has ever stopped being a server, so that its flags no longer count.
+/// Whether the machine has ever stopped being a server, so that its flags do not determine its role.
 pub(crate) fn is_past_first_life(disk: &dyn Disk, data: &Path) -> anyhow::Result<bool> {
     Ok(load(disk, data)? > 0)
 }
@@ -87,18 +89,17 @@ fn load(disk: &dyn Disk, data: &Path) -> anyhow::Result<u32> {
     Ok(record.life)
 }
 
-/// Ends a life as a server by archiving the raft folder; returns the number of the next life. The folder must be
-/// closed.
+/// Ends a server generation by archiving the Raft directory, which must be closed. Returns the next generation.
 pub(crate) fn retire(disk: &dyn Disk, data: Option<&Path>, life: u32) -> anyhow::Result<u32> {
     let Some(data) = data else { return following(life) };
-    // Before the number is written: otherwise the files of an incomplete recovery would be taken for the next life's
-    // log.
+    // Do this before writing the generation: otherwise the files of an incomplete recovery would be taken for
+    // the next generation's log.
     forget_successor(disk, data)?;
     end(disk, data, life)
 }
 
-/// Ends a life with a successor cluster prepared: its folder replaces the archived one. The change is final once the
-/// number of the next life is written; after a crash, [`look`] completes it.
+/// Ends a server generation and installs the prepared successor cluster's directory in place of the archived
+/// one. The change is final once the next generation is written; after a crash, [`look`] completes it.
 pub(super) fn succeed(disk: &dyn Disk, data: &Path, life: u32) -> anyhow::Result<u32> {
     let next = end(disk, data, life)?;
     install_successor(disk, data)?;
@@ -106,12 +107,12 @@ pub(super) fn succeed(disk: &dyn Disk, data: &Path, life: u32) -> anyhow::Result
 }
 
 fn following(life: u32) -> anyhow::Result<u32> {
-    life.checked_add(1).context("the counter of this machine's server roles has overflowed")
+    life.checked_add(1).context("this machine's server generation counter has overflowed")
 }
 
 fn end(disk: &dyn Disk, data: &Path, life: u32) -> anyhow::Result<u32> {
     let next = following(life)?;
-    // Write the number first: a raft id whose log may be gone must never be used again.
+    // Write the generation first: a Raft id whose log may be gone must never be used again.
     let bytes = LIFE_FORMAT.encode(&Record { life: next })?;
     write_atomic_on(disk, &data.join(LIFE_FILE), &bytes, MODE_PRIVATE)?;
     archive(disk, data, life)?;
@@ -124,7 +125,7 @@ fn lacks_room(error: &anyhow::Error) -> bool {
 }
 
 fn is_there(disk: &dyn Disk, path: &Path) -> anyhow::Result<bool> {
-    disk.exists(path).with_context(|| format!("cannot look into {}", path.display()))
+    disk.exists(path).with_context(|| format!("cannot access {}", path.display()))
 }
 
 /// Removes the files of a recovery that was not completed.
@@ -140,7 +141,7 @@ fn forget_successor(disk: &dyn Disk, data: &Path) -> anyhow::Result<()> {
     disk.sync_folder(data).with_context(|| format!("cannot sync {}", data.display()))
 }
 
-/// Moves the prepared folder of a successor cluster to the place of the raft folder, which is archived.
+/// Renames the successor cluster's prepared directory to the Raft directory, which must already be archived.
 fn install_successor(disk: &dyn Disk, data: &Path) -> anyhow::Result<()> {
     let (next, folder) = (data.join(consensus::NEXT_FOLDER), data.join(consensus::FOLDER));
     disk.rename(&next, &folder)
@@ -153,7 +154,7 @@ fn archive(disk: &dyn Disk, data: &Path, life: u32) -> anyhow::Result<()> {
     let away = data.join(format!("{}.retired-{life}", consensus::FOLDER));
     match disk.rename(&folder, &away) {
         Ok(()) => {
-            tracing::info!(from = %folder.display(), to = %away.display(), "the raft folder is archived");
+            tracing::info!(from = %folder.display(), to = %away.display(), "archived the Raft directory");
             disk.sync_folder(data).with_context(|| format!("cannot sync {}", data.display()))
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),

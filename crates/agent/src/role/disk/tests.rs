@@ -1,4 +1,4 @@
-//! A machine's role after a crash at any moment.
+//! Tests of a machine's role after a crash at any point.
 
 use std::path::Path;
 
@@ -47,7 +47,7 @@ fn machine() -> Incarnation {
     Incarnation::from_random(7)
 }
 
-/// The disk of a server in its first life with a prepared successor cluster.
+/// The disk of a generation 0 server with a prepared successor cluster.
 fn with_successor_at_hand() -> SimulatedDisk {
     let disk = SimulatedDisk::new(3);
     for (folder, life) in [(FOLDER, 0), (NEXT_FOLDER, 1)] {
@@ -61,7 +61,7 @@ fn with_successor_at_hand() -> SimulatedDisk {
     disk
 }
 
-/// The machine's role when it starts on this disk, and the life in which its log was begun.
+/// The machine's role when it starts on this disk, and the generation that its log belongs to.
 fn started(disk: &SimulatedDisk, flags: bool) -> (Start, Option<u32>) {
     let start = look(disk, Some(Path::new(DATA)), flags, &machine()).unwrap();
     assert!(!disk.exists(&Path::new(DATA).join(NEXT_FOLDER)).unwrap(), "the prepared successor must be gone");
@@ -106,7 +106,7 @@ fn after_each_crash(change: impl FnOnce(&SimulatedDisk)) -> Vec<(Start, Option<u
 }
 
 #[test]
-fn an_incomplete_recovery_has_no_effect_on_the_next_life() {
+fn incomplete_recovery_does_not_affect_the_next_generation() {
     let disk = with_successor_at_hand();
     assert_eq!(retire(&disk, Some(Path::new(DATA)), 0).unwrap(), 1);
     assert_eq!(started(&disk, true), CLIENT);
@@ -116,7 +116,7 @@ fn an_incomplete_recovery_has_no_effect_on_the_next_life() {
 fn a_restart_discards_an_incomplete_recovery() {
     let disk = with_successor_at_hand();
     assert_eq!(started(&disk, false), AS_BEFORE);
-    // An older version could end a life in this state.
+    // An older version could end a generation in this state.
     write_atomic_on(
         &disk,
         &Path::new(DATA).join("raft-life.json"),
@@ -137,7 +137,7 @@ fn a_crash_never_leaves_a_recovery_half_done() {
 }
 
 #[test]
-fn a_crash_while_a_server_retires_never_founds_a_successor() {
+fn crash_during_retirement_never_creates_a_successor() {
     let crashed = after_each_crash(|disk| assert_eq!(retire(disk, Some(Path::new(DATA)), 0).unwrap(), 1));
     assert_eq!(crashed, [AS_BEFORE, CLIENT]);
 }
@@ -149,7 +149,7 @@ fn on_a_full_disk_an_incomplete_recovery_is_removed_later() {
     let start = look(&disk, Some(Path::new(DATA)), false, &machine()).unwrap();
     assert_eq!(start, AS_BEFORE.0);
     retire(&disk, Some(Path::new(DATA)), 0).unwrap_err();
-    assert_eq!(load(&disk, Path::new(DATA)).unwrap(), 0, "the life must not have ended");
+    assert_eq!(load(&disk, Path::new(DATA)).unwrap(), 0, "the generation must not have ended");
     disk.set(|faults| faults.full_for_removing = false);
     retire(&disk, Some(Path::new(DATA)), 0).unwrap();
     assert_eq!(started(&disk, false), CLIENT);
