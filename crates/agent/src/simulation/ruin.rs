@@ -22,7 +22,7 @@ const PATIENCE_MAX: Duration = Duration::from_secs(15);
 /// Pause between two attempts.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// The answer of an agent that is stopping; the command may have taken effect.
-const ENDS: &str = "the agent stops";
+const ENDS: &str = "the agent is stopping";
 /// Part of the answer of an agent that is not sure yet.
 const AGAIN: &str = "try again";
 
