@@ -1,6 +1,6 @@
 //! corediscover: a single binary that turns blank machines into a self-healing service-discovery cluster.
 //!
-//! This crate has the command line. Each feature is a crate of its own under `crates/`, and is re-exported here.
+//! This crate contains the command line. Each feature is a separate crate under `crates/`, re-exported here.
 
 pub mod cli;
 #[cfg(any(test, feature = "fuzz"))]

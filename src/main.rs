@@ -1,4 +1,4 @@
-//! The program, which is the library's `main`.
+//! Entry point of the binary; calls the library's `main`.
 
 fn main() -> std::process::ExitCode {
     corediscover::main()

@@ -1,4 +1,4 @@
-//! `corediscover address`: the address that this machine would advertise, and why.
+//! `corediscover address`: prints the address that this machine would advertise, and why.
 
 use serde_json::json;
 
@@ -10,11 +10,11 @@ use crate::model::address::{AddressSource, Considered, Verdict, choose, interfac
 /// Arguments of `address`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Where to look: `auto`, `private`, `public`, `interface:NAME` or a template such as `{{ GetPrivateIP }}`, as
-    /// `--advertise` takes them.
+    /// Address source, as for `--advertise`: `auto`, `private`, `public`, `interface:NAME` or a template such
+    /// as `{{ GetPrivateIP }}`.
     #[arg(value_name = "SOURCE", default_value = "auto", conflicts_with = "interface")]
     source: String,
-    /// The first usable address of this interface; the same as `interface:NAME`.
+    /// Use the first usable address of this interface; same as `interface:NAME`.
     #[arg(long, value_name = "NAME")]
     interface: Option<String>,
     /// Print the result and all candidates as JSON.
@@ -22,15 +22,14 @@ pub(crate) struct Args {
     json: bool,
 }
 
-/// Runs the command: the address alone on stdout, for scripts; the reason and all candidates on stderr.
+/// Prints only the address to stdout, for scripts. The reason and the other candidates go to stderr.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let source = match &args.interface {
         Some(name) => interface_name(name).map(AddressSource::Interface),
         None => args.source.parse(),
     };
     let source = source.map_err(|error| {
-        fault(error, "see `corediscover address --help`")
-            .context(Usage("the address source is not understood"))
+        fault(error, "see `corediscover address --help`").context(Usage("invalid address source"))
     })?;
     let chosen = choose(&source, &address::facts()?);
     if args.json {

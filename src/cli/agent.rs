@@ -1,4 +1,4 @@
-//! `corediscover agent`: the discovery agent, with Consul's flags.
+//! `corediscover agent`: runs the discovery agent, with Consul's flags.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,126 +18,126 @@ use crate::host::{log, timers};
 use crate::model::duration;
 use crate::model::provision::in_force::VARIABLE;
 
-/// Advice for errors in flags or files that bring none of their own.
+/// Fallback hint for configuration errors that have no hint of their own.
 const CONFIGURATION_ADVICE: &str =
     "`corediscover agent --help` lists the flags; configuration files are JSON objects with Consul's keys";
 
-/// Variable that names a folder of configuration files, as drop-ins and the container image do.
+/// Environment variable that names a configuration directory. Drop-ins and the container image set it.
 pub(super) const CONFIG_DIR_VARIABLE: &str = "COREDISCOVER_CONFIG_DIR";
 
-/// Flags of `agent`; one dash or two.
+/// Flags of `agent`, accepted with one dash or two.
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct Args {
-    /// Address at which other machines reach this one, or where to look for it: `auto`, `private`, `public`,
+    /// Address to advertise to other machines, or how to detect it: `auto`, `private`, `public`,
     /// `interface:NAME` or a template such as `{{ GetPrivateIP }}`.
     #[arg(long)]
     advertise: Option<String>,
-    /// Address that gossip and RPC listen on, or a template that gives one.
+    /// Address that gossip and RPC listen on; may be a template.
     #[arg(long)]
     bind: Option<String>,
-    /// Addresses that HTTP and DNS listen on, separated by blanks; may contain templates.
+    /// Space-separated addresses that HTTP and DNS listen on; may contain templates.
     #[arg(long)]
     client: Option<String>,
-    /// Create a cluster of this server alone, at once.
+    /// Bootstrap a single-server cluster immediately.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     bootstrap: Option<bool>,
-    /// Create a cluster when this many servers see each other.
+    /// Bootstrap the cluster once this many servers have joined.
     #[arg(long, allow_hyphen_values = true)]
     bootstrap_expect: Option<i64>,
-    /// Folder of `*.json` and `*.hcl` configuration files; may be repeated.
+    /// Directory of `*.json` and `*.hcl` configuration files; may be repeated.
     #[arg(long, env = CONFIG_DIR_VARIABLE, value_parser = path_or_nothing())]
     config_dir: Vec<PathBuf>,
     /// Configuration file; may be repeated.
     #[arg(long)]
     config_file: Vec<PathBuf>,
-    /// Format of the files given with -config-file, whatever their names end in.
+    /// Format of the files given with -config-file, regardless of their extension.
     #[arg(long, value_name = "hcl|json", value_enum, hide_possible_values = true)]
     config_format: Option<ConfigFormat>,
-    /// Configuration as HCL text; overrides the files; may be repeated.
+    /// Inline HCL configuration, which overrides the files; may be repeated.
     #[arg(long, value_name = "HCL")]
     hcl: Vec<String>,
-    /// Most bytes of output kept for a check.
+    /// Maximum size of the output stored for a check.
     #[arg(long = "check_output_max_size", value_name = "BYTES")]
     check_output_max_size: Option<i64>,
-    /// Folder for state.
+    /// Directory in which the agent stores its state.
     #[arg(long)]
     data_dir: Option<PathBuf>,
-    /// Datacenter.
+    /// Name of the datacenter.
     #[arg(long, alias = "dc")]
     datacenter: Option<String>,
-    /// Development mode: one server, nothing on disk.
+    /// Development mode: a single server that writes nothing to disk.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     dev: Option<bool>,
-    /// DNS port; -1 for none.
+    /// DNS port; -1 disables DNS.
     #[arg(long, allow_hyphen_values = true)]
     dns_port: Option<i64>,
-    /// DNS zone.
+    /// DNS domain to serve.
     #[arg(long)]
     domain: Option<String>,
-    /// Second DNS zone.
+    /// Additional DNS domain to serve.
     #[arg(long)]
     alt_domain: Option<String>,
-    /// The cluster key, as `keygen` prints it. Everybody on this machine can read it there: -encrypt-file hides it.
+    /// Cluster key from `keygen`. Other users of this machine can see command lines, so prefer -encrypt-file.
     #[arg(long, value_name = "KEY")]
     encrypt: Option<GivenKey>,
-    /// File with the cluster key.
+    /// File that contains the cluster key.
     #[arg(long, value_name = "FILE")]
     encrypt_file: Option<PathBuf>,
-    /// Keep the cluster's keys in memory only, so that they are needed at each start.
+    /// Keep the encryption keys in memory only; they must then be supplied at every start.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     disable_keyring_file: Option<bool>,
-    /// Run checks with commands, also those that clients of the HTTP API register.
+    /// Allow script checks, including those registered through the HTTP API.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     enable_script_checks: Option<bool>,
-    /// Run checks with commands from configuration files alone.
+    /// Allow script checks from configuration files only.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     enable_local_script_checks: Option<bool>,
-    /// HTTP port; -1 for none.
+    /// HTTP port; -1 disables HTTP.
     #[arg(long, allow_hyphen_values = true)]
     http_port: Option<i64>,
-    /// HTTPS port; none by default.
+    /// HTTPS port; disabled by default.
     #[arg(long, allow_hyphen_values = true)]
     https_port: Option<i64>,
-    /// Address of another agent to join; retried until it answers; may be repeated.
+    /// Address of another agent to join, retried until it responds; may be repeated.
     #[arg(long)]
     join: Vec<String>,
     /// Same as -join.
     #[arg(long)]
     retry_join: Vec<String>,
-    /// Time between two attempts to join.
+    /// Interval between join attempts.
     #[arg(long)]
     retry_interval: Option<String>,
-    /// How long a blocking query waits when the client does not say; 5m by default.
+    /// Timeout of blocking queries that do not set `wait`; 5m by default.
     #[arg(long, value_name = "DURATION")]
     default_query_time: Option<String>,
-    /// How long a blocking query waits at most; 10m by default.
+    /// Maximum timeout of blocking queries; 10m by default.
     #[arg(long, value_name = "DURATION")]
     max_query_time: Option<String>,
-    /// Accept requests that change anything only from this network, such as 10.0.0.0/8; may be repeated.
+    /// Accept HTTP writes only from this network, such as 10.0.0.0/8; may be repeated.
     #[arg(long, value_name = "NETWORK")]
     allow_write_http_from: Vec<String>,
-    /// `trace`, `debug`, `info`, `warn` or `error`.
+    /// Log level: `trace`, `debug`, `info`, `warn` or `error`.
     #[arg(long)]
     log_level: Option<String>,
     /// Write the log as JSON.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     log_json: Option<bool>,
-    /// Also write the log to this file, or to `consul.log` in this folder.
+    /// Also write the log to this file, or to `consul.log` in this directory.
     #[arg(long, value_name = "PATH")]
     log_file: Option<PathBuf>,
-    /// Replace the log file when it has this size.
+    /// Rotate the log file when it reaches this size.
     #[arg(long, value_name = "BYTES")]
     log_rotate_bytes: Option<i64>,
-    /// Replace the log file when it is so old; 24h by default.
+    /// Rotate the log file when it reaches this age; 24h by default.
     #[arg(long, value_name = "DURATION")]
     log_rotate_duration: Option<String>,
-    /// Keep so many replaced log files; 0 for all, -1 for none.
+    /// Number of rotated log files to keep; 0 keeps all, -1 keeps none.
     #[arg(long, value_name = "NUMBER", allow_hyphen_values = true)]
     log_rotate_max_files: Option<i64>,
     /// Also send the log to the machine's syslog daemon.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     syslog: Option<bool>,
-    /// Name of this node; the host's name by default.
+    /// Name of this node; the hostname by default.
     #[arg(long)]
     node: Option<String>,
     /// UUID of this node.
@@ -146,38 +146,39 @@ pub(crate) struct Args {
     /// Metadata of this node as key:value; may be repeated.
     #[arg(long)]
     node_meta: Vec<String>,
-    /// File for the process id.
+    /// File to write the process ID to.
     #[arg(long)]
     pid_file: Option<PathBuf>,
-    /// DNS server for names of other zones; may be repeated.
+    /// Upstream DNS server for names outside the cluster's domain; may be repeated.
     #[arg(long)]
     recursor: Vec<String>,
-    /// Port of gossip.
+    /// Gossip port.
     #[arg(long)]
     serf_lan_port: Option<i64>,
     /// Run as a server.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     server: Option<bool>,
-    /// Run as a server if this machine has this address or name, else as a client; may be repeated.
+    /// Run as a server if this machine has this address or name, otherwise as a client; may be repeated.
     #[arg(long, value_name = "ADDRESS")]
     server_at: Vec<String>,
-    /// Port of RPC.
+    /// Server RPC port.
     #[arg(long)]
     server_port: Option<i64>,
-    /// File with the domain, the DNS port and the client addresses of this machine, in the format of a spec file; overrides
-    /// the other flags. `corediscover fleet apply` writes it.
+    /// File in spec format that sets this machine's domain, DNS port and client addresses; overrides the
+    /// other flags. `corediscover fleet apply` writes it.
     #[arg(long, value_name = "FILE", env = VARIABLE, value_parser = path_or_nothing())]
     settings: Option<PathBuf>,
-    /// What to do about dead servers: `auto` (replace them), `propose` (suggest a replacement) or `off`.
+    /// How to handle dead servers: `auto` (replace them), `propose` (suggest a replacement) or `off`.
     #[arg(long)]
     replace: Option<String>,
     /// How long a server must have been dead before it is replaced.
     #[arg(long)]
     replace_after: Option<String>,
-    /// Serve the web interface at all addresses of the HTTP API; by default only this machine gets it, and with `-ui=false` nobody.
+    /// Serve the web UI on all HTTP API addresses. By default it is served to this machine only; `-ui=false`
+    /// disables it.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     ui: Option<bool>,
-    /// As `-ui`: it names the files of Consul's old interface.
+    /// Same as `-ui`. In Consul, this is the directory of the legacy UI.
     #[arg(long, hide = true)]
     ui_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -193,7 +194,7 @@ impl Args {
         for pair in self.node_meta {
             let (key, value) = pair
                 .split_once(':')
-                .ok_or_else(|| anyhow::anyhow!("-node-meta {pair}: key:value is expected"))?;
+                .ok_or_else(|| anyhow::anyhow!("-node-meta {pair}: expected key:value"))?;
             node_meta.insert(key.to_owned(), value.to_owned());
         }
         let span = |flag: &str, text: Option<String>| {
@@ -261,15 +262,15 @@ impl Args {
         })
     }
 
-    /// Ends with the parent process, if that was asked.
+    /// Makes the process exit with its parent if `--end-with-parent` is set.
     pub(super) fn follow_parent(&self) -> anyhow::Result<()> {
         if self.end_with_parent { crate::host::end_with_parent() } else { Ok(()) }
     }
 
-    /// Merges the settings. From weakest to strongest: files, folders in the given order, flags, the machine's settings
-    /// file, `decided`.
+    /// Merges the settings. In increasing precedence: files, directories in the given order, flags, the
+    /// machine's settings file, `decided`.
     pub(super) fn settings(self, decided: Fragment) -> anyhow::Result<Settings> {
-        // A container can only set the image's variable to nothing, not remove it.
+        // A container cannot unset a variable of its image, only set it to the empty string.
         let folders = self.config_dir.iter().filter(|folder| !folder.as_os_str().is_empty());
         let paths: Vec<PathBuf> = self.config_file.iter().chain(folders).cloned().collect();
         let read = || {
@@ -342,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_name_of_a_folder_names_none() {
+    fn empty_config_dir_is_ignored() {
         let line = Line::try_parse_from(["agent", "--dev", "--config-dir="]).unwrap();
         line.args.settings(Fragment::default()).unwrap();
     }

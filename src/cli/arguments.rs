@@ -1,4 +1,4 @@
-//! Turns what people type into what clap reads: program names, and Consul's one-dash flags.
+//! Normalises the command line for clap: handles alternative binary names and Consul's single-dash flags.
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -10,7 +10,8 @@ use clap::{Arg, ArgAction, CommandFactory as _};
 use super::CommandLine;
 use super::registrator::go_bool;
 
-/// Commands that also take flags with one dash, as Consul and Registrator do: theirs, and ours that ask an agent too.
+/// Commands that also accept single-dash flags: those of Consul and Registrator, and our own that query an
+/// agent.
 const ONE_DASH_COMMANDS: &[&str] = &[
     "acl",
     "agent",
@@ -48,27 +49,27 @@ const ONE_DASH_COMMANDS: &[&str] = &[
     "validate",
 ];
 
-/// Names under which the program is one of its commands.
+/// Binary names that imply a command, and that command.
 const NAMED_COMMANDS: [(&str, &str); 2] = [("registrator", "registrator"), ("consul-template", "template")];
 
-/// Commands whose last arguments are a command of its own, and their flags that are followed by no value. What belongs to
-/// that other command stays as it is.
+/// Commands whose trailing arguments are a child command, each with its flags that take no value. The child's
+/// arguments are left unchanged.
 const RUNNING_COMMANDS: &[(&str, &[&str])] = &[
     ("exec", &["shell", "stale", "verbose"]),
     ("lock", &["child-exit-code", "end-with-parent", "guard", "pass-stdin", "shell", "stale", "verbose"]),
     ("watch", &["shell", "stale"]),
 ];
 
-/// Whether the program was called `consul`.
+/// Whether the binary was invoked as `consul`.
 pub(super) fn is_consul(args: &[OsString]) -> bool {
     args.first().and_then(|program| Path::new(program).file_name()) == Some(OsStr::new("consul"))
 }
 
-/// Makes the arguments uniform.
+/// Rewrites the arguments into the form that clap expects.
 ///
-/// * When the program is called `registrator` or `consul-template`, it runs that command.
+/// * When the binary is invoked as `registrator` or `consul-template`, it runs that command.
 /// * When the first argument is a flag, the command is `agent`: `docker run IMAGE -server -bootstrap`.
-/// * In the commands that Consul has too, `-flag` means `--flag`, and a switch may have a value: `-stale=true`.
+/// * In Consul-compatible commands, `-flag` means `--flag`, and a switch may have a value: `-stale=true`.
 ///
 /// # Errors
 /// When an argument is not valid UTF-8.
@@ -80,7 +81,7 @@ pub(super) fn normalise(args: Vec<OsString>) -> anyhow::Result<Vec<String>> {
                 .map_err(|arg| anyhow::anyhow!("the argument `{}` is not valid UTF-8", arg.display()))
         })
         .collect::<anyhow::Result<Vec<String>>>()?;
-    let program = args.first().context("the program has no name")?;
+    let program = args.first().context("the argument list is empty")?;
     let program = Path::new(program).file_name().map(|name| name.to_string_lossy().into_owned());
     let named = NAMED_COMMANDS.iter().find(|(name, _)| program.as_deref() == Some(*name));
     if let Some((_, command)) = named {
@@ -99,7 +100,7 @@ pub(super) fn normalise(args: Vec<OsString>) -> anyhow::Result<Vec<String>> {
         if args.iter().skip(1).take(2).eq(["kv", "put"]) {
             separate_value(&mut args);
         }
-        // What follows `--` is no flag, but in `bootstrap` those are the agent's.
+        // Arguments after `--` are not flags, except in `bootstrap`, where they are the agent's flags.
         let has_agent_flags = args[1] == "bootstrap";
         for arg in args.iter_mut().skip(2).take_while(|arg| has_agent_flags || arg.as_str() != "--") {
             if is_one_dash_flag(arg) {
@@ -117,8 +118,8 @@ pub(super) fn normalise(args: Vec<OsString>) -> anyhow::Result<Vec<String>> {
     Ok(args)
 }
 
-/// Writes `--stale=true` as `--stale`, and leaves out `--stale=false`: here, switches have no value. Where there is one, Go's other
-/// words for it (`--server=1`) become those that clap knows.
+/// Rewrites `--stale=true` to `--stale` and drops `--stale=false`, because clap's switches take no value. For
+/// flags that do take a boolean, converts Go's other spellings (`--server=1`) to `true` or `false`.
 fn settle_switches(args: &mut Vec<String>) {
     let switched = |arg: &str| {
         let (name, value) = arg.strip_prefix("--")?.split_once('=')?;
@@ -148,18 +149,19 @@ fn settle_switches(args: &mut Vec<String>) {
     });
 }
 
-/// Reads the value of a flag that takes `key=value`.
+/// Parses a `key=value` argument.
 pub(super) fn pair(text: &str) -> Result<(String, String), String> {
     let pair = text.split_once('=').ok_or_else(|| format!("Missing \"=\" value in argument: {text}"))?;
     Ok((pair.0.to_owned(), pair.1.to_owned()))
 }
 
-/// Reads a path that may be empty: a unit file sets a variable to nothing to say that there is none. Clap refuses that.
+/// Parses a path that may be empty. Unit files disable a variable by setting it to the empty string, which
+/// clap's default parser rejects.
 pub(super) fn path_or_nothing() -> ValueParser {
     OsStringValueParser::new().map(PathBuf::from).into()
 }
 
-/// Puts `--` before the first argument that is neither a flag nor the value of one. As in Consul, flags end there.
+/// Inserts `--` before the first positional argument, where Consul stops parsing flags.
 fn separate_command(args: &mut Vec<String>, switches: &[&str]) {
     let mut position = 2;
     while let Some(arg) = args.get_mut(position) {
@@ -179,8 +181,8 @@ fn separate_command(args: &mut Vec<String>, switches: &[&str]) {
     }
 }
 
-/// Puts `--` before the value of `kv put` if it begins with a dash and is no flag, as in `kv put app/options -Xmx2g`. In Consul, flags
-/// end at the key; here, some may follow.
+/// Inserts `--` before the value of `kv put` if it starts with a dash but is not a flag, as in
+/// `kv put app/options -Xmx2g`. Consul stops parsing flags at the key; here, flags may follow it.
 fn separate_value(args: &mut Vec<String>) {
     let program = CommandLine::command();
     let put = program.find_subcommand("kv").and_then(|kv| kv.find_subcommand("put"));
@@ -203,7 +205,7 @@ fn separate_value(args: &mut Vec<String>) {
                 let takes_next = own.get_action().takes_values() && !word.contains('=');
                 position += if takes_next { 2 } else { 1 };
             }
-            // Clap itself takes negative numbers for values.
+            // Clap already treats negative numbers as values.
             None if !has_key || matches!(word.as_str(), "--" | "-h" | "-help" | "--help") => return,
             None if word.as_bytes()[1].is_ascii_digit() && word.parse::<f64>().is_ok() => return,
             None => {
@@ -235,7 +237,8 @@ mod tests {
         assert_eq!(normalise(args).unwrap().join(" "), read);
     }
 
-    /// Gives each flag that has a variable an empty value, as a unit file does to say that there is none.
+    /// Checks that every flag with an environment variable accepts an empty value, which unit files use for
+    /// "unset".
     fn check_variables(command: &Command, words: &[&str]) {
         for flag in command.get_arguments().filter(|flag| flag.get_env().is_some()) {
             let empty = format!("--{}=", flag.get_long().unwrap());
@@ -250,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_may_be_empty() {
+    fn environment_variables_may_be_empty() {
         check_variables(&CommandLine::command(), &["corediscover"]);
     }
 
@@ -273,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn the_flags_of_a_command_that_is_run_are_its_own() {
+    fn child_command_keeps_its_flags() {
         check(
             "consul watch -type key -key=a -shell cat -n",
             "consul watch --type key --key=a --shell -- cat -n",
@@ -308,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_in_the_place_of_a_command_means_the_agent() {
+    fn leading_flag_implies_the_agent_command() {
         check("corediscover -server -bootstrap", "corediscover agent --server --bootstrap");
         check("corediscover --help", "corediscover --help");
         check("consul -version", "consul version --as-consul");
@@ -316,14 +319,14 @@ mod tests {
     }
 
     #[test]
-    fn programs_that_it_replaces_are_commands_under_their_names() {
+    fn binary_name_selects_registrator_or_template() {
         check("/bin/registrator -ip 10.0.0.1 consul:", "/bin/registrator registrator --ip 10.0.0.1 consul:");
         check("consul-template -once -template a:b", "consul-template template --once --template a:b");
         check("consul-template -v", "consul-template template -v");
     }
 
     #[test]
-    fn arguments_of_the_docker_line_stay_as_they_are() {
+    fn cmd_run_arguments_are_unchanged() {
         check("corediscover cmd:run 10.0.0.1 -it --rm", "corediscover cmd:run 10.0.0.1 -it --rm");
     }
 }

@@ -1,4 +1,4 @@
-//! The program under the name `consul`: its own list of commands, and what it says to command lines that it does not understand.
+//! Help and usage errors in Consul's style, for when the binary is invoked as `consul`.
 
 use std::error::Error as _;
 use std::fmt::Write as _;
@@ -8,12 +8,12 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::{CommandLine, EXIT_FAILED, EXIT_FINE, Output};
 
-/// Exit code without a command that it knows.
+/// Exit code for a missing or unknown command.
 const EXIT_UNKNOWN: u8 = 127;
-/// Width of the names in the list of commands: the longest, and four blanks.
+/// Width of the name column in the command list: the longest name plus four spaces.
 const NAME_WIDTH: usize = "force-leave".len() + 4;
 
-/// Consul's commands that there are.
+/// The Consul commands that are implemented.
 const COMMANDS: &[&str] = &[
     "acl",
     "agent",
@@ -44,9 +44,9 @@ const COMMANDS: &[&str] = &[
     "watch",
 ];
 
-/// Answers a command line of which clap made no command: a question for help, or a mistake. Returns the exit code.
+/// Handles a clap error, which is either a help request or a usage error. Returns the exit code.
 pub(super) fn answer(error: &clap::Error, args: &[String], output: &mut Output) -> anyhow::Result<u8> {
-    // Consul has no command `help`.
+    // Consul has no `help` command.
     let command = args.get(1).filter(|word| *word != "help").and_then(|_| command_of(args));
     let help = command.map(|mut command| command.render_help().to_string());
     match (error.kind(), help) {
@@ -75,7 +75,7 @@ pub(super) fn answer(error: &clap::Error, args: &[String], output: &mut Output) 
     Ok(EXIT_FINE)
 }
 
-/// The innermost command that is named; `None` if the first word is none.
+/// Returns the innermost subcommand in `args`, or `None` if the first word is not a command.
 fn command_of(args: &[String]) -> Option<clap::Command> {
     let mut program = CommandLine::command().name("consul").bin_name("consul");
     program.build();
@@ -88,7 +88,7 @@ fn command_of(args: &[String]) -> Option<clap::Command> {
     Some(command.clone())
 }
 
-/// What `consul --help` prints.
+/// Returns the output of `consul --help`.
 fn list() -> anyhow::Result<String> {
     let program = CommandLine::command();
     let mut text =
@@ -101,14 +101,14 @@ fn list() -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// What is wrong with the arguments, as near to Go's words as clap's knowledge allows.
+/// Describes a usage error, as close to the wording of Go's `flag` package as clap's error allows.
 fn mistake(error: &clap::Error) -> String {
     let text = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.as_str(),
         _ => "",
     };
     let argument = text(ContextKind::InvalidArg);
-    // A flag is written with its value: `--name <NAME>`, `--shell[=<BOOL>]`.
+    // Clap includes the value placeholder: `--name <NAME>`, `--shell[=<BOOL>]`.
     let flag = argument.trim_start_matches('-').split([' ', '=', '[']).next().unwrap_or_default();
     let value = text(ContextKind::InvalidValue);
     let valid = match error.get(ContextKind::ValidValue) {
@@ -144,13 +144,13 @@ mod tests {
     use super::{COMMANDS, CommandLine, command_of, list, mistake};
 
     #[track_caller]
-    fn check(line: &str, told: &str) {
+    fn check(line: &str, expected: &str) {
         let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        assert_eq!(mistake(&CommandLine::try_parse_from(args).err().unwrap()), told, "{line}");
+        assert_eq!(mistake(&CommandLine::try_parse_from(args).err().unwrap()), expected, "{line}");
     }
 
     #[test]
-    fn mistakes_are_told_in_gos_words() {
+    fn usage_errors_use_go_wording() {
         check("consul members --bogus", "flag provided but not defined: -bogus");
         check("consul members --bogus=1", "flag provided but not defined: -bogus");
         check("consul kv get a b", "Too many arguments: b");
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_has_consuls_commands_with_what_they_do() {
+    fn command_list_shows_consul_commands_with_descriptions() {
         let list = list().unwrap();
         assert!(list.contains("\n    force-leave    Mark a failed member"), "{list}");
         for name in COMMANDS {

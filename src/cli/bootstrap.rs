@@ -1,5 +1,5 @@
-//! `corediscover bootstrap`: finds out with the other machines which of them are servers, then runs the agent in its
-//! role.
+//! `corediscover bootstrap`: agrees with the other machines on which of them are servers, then runs the agent
+//! as a server or client.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail};
 
-use super::local_agent::{Checked, LocalAgent};
+use super::local_agent::{CheckedFlags, LocalAgent};
 use super::{EXIT_FINE, Output, Usage, block_on, signals};
 use crate::agent::config::Fragment;
 use crate::bootstrap::version::Space;
@@ -22,13 +22,14 @@ use crate::model::provision::endpoint::{self, Endpoint, TlsError, TlsFiles};
 use crate::model::sync::servers::SERVERS_MAX;
 use crate::tasks::Tasks;
 
-/// Where etcd is, and how it is used.
+/// Flags for connecting to etcd.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct EtcdArgs {
-    /// URLs of etcd, separated by commas.
+    /// Comma-separated etcd URLs.
     #[arg(long, value_name = "URL", value_delimiter = ',', group = "store")]
     pub(super) etcd: Vec<EtcdUrl>,
-    /// Version of etcd's API; must be the same on all machines. `auto` takes v3, or v2 where etcd is older than 3.0.
+    /// Version of the etcd API; must be the same on all machines. `auto` uses v3, or v2 if etcd is older than
+    /// 3.0.
     #[arg(long, value_name = "v2|v3|auto", value_enum, default_value = "auto", hide_possible_values = true)]
     pub(super) etcd_api: EtcdApi,
     /// CA certificate that signed etcd's certificate (PEM).
@@ -40,21 +41,21 @@ pub(super) struct EtcdArgs {
     /// Private key of the client certificate (PEM).
     #[arg(long, value_name = "FILE", requires = "etcd_cert")]
     pub(super) etcd_key: Option<PathBuf>,
-    /// File with `USER:PASSWORD`, for an etcd with users.
+    /// File that contains `USER:PASSWORD` for etcd authentication.
     #[arg(long, value_name = "FILE", requires = "etcd")]
     pub(super) etcd_user_file: Option<PathBuf>,
-    /// Prefix of the keys in etcd through which the machines find each other.
+    /// Prefix of the etcd keys through which the machines discover each other.
     #[arg(long, value_name = "PREFIX", default_value = keys::DEFAULT_PREFIX)]
     pub(super) prefix: String,
 }
 
 impl EtcdArgs {
-    /// The URLs, with their ports and without users.
+    /// Returns the URLs with ports and without credentials.
     pub(super) fn endpoints(&self) -> Vec<String> {
         self.etcd.iter().map(ToString::to_string).collect()
     }
 
-    /// The files for connecting with TLS; `None` if the URLs are without it.
+    /// Returns the TLS files, or `None` if the URLs do not use TLS.
     pub(super) fn tls_files(&self) -> Result<Option<endpoint::Tls<&PathBuf>>, TlsError> {
         let given = TlsFiles {
             ca: self.etcd_ca.as_ref(),
@@ -65,7 +66,7 @@ impl EtcdArgs {
         given.for_endpoints(&urls)
     }
 
-    /// The user: from the file, else from the first URL that has one.
+    /// Returns the credentials from the user file, or else from the first URL that has any.
     pub(super) fn user(&self) -> anyhow::Result<Option<User>> {
         match &self.etcd_user_file {
             Some(file) => User::read(file).map(Some),
@@ -74,7 +75,7 @@ impl EtcdArgs {
     }
 }
 
-/// A URL of etcd, possibly with a user.
+/// An etcd URL with optional credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct EtcdUrl {
     endpoint: Endpoint,
@@ -82,7 +83,7 @@ pub(super) struct EtcdUrl {
 }
 
 impl std::fmt::Display for EtcdUrl {
-    /// Without the user: this is shown in messages.
+    /// Omits the credentials, because the result appears in messages.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.endpoint.fmt(f)
     }
@@ -98,15 +99,15 @@ impl std::str::FromStr for EtcdUrl {
             return Ok(Self { endpoint, user: None });
         };
         let user = User::of_url(given).ok_or(
-            "before `@` there is no USER:PASSWORD; special characters are written as in `%40` for `@`",
+            "expected USER:PASSWORD before `@`; percent-encode special characters, such as `%40` for `@`",
         )?;
         let endpoint = format!("{scheme}://{host}").parse::<Endpoint>().map_err(|error| error.to_string())?;
         Ok(Self { endpoint, user: Some(user) })
     }
 }
 
-/// How long an agent that was told to stop may take to leave the cluster, before the time for the end of all tasks begins.
-/// Both together are shorter than `TimeoutStopSec` of the units.
+/// Time that a stopping agent gets to leave the cluster before the shutdown timeout for all tasks starts. The
+/// sum of the two is less than the units' `TimeoutStopSec`.
 const LEAVE_WAIT: Duration = Duration::from_secs(20);
 
 /// Arguments of `bootstrap`.
@@ -118,24 +119,24 @@ pub(crate) struct Args {
     /// Use this file instead of etcd, for a cluster whose machines are all processes on this host.
     #[arg(long, value_name = "FILE", group = "store")]
     embedded: Option<PathBuf>,
-    /// This machine's id.
+    /// This machine's ID.
     #[arg(long, value_name = "ID", group = "id")]
     pub(super) machine_id: Option<MachineId>,
-    /// The file that holds this machine's id, as /etc/machine-id does.
+    /// File that contains this machine's ID, such as /etc/machine-id.
     #[arg(long, value_name = "FILE", group = "id")]
     pub(super) machine_id_file: Option<PathBuf>,
-    /// The address at which the other machines reach this one, or where to look for it: `auto`, `private`, `public`,
-    /// `interface:NAME` or a template such as `{{ GetInterfaceIP "eth0" }}`. `corediscover address` shows what each
-    /// gives.
+    /// Address to advertise to other machines, or how to detect it: `auto`, `private`, `public`,
+    /// `interface:NAME` or a template such as `{{ GetInterfaceIP "eth0" }}`. Use `corediscover address` to
+    /// preview the result.
     #[arg(long, value_name = "ADDR|SOURCE", required_unless_present = "interface")]
     pub(super) advertise: Option<String>,
-    /// Advertise the first usable address of this interface; the same as `--advertise interface:NAME`.
+    /// Advertise the first usable address of this interface; same as `--advertise interface:NAME`.
     #[arg(long, value_name = "NAME", conflicts_with = "advertise")]
     pub(super) interface: Option<String>,
-    /// How many machines become the first servers: 3 or 5.
+    /// Number of initial servers: 3 or 5.
     #[arg(long, value_name = "N")]
     expect: usize,
-    /// Folder for the machine's state.
+    /// Directory in which the machine's state is stored.
     #[arg(long, value_name = "DIR")]
     pub(super) data_dir: PathBuf,
     /// Flags for the agent, after `--`.
@@ -161,7 +162,6 @@ impl From<EtcdApi> for Api {
     }
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, _output: &mut Output) -> anyhow::Result<u8> {
     let Advertised { address, choice } = advertised(&args)?;
     let decided = Fragment {
@@ -169,8 +169,8 @@ pub(crate) fn run(args: Args, _output: &mut Output) -> anyhow::Result<u8> {
         advertise_addr: Some(address.to_string()),
         ..Fragment::default()
     };
-    let checked = Checked::new(&args.agent_flags, decided)
-        .map_err(|error| error.context(Usage("bootstrap cannot start like this")))?;
+    let checked = CheckedFlags::new(&args.agent_flags, decided)
+        .map_err(|error| error.context(Usage("invalid arguments for bootstrap")))?;
     let level = log::start(&checked.settings.log_level, &checked.settings.log)?;
     if let Some(choice) = choice {
         tracing::info!("advertising the address {address}: {}", choice.reason);
@@ -190,7 +190,7 @@ pub(crate) fn run(args: Args, _output: &mut Output) -> anyhow::Result<u8> {
         tasks.start("bootstrap", async move {
             let ended = bootstrap::run(settings, store, Arc::new(runner), &group).await;
             if ended.is_ok() {
-                // A signal or an operator made the agent stop, so the process ends without an error.
+                // A signal or an operator stopped the agent, so the process exits successfully.
                 stop.cancel();
             }
             ended
@@ -214,12 +214,12 @@ fn settings(args: &Args, address: IpAddr, name: String) -> anyhow::Result<Settin
     if !(1..=usize::from(SERVERS_MAX)).contains(&args.expect) {
         return Err(usage(
             format!("--expect {} is not between 1 and {SERVERS_MAX}", args.expect),
-            "3 servers survive the loss of one, 5 of two",
+            "use 3 servers to tolerate one failure, or 5 to tolerate two",
         ));
     }
     if args.expect.is_multiple_of(2) {
         tracing::warn!(
-            "--expect {} survives no more failures than {}: odd numbers are better",
+            "--expect {} tolerates no more failures than {}: use an odd number of servers",
             args.expect,
             args.expect - 1
         );
@@ -235,7 +235,7 @@ fn settings(args: &Args, address: IpAddr, name: String) -> anyhow::Result<Settin
     })
 }
 
-/// The advertised address; `choice` says how it was found, unless it was given.
+/// The advertised address. `choice` explains how it was detected, and is `None` for an explicit address.
 struct Advertised {
     address: IpAddr,
     choice: Option<Choice>,
@@ -275,19 +275,19 @@ fn store(args: &Args) -> anyhow::Result<Arc<dyn ClaimStore>> {
     }
     if args.etcd.etcd.iter().any(|url| url.user.is_some()) {
         tracing::warn!(
-            "etcd's password is on the command line, where every user of this machine can read it: write USER:PASSWORD \
-             into a file and give that with --etcd-user-file"
+            "the etcd password is on the command line, where every user of this machine can read it: put \
+             USER:PASSWORD in a file and pass it with --etcd-user-file"
         );
     }
     Ok(Arc::new(etcd(&args.etcd)?.0))
 }
 
-/// The client, which connects when first used, with its URLs and TLS files.
+/// Returns a lazily connecting etcd client, with its URLs and TLS files.
 pub(super) fn etcd(args: &EtcdArgs) -> anyhow::Result<(Etcd, Vec<String>, Option<Tls>)> {
     if !args.prefix.starts_with('/') || args.prefix.trim_end_matches('/').is_empty() {
         return Err(usage(
-            format!("--prefix {} is not a path of keys", args.prefix),
-            format!("give one like `{}`", keys::DEFAULT_PREFIX),
+            format!("--prefix {} is not a valid etcd key path", args.prefix),
+            format!("use an absolute path such as `{}`", keys::DEFAULT_PREFIX),
         ));
     }
     let files = args.tls_files().map_err(|error| usage(error, error.advice()))?;
@@ -298,7 +298,7 @@ pub(super) fn etcd(args: &EtcdArgs) -> anyhow::Result<(Etcd, Vec<String>, Option
     Ok((etcd, endpoints, tls))
 }
 
-/// The certificates in these files.
+/// Loads the certificates and the key from these files.
 pub(super) fn read_tls(files: endpoint::Tls<&PathBuf>) -> anyhow::Result<Tls> {
     let authority = read_pem(files.ca)?;
     let identity = match files.identity {
@@ -313,7 +313,7 @@ fn read_pem(path: &Path) -> anyhow::Result<Vec<u8>> {
 }
 
 fn usage(message: impl std::fmt::Display, advice: impl std::fmt::Display) -> anyhow::Error {
-    fault(message, advice).context(Usage("bootstrap cannot start like this"))
+    fault(message, advice).context(Usage("invalid arguments for bootstrap"))
 }
 
 #[cfg(test)]
@@ -321,7 +321,7 @@ mod tests {
     use super::EtcdUrl;
 
     #[test]
-    fn a_url_of_etcd_may_have_a_user_that_is_never_shown() {
+    fn etcd_url_credentials_are_parsed_but_never_displayed() {
         for (text, shown, user) in [
             ("http://10.0.0.1", "http://10.0.0.1:2379", None),
             ("https://me:p%40ss@etcd:4001/", "https://etcd:4001", Some(("me", "p@ss"))),

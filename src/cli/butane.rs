@@ -1,4 +1,4 @@
-//! `corediscover butane`: the source form of `ignition`'s output, on stdout.
+//! `corediscover butane`: prints the Butane source of the config that `ignition` generates.
 
 use super::Output;
 use super::spec_args::{SpecArgs, print};
@@ -16,7 +16,6 @@ pub(crate) struct Args {
     variant: Variant,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let more = Draft { system: Some(args.variant.system()), ..Draft::default() };
     print(args.spec, Format::Butane, more, output, |spec| butane(spec, args.variant))

@@ -1,4 +1,4 @@
-//! `corediscover catalog`: datacenters, nodes, services.
+//! `corediscover catalog`: lists datacenters, nodes and services.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +8,18 @@ use super::arguments::pair;
 use super::connection::{ConnectionArgs, explain};
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, source, table};
 
-/// Blanks between a service and its tags, as Consul prints them.
+/// Number of spaces between a service and its tags, as in Consul's output.
 const TAGS_GAP: usize = 6;
 
 /// Arguments of `catalog`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    what: What,
+    command: CatalogCommand,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
+enum CatalogCommand {
     /// List the datacenters.
     Datacenters {
         #[command(flatten)]
@@ -35,16 +35,17 @@ enum What {
         /// Show all columns.
         #[arg(long)]
         detailed: bool,
-        /// Only nodes that offer this service.
+        /// List only nodes that provide this service.
         #[arg(long)]
         service: Option<String>,
-        /// Only nodes with this metadata, key=value; may be repeated.
+        /// List only nodes with this metadata, as key=value; may be repeated.
         #[arg(long, value_parser = meta_pair)]
         node_meta: Vec<String>,
         /// Sort by distance from this node.
         #[arg(long)]
         near: Option<String>,
-        /// Only nodes that match this expression, such as `Meta.rack == r1`; `@FILE` or `-` reads it.
+        /// List only nodes that match this expression, such as `Meta.rack == r1`. Use `@FILE` or `-` to read
+        /// it from a file or standard input.
         #[arg(long, value_name = "EXPRESSION")]
         filter: Option<String>,
         /// Print JSON.
@@ -58,10 +59,10 @@ enum What {
         /// Also show the tags.
         #[arg(long)]
         tags: bool,
-        /// Only services on this node.
+        /// List only services on this node.
         #[arg(long)]
         node: Option<String>,
-        /// Only services on nodes with this metadata, key=value; may be repeated.
+        /// List only services on nodes with this metadata, as key=value; may be repeated.
         #[arg(long, value_parser = meta_pair)]
         node_meta: Vec<String>,
         /// Print JSON.
@@ -70,10 +71,9 @@ enum What {
     },
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let text = match args.what {
-        What::Datacenters { connection, json } => {
+    let text = match args.command {
+        CatalogCommand::Datacenters { connection, json } => {
             let client = connection.client()?;
             let names = explain(
                 block_on(async { Ok(client.catalog_datacenters().await) })?,
@@ -81,7 +81,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             )?;
             if json { pretty(&names)? } else { lines(&names) }
         }
-        What::Nodes { connection, detailed, service, node_meta, near, filter, json } => {
+        CatalogCommand::Nodes { connection, detailed, service, node_meta, near, filter, json } => {
             let filter = match filter.as_deref().map(source::read).transpose() {
                 Ok(filter) => filter.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()),
                 Err(error) => {
@@ -110,7 +110,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
                 rows => nodes(rows, detailed),
             }
         }
-        What::Services { connection, tags, node, node_meta, json } => {
+        CatalogCommand::Services { connection, tags, node, node_meta, json } => {
             let mut query = connection.query();
             query.extend(node_meta.iter().map(|pair| ("node-meta", pair.as_str())));
             let client = connection.client()?;
@@ -150,7 +150,7 @@ async fn services_of(
     Ok(services)
 }
 
-/// A pair as the API takes it, `key:value`.
+/// Converts `key=value` to the API's `key:value`.
 fn meta_pair(text: &str) -> Result<String, String> {
     if text.contains(':') && !text.contains('=') {
         return Ok(text.to_owned());
@@ -158,7 +158,7 @@ fn meta_pair(text: &str) -> Result<String, String> {
     pair(text).map(|(key, value)| format!("{key}:{value}"))
 }
 
-/// A service may have several instances on a node; the node is listed once.
+/// Removes duplicate nodes, which occur when a service has several instances on one node.
 fn once_each(rows: Vec<Value>) -> Vec<Value> {
     let mut seen = std::collections::BTreeSet::new();
     rows.into_iter().filter(|row| seen.insert(word(row, "Node"))).collect()
@@ -188,7 +188,7 @@ fn nodes(rows: &[Value], detailed: bool) -> String {
         let mut cells = vec![word(row, "Node"), short, word(row, "Address"), word(row, "Datacenter")];
         if detailed {
             cells.push(pairs(row, "TaggedAddresses"));
-            // The rows of a service's nodes have another name for it.
+            // The service endpoint calls this field `NodeMeta`.
             cells.push(pairs(row, if row["NodeMeta"].is_object() { "NodeMeta" } else { "Meta" }));
         }
         table.push(cells);
@@ -226,7 +226,7 @@ mod tests {
     use super::nodes;
 
     #[test]
-    fn the_metadata_of_nodes_is_shown_whichever_list_they_come_from() {
+    fn node_metadata_is_shown_for_node_and_service_listings() {
         let tagged = json!({ "lan": "10.0.0.1" });
         let listed = json!({
             "ID": "1", "Node": "m1", "Address": "10.0.0.1", "Datacenter": "dc1", "TaggedAddresses": tagged,

@@ -1,4 +1,4 @@
-//! `corediscover cloud-config`: user-data for blank CoreOS machines, on stdout.
+//! `corediscover cloud-config`: prints user-data for new CoreOS machines.
 
 use super::spec_args::{Request, SpecArgs};
 use super::{EXIT_FINE, Output};
@@ -15,12 +15,11 @@ pub(crate) struct Args {
     /// Discovery URL for the machines' own etcd2 members, for example from `curl https://discovery.etcd.io/new?size=3`.
     #[arg(long, value_name = "URL", conflicts_with_all = ["etcd", "join"])]
     discovery: Option<Url>,
-    /// Configure and start fleet even if --etcd is given; without --etcd this is always done.
+    /// Configure and start fleet even with --etcd. Without --etcd, fleet is always started.
     #[arg(long)]
     fleet: bool,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let more = Draft { discovery: args.discovery, fleet: args.fleet.then_some(true), ..Draft::default() };
     if let Request::Make(made) = args.spec.request(Format::CloudConfig, more, output)? {

@@ -1,4 +1,4 @@
-//! `corediscover cloud-init`: prints user-data for blank machines with Debian or Ubuntu.
+//! `corediscover cloud-init`: prints user-data for new Debian or Ubuntu machines.
 
 use super::Output;
 use super::spec_args::{SpecArgs, print};
@@ -13,7 +13,6 @@ pub(crate) struct Args {
     spec: SpecArgs,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     print(args.spec, Format::CloudInit, Draft::default(), output, cloud_init)
 }

@@ -1,5 +1,5 @@
-//! `corediscover cmd:run`: the `docker run` command that starts an agent container, to be used as `$(… cmd:run 10.0.0.1
-//! -d)`.
+//! `corediscover cmd:run`: prints the `docker run` command that starts an agent container, for use as
+//! `$(… cmd:run 10.0.0.1 -d)`.
 
 use std::net::IpAddr;
 
@@ -10,42 +10,40 @@ use crate::model::provision::binary::parse_image;
 use crate::model::provision::docker_run::{DockerRun, NAME_DEFAULT, RunSpec, parse_expect};
 use crate::model::provision::spec::SERVERS_DEFAULT;
 
-/// Usage line.
 const USAGE: &str = "corediscover cmd:run [OPTIONS] ADVERTISE[::JOIN[::client]] [DOCKER ARGUMENTS…]";
 
-/// Advice when the address at which containers reach this machine is not found.
+/// Hint for when the Docker bridge address cannot be detected.
 const BRIDGE_HINT: &str = "give the address with --bridge-ip, for example `--bridge-ip 172.17.0.1`";
 
 /// Arguments of `cmd:run`.
 #[derive(clap::Args)]
 #[command(override_usage = USAGE)]
 pub(crate) struct Args {
-    /// The image to run.
+    /// Image to run.
     #[arg(long, value_name = "NAME", default_value = crate::model::provision::docker_run::IMAGE_DEFAULT, value_parser = parse_image)]
     image: String,
-    /// How many servers to wait for [default: $EXPECT, else 3].
+    /// Number of servers to wait for [default: $EXPECT, or 3].
     #[arg(long, value_name = "N")]
     expect: Option<String>,
-    /// Address at which containers reach this machine, where DNS is published [default: that of Docker's bridge].
+    /// Address on which DNS is published for containers [default: the Docker bridge address].
     #[arg(long, value_name = "ADDRESS")]
     bridge_ip: Option<IpAddr>,
     /// Name of the container.
     #[arg(long, value_name = "NAME", default_value = NAME_DEFAULT)]
     name: String,
-    /// Host name of the container [default: `$HOSTNAME` of the shell that runs the command; bash sets it, dash does
-    /// not].
+    /// Hostname of the container [default: `$HOSTNAME` in the shell that runs the command; bash sets it, dash
+    /// does not].
     #[arg(long, value_name = "NAME")]
     hostname: Option<String>,
-    /// `ADVERTISE[::JOIN[::client]]`, then arguments for `docker run`. IPv6 addresses in brackets.
+    /// `ADVERTISE[::JOIN[::client]]`, followed by arguments for `docker run`. Put IPv6 addresses in brackets.
     #[arg(value_name = "SPEC", required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     words: Vec<String>,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let (spec, arguments) = args.words.split_first().ok_or_else(|| fault("the address is missing", USAGE))?;
     let usage =
-        |error: anyhow::Error| error.context(Usage("cannot make a docker command of these arguments"));
+        |error: anyhow::Error| error.context(Usage("cannot build a docker command from these arguments"));
     let spec: RunSpec = spec.parse().hint(format_args!("usage: {USAGE}")).map_err(usage)?;
     let expect = args.expect.or_else(|| std::env::var("EXPECT").ok().filter(|text| !text.is_empty()));
     let expect = match expect {
@@ -66,17 +64,18 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         arguments: arguments.to_vec(),
     };
     let line =
-        run.line().hint("put the value into a file, and give docker the file (--env-file)").map_err(usage)?;
+        run.line().hint("put the value in a file and pass it to docker with --env-file").map_err(usage)?;
     output.data(&line)?;
     Ok(EXIT_FINE)
 }
 
-/// Asks Docker, then the kernel: inside a container Docker is rarely reachable.
+/// Gets the bridge address from Docker, falling back to the kernel because Docker is rarely reachable from
+/// inside a container.
 async fn bridge_address() -> anyhow::Result<IpAddr> {
     let asked = match crate::registrator::bridge_address().await {
         Ok(Some(address)) => return Ok(address),
         Ok(None) => anyhow::anyhow!("Docker's default bridge has no address"),
-        // The user has chosen an engine, so its failure is an error.
+        // The user selected this engine explicitly, so do not fall back.
         Err(error) if std::env::var_os("DOCKER_HOST").is_some() => return Err(error).hint(BRIDGE_HINT),
         Err(error) => error,
     };

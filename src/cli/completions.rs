@@ -1,4 +1,4 @@
-//! `corediscover completions`: the script by which a shell completes commands and flags.
+//! `corediscover completions`: prints a shell completion script.
 
 use clap::{CommandFactory as _, ValueEnum};
 use clap_complete::generate;
@@ -8,17 +8,17 @@ use super::{CommandLine, EXIT_FINE, NAME, Output};
 /// Arguments of `completions`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The shell that reads the script.
+    /// Shell to generate the script for.
     #[arg(value_enum)]
     shell: Shell,
 }
 
-/// A shell that programs can teach to complete their flags.
+/// A supported shell.
 #[derive(Clone, Copy, ValueEnum)]
 enum Shell {
     /// `source <(corediscover completions bash)`
     Bash,
-    /// A file `_corediscover` in a folder of `$fpath`.
+    /// Save as `_corediscover` in a directory on `$fpath`.
     Zsh,
     /// `corediscover completions fish | source`
     Fish,
@@ -34,7 +34,6 @@ impl From<Shell> for clap_complete::Shell {
     }
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let mut script = Vec::new();
     generate(clap_complete::Shell::from(args.shell), &mut CommandLine::command(), NAME, &mut script);

@@ -13,7 +13,6 @@ pub(crate) struct Args {
     spec: SpecArgs,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     print(args.spec, Format::Compose, Draft::default(), output, compose)
 }

@@ -1,4 +1,4 @@
-//! `corediscover config`: Consul's central configuration entries. Texts are Consul's.
+//! `corediscover config`: manages central configuration entries. The messages match Consul's.
 
 use anyhow::Context as _;
 use serde::Deserialize;
@@ -10,20 +10,20 @@ use crate::client::{Reply, escape};
 use crate::model::api::go;
 use crate::model::hcl;
 
-/// How the agent begins when it refuses an entry for its form.
+/// Prefix of the agent's error for a malformed entry.
 const NOT_DECODED: &str = "Request decoding failed: ";
-/// Name of entries of which there is one in the cluster.
+/// Name of entries that exist once per cluster.
 const GLOBAL: &str = "global";
 
 /// Arguments of `config`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    what: What,
+    command: ConfigCommand,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
+enum ConfigCommand {
     /// List the names of the entries of a kind.
     List {
         #[command(flatten)]
@@ -39,13 +39,13 @@ enum What {
         #[command(flatten)]
         entry: Entry,
     },
-    /// Write an entry, which stands in a file as HCL or JSON.
+    /// Create or update an entry from an HCL or JSON file.
     Write {
         #[command(flatten)]
         connection: ConnectionArgs,
         #[command(flatten)]
         condition: Condition,
-        /// The file; `-` reads standard input.
+        /// File that contains the entry; `-` reads standard input.
         file: Vec<String>,
     },
     /// Delete an entry.
@@ -59,7 +59,7 @@ enum What {
     },
 }
 
-/// Which entry is meant.
+/// Selects an entry by kind and name.
 #[derive(clap::Args)]
 struct Entry {
     /// Kind of the entry, such as `service-defaults`.
@@ -71,7 +71,7 @@ struct Entry {
 }
 
 impl Entry {
-    /// Consul's words for what is missing.
+    /// Returns Consul's error message if a required flag is missing.
     fn missing(&self) -> Option<&'static str> {
         if self.kind.is_empty() {
             return Some("Must specify the -kind parameter");
@@ -84,13 +84,13 @@ impl Entry {
     }
 }
 
-/// On what condition an entry is changed.
+/// Check-and-set flags.
 #[derive(clap::Args)]
 struct Condition {
-    /// Only if the entry's modify index equals -modify-index.
+    /// Check-and-set: apply the change only if the entry's modify index equals -modify-index.
     #[arg(long)]
     cas: bool,
-    /// The modify index for -cas; 0 means that there is no entry.
+    /// Modify index for -cas; 0 means that the entry must not exist.
     #[arg(long, value_name = "INDEX", default_value_t = 0, hide_default_value = true)]
     modify_index: u64,
 }
@@ -101,13 +101,14 @@ impl Condition {
     }
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    match args.what {
-        What::List { connection, kind } => list(&connection, &kind, output),
-        What::Read { connection, entry } => read(&connection, &entry, output),
-        What::Write { connection, condition, file } => write(&connection, &condition, &file, output),
-        What::Delete { connection, entry, condition } => delete(&connection, &entry, &condition, output),
+    match args.command {
+        ConfigCommand::List { connection, kind } => list(&connection, &kind, output),
+        ConfigCommand::Read { connection, entry } => read(&connection, &entry, output),
+        ConfigCommand::Write { connection, condition, file } => write(&connection, &condition, &file, output),
+        ConfigCommand::Delete { connection, entry, condition } => {
+            delete(&connection, &entry, &condition, output)
+        }
     }
 }
 
@@ -153,10 +154,10 @@ fn write(
         return Ok(output.refuse(text));
     };
     let content = if file == "-" { source::standard_input() } else { source::file(file) };
-    let told = content.map_err(|error| format!("Failed to load data: {error}")).and_then(|content| {
+    let parsed = content.map_err(|error| format!("Failed to load data: {error}")).and_then(|content| {
         parse(&content).map_err(|error| format!("Failed to decode config entry input: {error}"))
     });
-    let entry = match told {
+    let entry = match parsed {
         Ok(entry) => entry,
         Err(text) => {
             output.note(&text);
@@ -198,7 +199,7 @@ fn delete(
     let path = entry.path();
     let deleted = block_on(async { Ok(client.delete(&path, &query).await.and_then(Reply::accepted)) })?;
     let deleted = explain(deleted, &format!("Error deleting config entry {label}"))?;
-    // Without a condition the answer is an empty object.
+    // Without -cas, the response is an empty object.
     if deleted.text().trim() == "false" {
         output.note(&format!("Config entry not deleted: {label}"));
         return Ok(EXIT_FAILED);
@@ -207,16 +208,16 @@ fn delete(
     Ok(EXIT_FINE)
 }
 
-/// Reads HCL, or JSON if the text begins as an object.
+/// Parses the content as JSON if it starts with `{`, otherwise as HCL.
 fn parse(content: &[u8]) -> anyhow::Result<Value> {
-    let text = std::str::from_utf8(content).context("the text is not UTF-8")?;
+    let text = std::str::from_utf8(content).context("the entry is not valid UTF-8")?;
     if text.trim_start().starts_with('{') {
         return Ok(serde_json::from_str(text)?);
     }
     Ok(Value::Object(hcl::parse(text)?))
 }
 
-/// A text of the entry, whose keys may be written in any case.
+/// Returns a string field of the entry, matching the key case-insensitively.
 fn word(entry: &Value, key: &str, default: &str) -> String {
     let mut fields = entry.as_object().into_iter().flatten();
     let found = fields.find(|(own, _)| own.eq_ignore_ascii_case(key));

@@ -1,4 +1,4 @@
-//! The options and environment variables that say which agent a command talks to, as in Consul.
+//! Flags and environment variables that select the agent to connect to, as in Consul.
 
 use std::path::PathBuf;
 
@@ -10,14 +10,14 @@ use super::{Output, block_on, token};
 use crate::client::{Address, Client, ClientError, Reply};
 use crate::hint::{HINT_PREFIX, WithHint as _, advise, split_answer};
 
-/// Where a command finds the agent unless it is told.
+/// Default address of the agent.
 pub(super) const USUAL_ADDRESS: &str = "127.0.0.1:8500";
 
-/// Hint after a refusal for lack of permissions.
+/// Hint for permission errors.
 pub(super) const TOKEN_ADVICE: &str =
-    "name a file with a token that may do this, with -token-file or CONSUL_HTTP_TOKEN_FILE";
+    "pass a token that has the required permissions with -token-file or CONSUL_HTTP_TOKEN_FILE";
 
-/// Options of every command that asks an agent. They may have a token, so they have no `Debug` form.
+/// Flags of every command that queries an agent. `Debug` is not derived because they may contain a token.
 #[derive(clap::Args, Default)]
 pub(crate) struct ConnectionArgs {
     /// Address of the agent: `host:port`, `http://host:port`, `https://host:port` or `unix:///path`.
@@ -25,48 +25,50 @@ pub(crate) struct ConnectionArgs {
     pub(super) http_addr: String,
     #[command(flatten)]
     tls: TlsArgs,
-    /// File with the ACL token.
+    /// File that contains the ACL token.
     #[arg(long, env = "CONSUL_HTTP_TOKEN_FILE", value_parser = path_or_nothing())]
     token_file: Option<PathBuf>,
-    /// ACL token. Every user of the machine can see it here: prefer `CONSUL_HTTP_TOKEN` or a file.
+    /// ACL token. Other users of this machine can see command lines, so prefer `CONSUL_HTTP_TOKEN` or
+    /// -token-file.
     #[arg(long, env = "CONSUL_HTTP_TOKEN", hide_env_values = true)]
     token: Option<String>,
     /// Datacenter to query.
     #[arg(long)]
     datacenter: Option<String>,
-    /// Allow stale answers, from any server.
+    /// Allow any server to respond, even with stale data.
     #[arg(long)]
     stale: bool,
 }
 
-/// Reads the agent's address. An empty one is the usual one, as in Consul: a unit file may set the variable to nothing.
+/// Parses the agent's address. As in Consul, an empty value means the default, because a unit file may set
+/// the variable to the empty string.
 fn given_address() -> ValueParser {
     let read = |text: String| if text.is_empty() { USUAL_ADDRESS.to_owned() } else { text };
     StringValueParser::new().map(read).into()
 }
 
 impl ConnectionArgs {
-    /// The client.
+    /// Builds the API client.
     pub(super) fn client(&self) -> anyhow::Result<Client> {
         let address: Address = self.http_addr.parse().hint("for example `-http-addr 127.0.0.1:8500`")?;
         let token = token::read(self.token_file.as_deref(), self.token.as_deref())?;
         self.tls.client(address, token)
     }
 
-    /// Whether there is a token.
+    /// Whether a token or a token file was given.
     pub(super) fn has_token(&self) -> bool {
         let has_file = self.token_file.as_ref().is_some_and(|path| !path.as_os_str().is_empty());
         has_file || self.token.as_ref().is_some_and(|token| !token.is_empty())
     }
 
-    /// Sends a PUT request to the agent; `what` begins the error message.
+    /// Sends a PUT request to the agent; `what` is the prefix of the error message.
     pub(super) fn order(&self, path: &str, what: &str) -> anyhow::Result<()> {
         let client = self.client()?;
         let answer = block_on(async { Ok(client.put(path, &[], "").await.and_then(Reply::accepted)) })?;
         explain(answer, what).map(drop)
     }
 
-    /// The query parameters of all reads.
+    /// Returns the query parameters common to all reads.
     pub(super) fn query(&self) -> Vec<(&str, &str)> {
         let mut query = Vec::new();
         if let Some(datacenter) = &self.datacenter {
@@ -79,8 +81,8 @@ impl ConnectionArgs {
     }
 }
 
-/// The answer, if the agent accepted the request. Otherwise prints its refusal after `what`, exactly as Consul's commands
-/// do, and returns nothing.
+/// Returns the response if the request succeeded. If the agent rejected it, prints the error prefixed with
+/// `what`, exactly as Consul does, and returns `None`.
 pub(super) fn accepted(
     answer: Result<Reply, ClientError>,
     what: &str,
@@ -99,12 +101,12 @@ pub(super) fn accepted(
     }
 }
 
-/// Whether the agent has refused a request because of its token.
+/// Whether the agent rejected a request because of its token.
 fn lacks_token(code: u16, body: &str) -> bool {
     code == 403 && (body.contains("lacks permission") || body.contains("ACL not found"))
 }
 
-/// A refusal in one line, as Consul's commands print it, because scripts search for it; and advice, if there is any.
+/// Formats an error response as one line in Consul's format, which scripts search for, plus an optional hint.
 fn refusal<'a>(what: &str, code: u16, body: &'a str) -> (String, Option<&'a str>) {
     let (body, advice) = split_answer(body);
     let advice = advice.or_else(|| lacks_token(code, body).then_some(TOKEN_ADVICE));
@@ -112,7 +114,7 @@ fn refusal<'a>(what: &str, code: u16, body: &'a str) -> (String, Option<&'a str>
     (format!("{what}: {error}"), advice)
 }
 
-/// Adds what failed to an error, and advice when no agent answered.
+/// Prefixes an error with `what`, and adds a hint for permission, TLS and connection failures.
 pub(super) fn explain<T>(result: Result<T, ClientError>, what: &str) -> anyhow::Result<T> {
     result.map_err(|error| {
         let (unreachable, about_tls) = (error.is_unreachable(), error.is_about_tls());
@@ -128,13 +130,13 @@ pub(super) fn explain<T>(result: Result<T, ClientError>, what: &str) -> anyhow::
         if about_tls {
             return advise(
                 error,
-                "name the authority that signed the agent's certificate with -ca-file or CONSUL_CACERT; an agent that \
-                 asks for certificates needs -client-cert and -client-key; CONSUL_HTTP_SSL_VERIFY=false accepts every agent",
+                "pass the CA that signed the agent's certificate with -ca-file or CONSUL_CACERT; if the agent requires \
+                 client certificates, add -client-cert and -client-key; CONSUL_HTTP_SSL_VERIFY=false skips verification",
             );
         }
         if unreachable {
             let advice =
-                "start an agent (`corediscover agent -dev`), or name it with -http-addr or CONSUL_HTTP_ADDR";
+                "start an agent (`corediscover agent -dev`), or set its address with -http-addr or CONSUL_HTTP_ADDR";
             return advise(error, advice);
         }
         error
@@ -155,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_address_is_that_of_this_machines_agent() {
+    fn empty_address_defaults_to_the_local_agent() {
         let line = Line::try_parse_from(["info", "--http-addr=", "--token-file="]).unwrap();
         assert_eq!(*line.connection.client().unwrap().address(), Address::default());
     }

@@ -1,12 +1,14 @@
-//! Flags of Consul's agent for what this program does without. Each stands for a configuration key, and the table of keys says
-//! what becomes of it: most are accepted with a warning, so that command lines written for Consul start an agent.
+//! Consul agent flags for features that corediscover does not implement.
+//!
+//! Each flag maps to a configuration key, and the key table decides how it is handled. Most are accepted with
+//! a warning, so that command lines written for Consul still start an agent.
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 use crate::agent::config::{KEYS, Support};
 use crate::hint::fault;
 
-/// Flags that have a value, and their keys.
+/// Flags that take a value, with their configuration keys.
 const VALUES: &[(&str, &str)] = &[
     ("advertise-wan", "advertise_addr_wan"),
     ("atlas", "atlas_infrastructure"),
@@ -30,7 +32,7 @@ const VALUES: &[(&str, &str)] = &[
     ("serf-wan-port", "ports.serf_wan"),
     ("ui-content-path", "ui_content_path"),
 ];
-/// Flags that need none.
+/// Flags that need no value, with their configuration keys.
 const SWITCHES: &[(&str, &str)] = &[
     ("atlas-join", "atlas_join"),
     ("auto-reload-config", "auto_reload_config"),
@@ -39,28 +41,29 @@ const SWITCHES: &[(&str, &str)] = &[
     ("read-replica", "read_replica"),
     ("rejoin", "rejoin_after_leave"),
 ];
-/// Values that ask for nothing.
+/// Values that leave a feature disabled.
 const NOTHING: [&str; 4] = ["", "false", "0", "-1"];
 
-/// Those that were given and ask for something, with their keys.
+/// The flags that were given with an enabling value, with their configuration keys.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ConsulFlags(Vec<(&'static str, &'static str)>);
 
 impl ConsulFlags {
-    /// What the log says about those without effect, if there are any.
+    /// Returns a warning that lists the flags that have no effect, if there are any.
     ///
     /// # Errors
-    /// When one asks for what the agent cannot do.
+    /// When a flag requests an unsupported feature.
     pub(super) fn warning(&self) -> anyhow::Result<Option<String>> {
         let mut without_effect = Vec::new();
         for (flag, key) in &self.0 {
             let row = KEYS.iter().find(|(known, _)| known == key);
             if let Some((_, Support::NotSupported(reason))) = row {
-                return Err(fault(format!("-{flag} is not supported: {reason}"), "leave the flag out"));
+                return Err(fault(format!("-{flag} is not supported: {reason}"), "remove the flag"));
             }
             without_effect.push(format!("-{flag}"));
         }
-        Ok((!without_effect.is_empty()).then(|| format!("without effect: {}", without_effect.join(", "))))
+        Ok((!without_effect.is_empty())
+            .then(|| format!("these flags have no effect: {}", without_effect.join(", "))))
     }
 }
 
@@ -108,25 +111,26 @@ mod tests {
         flags: ConsulFlags,
     }
 
-    /// The warning, or the error.
-    fn told(line: &str) -> Result<Option<String>, String> {
+    /// Parses `line` and returns the warning or the error.
+    fn diagnose(line: &str) -> Result<Option<String>, String> {
         let line = Line::try_parse_from(std::iter::once("agent").chain(line.split(' '))).unwrap();
         line.flags.warning().map_err(|error| hint::answer(&error))
     }
 
     #[test]
-    fn what_has_no_effect_is_named_and_what_cannot_be_done_is_refused() {
-        let warned = told("--raft-protocol 3 --retry-max=5 --rejoin --disable-host-node-id=true").unwrap();
-        let words = "without effect: -raft-protocol, -retry-max, -disable-host-node-id, -rejoin";
+    fn warns_about_ignored_flags_and_rejects_unsupported_ones() {
+        let warned =
+            diagnose("--raft-protocol 3 --retry-max=5 --rejoin --disable-host-node-id=true").unwrap();
+        let words = "these flags have no effect: -raft-protocol, -retry-max, -disable-host-node-id, -rejoin";
         assert_eq!(warned.as_deref(), Some(words));
-        assert_eq!(told("--grpc-port -1 --retry-max=0 --read-replica=false").unwrap(), None);
-        let refused = told("--retry-join-wan 10.0.0.1").unwrap_err();
+        assert_eq!(diagnose("--grpc-port -1 --retry-max=0 --read-replica=false").unwrap(), None);
+        let refused = diagnose("--retry-join-wan 10.0.0.1").unwrap_err();
         let words = "-retry-join-wan is not supported: there is one datacenter\nhint: ";
         assert!(refused.starts_with(words), "{refused}");
     }
 
     #[test]
-    fn each_flag_stands_for_a_key_that_is_not_carried_out() {
+    fn every_flag_maps_to_an_unimplemented_key() {
         for (flag, key) in VALUES.iter().chain(SWITCHES) {
             let row = KEYS.iter().find(|(known, _)| known == key);
             assert!(

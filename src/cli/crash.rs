@@ -1,22 +1,24 @@
-//! What the program says when it crashes.
+//! The panic hook.
 
 use std::backtrace::Backtrace;
 use std::io::Write as _;
 use std::panic::PanicHookInfo;
 
-/// Prints message, place and backtrace, whatever `RUST_BACKTRACE` says: a crash on somebody's machine happens once. Then
-/// the process ends: a part of an agent that lost a thread would answer wrongly, and systemd starts it again.
+/// Prints the message, location and backtrace, then aborts.
+///
+/// The backtrace ignores `RUST_BACKTRACE`, because a crash on a user's machine may not be reproducible. The
+/// process aborts because an agent that has lost a thread could serve wrong responses; systemd restarts it.
 pub(super) fn report(panic: &PanicHookInfo<'_>) {
     let thread = std::thread::current();
-    let thread = thread.name().unwrap_or("without a name");
-    let place = panic.location().map_or_else(|| "an unknown place".to_owned(), ToString::to_string);
+    let thread = thread.name().unwrap_or("<unnamed>");
+    let place = panic.location().map_or_else(|| "an unknown location".to_owned(), ToString::to_string);
     let message = panic.payload_as_str().unwrap_or("no message");
     let version = env!("CARGO_PKG_VERSION");
     let backtrace = Backtrace::force_capture();
     let text = format!(
         "corediscover {version}: thread {thread} panicked at {place}:\n{message}\nbacktrace:\n{backtrace}\n"
     );
-    // Where standard error is closed, the signal that ends the process still tells of the crash.
+    // If standard error is closed, the abort signal still reveals the crash.
     drop(std::io::stderr().write_all(text.as_bytes()));
     std::process::abort();
 }

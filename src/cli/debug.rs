@@ -1,5 +1,5 @@
-//! `corediscover debug`: collects for a while what the agent answers about itself, and packs it into an archive. Files and texts
-//! are Consul's.
+//! `corediscover debug`: captures the agent's state, metrics and log for a period and packs them into an
+//! archive. File names and messages match Consul's.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -15,7 +15,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::connection::{ConnectionArgs, explain};
 use super::monitor;
-use super::signals::Passed;
+use super::signals::ForwardedSignals;
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on};
 use crate::client::{Client, Parts, Reply};
 use crate::hint::{WithHint as _, causes};
@@ -23,21 +23,21 @@ use crate::host::files::{MODE_PRIVATE, create_private_folder, write_atomic};
 use crate::model::api::go;
 use crate::model::duration;
 
-/// What is asked for once: its name, and the path of the API.
+/// Targets that are captured once, with their API paths.
 const ONCE: [(&str, &str); 3] =
     [("host", "/v1/agent/host"), ("agent", "/v1/agent/self"), ("members", "/v1/agent/members")];
-/// What is asked for again and again.
+/// The target that is polled at each interval.
 const METRICS: &str = "metrics";
-/// What is read all the time.
+/// The target that is streamed.
 const LOGS: &str = "logs";
-/// Profiles of Go programs, which this one has none of.
+/// Consul's target for Go profiles, which this agent does not have.
 const PROFILES: &str = "pprof";
-/// The name of `members` in early releases.
+/// The name of `members` in early Consul releases.
 const CLUSTER: &str = "cluster";
-/// Shortest times (Consul's).
+/// Minimum duration and interval, as in Consul.
 const DURATION_MIN: Duration = Duration::from_secs(10);
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
-/// Version of the archive's form.
+/// Version of the archive format.
 const VERSION: u32 = 1;
 
 /// Arguments of `debug`.
@@ -45,24 +45,24 @@ const VERSION: u32 = 1;
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// How long metrics and log are collected; Ctrl-C ends it earlier.
+    /// How long to capture metrics and logs; Ctrl-C stops early.
     #[arg(long, value_name = "TIME", default_value = "5m")]
     duration: String,
-    /// Time between two readings of the metrics.
+    /// Interval between metrics samples.
     #[arg(long, value_name = "TIME", default_value = "30s")]
     interval: String,
-    /// What is collected: `metrics`, `logs`, `host`, `agent`, `members`; may be repeated [default: all].
+    /// Target to capture: `metrics`, `logs`, `host`, `agent` or `members`; may be repeated [default: all].
     #[arg(long, value_name = "WHAT")]
     capture: Vec<String>,
-    /// Name of the archive, without its `.tar.gz` [default: `consul-debug-` and the time].
+    /// Path of the archive, without `.tar.gz` [default: `consul-debug-` and a timestamp].
     #[arg(long, value_name = "PATH")]
     output: Option<PathBuf>,
-    /// Pack the files; with `-archive=false` they stay in a folder.
+    /// Pack the files into an archive; `-archive=false` leaves them in a directory.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     archive: Option<bool>,
 }
 
-/// What is collected, and where to.
+/// Validated settings of a capture.
 struct Collection {
     duration: Duration,
     interval: Duration,
@@ -70,7 +70,6 @@ struct Collection {
     folder: PathBuf,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
     let collection = match Collection::new(&args) {
@@ -85,10 +84,10 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let result =
         if is_packed { format!("{}.tar.gz", folder.display()) } else { folder.display().to_string() };
     block_on(async {
-        let mut signals = Passed::catch(&[Signal::INT, Signal::TERM])?;
+        let mut signals = ForwardedSignals::catch(&[Signal::INT, Signal::TERM])?;
         let own = explain(client.agent_self().await, "Error querying target agent")?;
         let version = own["Config"]["Version"].as_str().unwrap_or_default();
-        create_private_folder(folder).hint("give another place with -output")?;
+        create_private_folder(folder).hint("choose another path with -output")?;
         output.data(&collection.announced(version, &result))?;
         collection.ask_once(&client, output).await?;
         if collection.takes(METRICS) || collection.takes(LOGS) {
@@ -152,10 +151,10 @@ impl Collection {
         )
     }
 
-    /// Writes the answers that do not change much. What the agent does not answer is missing, with a note.
+    /// Captures the static targets. A target whose request fails is skipped with a note.
     async fn ask_once(&self, client: &Client, output: &mut Output) -> anyhow::Result<()> {
         if self.takes(PROFILES) {
-            output.note("==> There are no profiles: the agent is no Go program");
+            output.note("==> Skipping pprof: the agent is not a Go program");
         }
         for (name, path) in ONCE.into_iter().filter(|(name, _)| self.takes(name)) {
             match explain(client.get(path, &[]).await.and_then(Reply::accepted), name) {
@@ -169,8 +168,13 @@ impl Collection {
         Ok(())
     }
 
-    /// Collects metrics and log until the time is over, or a signal says that it is enough.
-    async fn follow(&self, client: &Client, signals: &mut Passed, output: &mut Output) -> anyhow::Result<()> {
+    /// Captures metrics and logs until the duration has elapsed or a signal arrives.
+    async fn follow(
+        &self,
+        client: &Client,
+        signals: &mut ForwardedSignals,
+        output: &mut Output,
+    ) -> anyhow::Result<()> {
         let mut metrics = self.file("metrics.json", METRICS)?;
         let mut lines = self.file("consul.log", LOGS)?;
         let mut log = None;
@@ -202,7 +206,7 @@ impl Collection {
         }
     }
 
-    /// A new file for what grows, if it is wanted.
+    /// Creates the output file for target `what`, if that target is selected.
     fn file(&self, name: &str, what: &str) -> anyhow::Result<Option<File>> {
         let path = self.folder.join(name);
         let make = || File::create(&path).with_context(|| format!("cannot write {}", path.display()));
@@ -218,7 +222,7 @@ impl Collection {
     }
 }
 
-/// The next part of the log; waits for ever when there is none.
+/// Returns the next chunk of the log. Never completes if there is no log stream.
 async fn next(log: &mut Option<Parts>) -> Option<bytes::Bytes> {
     match log {
         Some(parts) => parts.next().await.ok().flatten(),
@@ -226,7 +230,7 @@ async fn next(log: &mut Option<Parts>) -> Option<bytes::Bytes> {
     }
 }
 
-/// Packs a folder into an archive, and removes the folder.
+/// Packs a directory into an archive, then removes the directory.
 fn pack(folder: &Path, archive: &Path) -> anyhow::Result<()> {
     let packed = || -> std::io::Result<Vec<u8>> {
         let mut files = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));

@@ -1,4 +1,4 @@
-//! `corediscover diff`: the differences between two spec files, as `diff -u` prints them.
+//! `corediscover diff`: prints the differences between two spec files in unified diff format.
 
 use std::path::{Path, PathBuf};
 
@@ -20,12 +20,11 @@ pub(crate) struct Args {
     /// `sysext`, `vagrant`) instead of the settings.
     #[arg(long, value_name = "COMMAND", value_parser = parse_format)]
     format: Option<Format>,
-    /// Exit with 1 when there is a difference.
+    /// Exit with status 1 if the files differ.
     #[arg(long)]
     exit_code: bool,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let format = args.format.unwrap_or(Format::CloudConfig);
     let old = read(&args.old, format)?;
@@ -33,7 +32,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let mut text = String::new();
     if args.format.is_some() {
         let (old_files, new_files) = (format.files(&old)?, format.files(&new)?);
-        // A file that only one side has is compared with an empty one.
+        // A file that exists on only one side is compared with an empty file.
         let mut paths: Vec<&String> = old_files.iter().chain(&new_files).map(|file| &file.path).collect();
         paths.sort();
         paths.dedup();

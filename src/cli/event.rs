@@ -18,32 +18,32 @@ pub(crate) struct Args {
     name: String,
     #[command(flatten)]
     filters: Filters,
-    /// Text that the event carries. With its name it has about 400 bytes at most.
+    /// Payload of the event. Name and payload together are limited to about 400 bytes.
     payload: Vec<String>,
 }
 
-/// Which nodes are meant; without any, all are.
+/// Filters that select the target nodes; without filters, all nodes are selected.
 #[derive(clap::Args)]
 pub(super) struct Filters {
-    /// Only for nodes whose name matches this regular expression.
+    /// Target only nodes whose name matches this regular expression.
     #[arg(long, value_name = "REGEX")]
     node: Option<String>,
-    /// Only for nodes with a service that matches this regular expression.
+    /// Target only nodes with a service that matches this regular expression.
     #[arg(long, value_name = "REGEX")]
     service: Option<String>,
-    /// With -service: only for nodes where a tag of that service matches this regular expression.
+    /// With -service, target only nodes where a tag of that service matches this regular expression.
     #[arg(long, value_name = "REGEX")]
     tag: Option<String>,
 }
 
 impl Filters {
-    /// The query parameters that say the same.
+    /// Returns the filters as query parameters.
     pub(super) fn query(&self) -> impl Iterator<Item = (&str, &str)> {
         let filters = [("node", &self.node), ("service", &self.service), ("tag", &self.tag)];
         filters.into_iter().filter_map(|(name, filter)| Some((name, filter.as_deref()?)))
     }
 
-    /// Refuses what no agent could read, in Consul's words.
+    /// Validates the filters. The error messages match Consul's.
     pub(super) fn check(&self) -> Result<(), String> {
         for (name, filter) in self.query() {
             regexp::compile(filter)
@@ -62,7 +62,7 @@ struct Fired {
     id: String,
 }
 
-/// Runs the command; texts and exit codes are Consul's.
+/// Fires the event. Messages and exit codes match Consul's.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if let Err(text) = check(&args) {
         output.note(&text);
@@ -77,7 +77,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let Some(reply) = accepted(answer, "Error firing event", output)? else {
         return Ok(EXIT_FAILED);
     };
-    let fired: Fired = serde_json::from_slice(&reply.body).context("the agent's answer is not understood")?;
+    let fired: Fired = serde_json::from_slice(&reply.body).context("cannot parse the agent's response")?;
     output.data(&format!("Event ID: {}\n", fired.id))?;
     Ok(EXIT_FINE)
 }

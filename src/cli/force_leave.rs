@@ -9,10 +9,10 @@ use crate::client::{Reply, escape};
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Remove the member from the list at once.
+    /// Remove the member from the member list immediately.
     #[arg(long)]
     prune: bool,
-    /// Only among the servers of other datacenters; there is one datacenter, so this is refused.
+    /// Not supported: there is only one datacenter.
     #[arg(long)]
     wan: bool,
     /// Name of the member.
@@ -20,7 +20,6 @@ pub(crate) struct Args {
     nodes: Vec<String>,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let [node] = args.nodes.as_slice() else {
         let usage = usage_of("force-leave");
@@ -28,7 +27,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         return Ok(output.refuse(text.trim_end()));
     };
     if args.wan {
-        output.note("Error force leaving: there is one datacenter, so no server of another one can leave");
+        output.note("Error force leaving: -wan is not supported because there is only one datacenter");
         return Ok(EXIT_FAILED);
     }
     let client = args.connection.client()?;

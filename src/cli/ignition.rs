@@ -1,4 +1,4 @@
-//! `corediscover ignition`: prints user-data for blank machines with Flatcar or Fedora CoreOS.
+//! `corediscover ignition`: prints user-data for new Flatcar or Fedora CoreOS machines.
 
 use super::spec_args::{Request, SpecArgs};
 use super::{EXIT_FINE, Output};
@@ -15,12 +15,12 @@ pub(crate) struct Args {
     /// Version of the Ignition specification: 3.3.0 (Flatcar since 3185, Fedora CoreOS since 34) or 3.4.0.
     #[arg(long = "spec", value_name = "VERSION", default_value = "3.3.0")]
     version: Version,
-    /// The operating system, `flatcar` or `fedora-coreos`: they differ in where units may execute the binary.
+    /// Operating system: `flatcar` or `fedora-coreos`. They differ in the paths from which units may execute
+    /// the binary.
     #[arg(long, value_name = "SYSTEM", default_value = "flatcar")]
     system: System,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let more = Draft { system: Some(args.system), ..Draft::default() };
     if let Request::Make(made) = args.spec.request(Format::Ignition, more, output)? {

@@ -1,4 +1,4 @@
-//! `corediscover info`: the agent's statistics, by section.
+//! `corediscover info`: prints the agent's statistics by section.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -20,12 +20,11 @@ pub(crate) struct Args {
 
 type Sections = BTreeMap<String, BTreeMap<String, String>>;
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
     let own = explain(block_on(async { Ok(client.agent_self().await) })?, "Error querying agent")?;
     let sections: Sections =
-        serde_json::from_value(own["Stats"].clone()).context("the agent's Stats are not understood")?;
+        serde_json::from_value(own["Stats"].clone()).context("cannot parse the agent's Stats")?;
     if args.json {
         output.data(&(serde_json::to_string_pretty(&sections)? + "\n"))?;
         return Ok(EXIT_FINE);

@@ -1,4 +1,4 @@
-//! `corediscover join`: makes the agent join through other agents.
+//! `corediscover join`: makes the agent join a cluster through other agents.
 
 use super::connection::ConnectionArgs;
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, usage_of};
@@ -10,14 +10,13 @@ use crate::hint::{HINT_PREFIX, split_answer};
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Join another datacenter; the agent refuses it, as there is one datacenter.
+    /// Not supported: there is only one datacenter, so the agent rejects WAN joins.
     #[arg(long)]
     wan: bool,
     /// Addresses of agents that are in the cluster.
     addresses: Vec<String>,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if args.addresses.is_empty() {
         let text = format!("At least one address to join must be specified.\n\n{}", usage_of("join"));

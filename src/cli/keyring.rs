@@ -1,4 +1,4 @@
-//! `corediscover keyring`: lists and changes the keys of the cluster.
+//! `corediscover keyring`: lists and changes the cluster's encryption keys.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,7 +9,7 @@ use super::connection::{ConnectionArgs, accepted, explain};
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, source, usage_of};
 use crate::client::{KeyChange, Reply};
 
-/// Through how many members Consul may send an answer.
+/// Largest relay factor that Consul accepts.
 const RELAY_FACTOR_MAX: i64 = 5;
 const PATH: &str = "/v1/operator/keyring";
 
@@ -18,35 +18,37 @@ const PATH: &str = "/v1/operator/keyring";
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Give this agent the first key of a cluster that runs without one. The other machines need it too, one after the other.
+    /// Start encrypting an unencrypted cluster with this key. Run it on every machine, one at a time.
     #[arg(long, value_name = "KEY")]
     begin: Option<String>,
-    /// Let all members read what is encrypted with this key. `@FILE` and `-` (standard input) hide it from other users of the
-    /// machine, here and with the other flags.
+    /// Install this key on all members, so that they can decrypt with it. To hide a key from other users of
+    /// the machine, pass `@FILE` or `-` (standard input); this works for all KEY flags.
     #[arg(long, value_name = "KEY")]
     install: Option<String>,
-    /// Encrypt with this key from now on; it must be installed.
+    /// Make this installed key the primary key, which is used to encrypt.
     #[arg(long = "use", value_name = "KEY")]
     use_key: Option<String>,
-    /// Forget this key; it must not be the one in use.
+    /// Remove this key; it must not be the primary key.
     #[arg(long, value_name = "KEY")]
     remove: Option<String>,
     /// List the keys, and how many members have each.
     #[arg(long)]
     list: bool,
-    /// List the keys in use, and how many members use each.
+    /// List the primary keys, and how many members use each.
     #[arg(long)]
     list_primary: bool,
-    /// Print the key in use and nothing else, for a file or for `-install -` on another machine.
+    /// Print only the primary key, for a file or for `-install -` on another machine.
     #[arg(long)]
     print: bool,
-    /// Remove the key although a server that is away has no other one. It needs the new key by hand then.
+    /// Remove the key even if an offline server has no other key. You must then give that server the new key
+    /// manually.
     #[arg(long)]
     force: bool,
-    /// `allow` or `refuse` machines without the key: to give it up, and to end that.
+    /// Whether to accept machines without the key: `allow` to phase out encryption, `refuse` to enforce it
+    /// again.
     #[arg(long, value_name = "allow|refuse", value_enum, hide_possible_values = true)]
     plain_text: Option<PlainText>,
-    /// Accepted; has no effect: all members answer by gossip.
+    /// Accepted for compatibility; has no effect, because all members respond by gossip.
     #[arg(long, default_value_t = 0, allow_hyphen_values = true)]
     relay_factor: i64,
     /// List the keys of this datacenter only.
@@ -61,7 +63,7 @@ enum PlainText {
     Refuse,
 }
 
-/// One pool of members in the agent's answer.
+/// A gossip pool in the agent's response.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Pool {
@@ -73,7 +75,7 @@ struct Pool {
     num_nodes: usize,
 }
 
-/// Runs the command; texts are Consul's.
+/// Runs the command. The messages match Consul's.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let changes = [
         (&args.begin, KeyChange::Begin, "Giving this agent the cluster's key..."),
@@ -146,12 +148,12 @@ fn print(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     let answer = block_on(async { Ok(client.get(PATH, &[("local-only", "true")]).await) })?;
     let Some(reply) = accepted(answer, "error", output)? else { return Ok(EXIT_FAILED) };
     let pools = serde_json::from_slice::<Vec<Pool>>(&reply.body)?;
-    // While the members change to another key, most of them use one of the two. Each member has both then.
+    // During a key rotation, pick the key that most members use. Every member has both keys at that point.
     let in_use = pools.into_iter().flat_map(|pool| pool.primary_keys);
-    // Of one that this agent does not have yet, there is only a name.
+    // A key that this agent does not have yet is listed by name only.
     let in_use = in_use.filter(|(key, _)| !key.contains(' '));
     let Some((key, _)) = in_use.max_by_key(|(_, count)| *count) else {
-        return Ok(output.refuse("the agent does not say which key is in use"));
+        return Ok(output.refuse("the agent did not report a primary key"));
     };
     output.data(&format!("{key}\n"))?;
     Ok(EXIT_FINE)
@@ -159,8 +161,8 @@ fn print(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
 
 fn set_plain_text(args: &Args, choice: PlainText, output: &mut Output) -> anyhow::Result<u8> {
     let (word, text) = match choice {
-        PlainText::Allow => ("allow", "Machines without the key are served from now on\n"),
-        PlainText::Refuse => ("refuse", "Machines without the key are refused from now on\n"),
+        PlainText::Allow => ("allow", "Machines without the key are now accepted\n"),
+        PlainText::Refuse => ("refuse", "Machines without the key are now rejected\n"),
     };
     let client = args.connection.client()?;
     let path = format!("{PATH}/plain-text/{word}");

@@ -10,7 +10,6 @@ pub(crate) struct Args {
     connection: ConnectionArgs,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
     explain(block_on(async { Ok(client.leave().await) })?, "Error leaving")?;

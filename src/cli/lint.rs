@@ -10,14 +10,14 @@ use super::{EXIT_FAILED, EXIT_FINE, Output};
 use crate::hint::{WithHint as _, fault};
 use crate::model::provision::lint::{Finding, Language, Severity, Source, original};
 
-/// Largest input in bytes: no provider accepts user-data of more than 64 KiB.
+/// Maximum input size in bytes. No provider accepts more than 64 KiB of user-data.
 const FILE_BYTES_MAX: usize = 256 << 10;
-/// The first bytes of a file that gzip has packed.
+/// Magic bytes of a gzip file.
 const GZIP: &[u8] = &[0x1f, 0x8b];
 
 /// The language to read the file as.
 #[derive(Clone, Copy, clap::ValueEnum)]
-enum As {
+enum LanguageArg {
     CloudConfig,
     CloudInit,
     Ignition,
@@ -28,17 +28,17 @@ enum As {
     SpecFile,
 }
 
-impl From<As> for Language {
-    fn from(language: As) -> Self {
+impl From<LanguageArg> for Language {
+    fn from(language: LanguageArg) -> Self {
         match language {
-            As::CloudConfig => Self::CloudConfig,
-            As::CloudInit => Self::CloudInit,
-            As::Ignition => Self::Ignition,
-            As::Butane => Self::Butane,
-            As::Unit => Self::Unit,
-            As::DropIn => Self::DropIn,
-            As::Compose => Self::Compose,
-            As::SpecFile => Self::SpecFile,
+            LanguageArg::CloudConfig => Self::CloudConfig,
+            LanguageArg::CloudInit => Self::CloudInit,
+            LanguageArg::Ignition => Self::Ignition,
+            LanguageArg::Butane => Self::Butane,
+            LanguageArg::Unit => Self::Unit,
+            LanguageArg::DropIn => Self::DropIn,
+            LanguageArg::Compose => Self::Compose,
+            LanguageArg::SpecFile => Self::SpecFile,
         }
     }
 }
@@ -46,11 +46,11 @@ impl From<As> for Language {
 /// Arguments of `lint`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// A file with user-data or a unit; `-` reads standard input.
+    /// User-data or unit file to check; `-` reads standard input.
     file: PathBuf,
-    /// Language of the file [default: detected from its name and text].
+    /// Language of the file [default: detected from its name and content].
     #[arg(long = "as", value_name = "LANGUAGE", value_enum)]
-    language: Option<As>,
+    language: Option<LanguageArg>,
     /// Fail on warnings too, as `coreos-cloudinit -validate` does.
     #[arg(long)]
     strict: bool,
@@ -62,7 +62,6 @@ pub(crate) struct Args {
     json: bool,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let name = args.file.display().to_string();
     let bytes = read(&args.file)?;
@@ -90,7 +89,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         if findings.is_empty() {
             output.note(&format!("{name}: no findings, read as {language}"));
         } else {
-            output.note(&format!("{name}: read as {language}; `--as` names another kind"));
+            output.note(&format!("{name}: read as {language}; use `--as` to choose another language"));
         }
     }
     let fails = |finding: &Finding| args.strict || finding.severity == Severity::Error;
@@ -125,15 +124,15 @@ fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
         .with_context(|| format!("cannot read {}", path.display()))
         .hint("give a file, or `-` for standard input")?;
     if bytes.len() > FILE_BYTES_MAX {
-        let message = format!("{} has more than {FILE_BYTES_MAX} bytes", path.display());
+        let message = format!("{} is larger than {FILE_BYTES_MAX} bytes", path.display());
         return Err(fault(
             message,
-            "no provider takes user-data of that size: let the machine download the large parts",
+            "no provider accepts user-data of that size: have the machine download the large parts",
         ));
     }
     if bytes.starts_with(GZIP) {
-        let message = format!("{} is packed with gzip", path.display());
-        return Err(fault(message, "unpack it first: `gunzip -c FILE | corediscover lint -`"));
+        let message = format!("{} is compressed with gzip", path.display());
+        return Err(fault(message, "decompress it first: `gunzip -c FILE | corediscover lint -`"));
     }
     Ok(bytes)
 }

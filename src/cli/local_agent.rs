@@ -26,19 +26,17 @@ struct Line {
 }
 
 /// The agent's flags after validation.
-pub(super) struct Checked {
+pub(super) struct CheckedFlags {
     pub(super) settings: Settings,
     args: agent::Args,
     decided: Fragment,
 }
 
-impl Checked {
-    /// Checks the flags. `decided` holds what bootstrap's own flags set, which takes precedence.
+impl CheckedFlags {
+    /// Validates the flags. `decided` holds the settings from bootstrap's own flags, which take precedence.
     pub(super) fn new(flags: &[String], decided: Fragment) -> anyhow::Result<Self> {
         let line = Line::try_parse_from(std::iter::once("agent").chain(flags.iter().map(String::as_str)))
-            .map_err(|error| {
-                fault(format!("the agent's flags: {error}"), "the agent's flags are those after `--`")
-            })?;
+            .map_err(|error| fault(format!("invalid agent flags: {error}"), "check the flags after `--`"))?;
         line.args.follow_parent()?;
         let settings = line.args.clone().settings(decided.clone())?;
         if settings.server || settings.bootstrap {
@@ -60,8 +58,8 @@ pub(super) struct LocalAgent {
 
 impl LocalAgent {
     /// `level` controls the log level, which a reload of the configuration may change.
-    pub(super) fn new(checked: Checked, level: logging::Level) -> Self {
-        let Checked { settings, args, decided } = checked;
+    pub(super) fn new(checked: CheckedFlags, level: logging::Level) -> Self {
+        let CheckedFlags { settings, args, decided } = checked;
         let read = move || args.clone().settings(decided.clone());
         let taken = move |settings: &Settings| level.set(&settings.log_level);
         Self { source: Arc::new(Source::new(settings.clone(), read, taken)), settings }
@@ -82,9 +80,9 @@ impl LocalAgent {
 impl AgentRunner for LocalAgent {
     fn has_raft_state(&self) -> anyhow::Result<bool> {
         let folder = self.raft_folder()?;
-        let there = folder.try_exists().with_context(|| format!("cannot look into {}", folder.display()))?;
-        // A replaced server has moved its raft log away on purpose. It still counts as having had one: no data was
-        // lost.
+        let there = folder.try_exists().with_context(|| format!("cannot access {}", folder.display()))?;
+        // A replaced server moved its Raft log away on purpose. It still counts as having Raft state, because
+        // no data was lost.
         Ok(there || self.settings.data_dir.as_deref().map_or(Ok(false), crate::agent::was_server)?)
     }
 
@@ -133,7 +131,7 @@ impl AgentRunner for LocalAgent {
     }
 
     async fn archive(&self, cluster_id: &ClusterId) -> anyhow::Result<()> {
-        // The keys are those of the closed cluster too.
+        // The keyring also belongs to the closed cluster.
         for name in [RAFT_FOLDER, KEY_RING_FILE] {
             let path = self.raft_folder()?.with_file_name(name);
             let away = path.with_file_name(format!("{name}.closed-{cluster_id}"));

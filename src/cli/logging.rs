@@ -1,4 +1,4 @@
-//! Starts the log of a command.
+//! Initialises logging for a command.
 
 use crate::host::log::{self, Outputs};
 

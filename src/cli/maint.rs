@@ -1,4 +1,4 @@
-//! `corediscover maint`: takes a service or the whole machine out of all answers for a while. Texts are Consul's.
+//! `corediscover maint`: puts a service or the whole node into maintenance mode. The messages match Consul's.
 
 use anyhow::Context as _;
 
@@ -12,21 +12,20 @@ use crate::model::health::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Begin maintenance.
+    /// Enable maintenance mode.
     #[arg(long)]
     enable: bool,
-    /// End maintenance.
+    /// Disable maintenance mode.
     #[arg(long)]
     disable: bool,
-    /// Why, for those who look at the checks.
+    /// Reason for the maintenance, shown in the health check.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     reason: String,
-    /// Only for the service with this id, instead of the whole machine.
+    /// Apply to the service with this ID instead of the whole node.
     #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
     service: String,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let mistake = match (args.enable, args.disable) {
         (true, true) => Some("Only one of -enable or -disable may be provided"),
@@ -40,7 +39,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
     let text = block_on(async {
         let own = explain(client.agent_self().await, "Error querying Consul agent")?;
-        let node = own["Config"]["NodeName"].as_str().context("the agent does not tell its name")?;
+        let node = own["Config"]["NodeName"].as_str().context("the agent did not report its node name")?;
         if args.enable || args.disable { change(&args, &client).await } else { list(&client, node).await }
     })?;
     output.data(&text)?;

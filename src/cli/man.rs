@@ -1,4 +1,4 @@
-//! `corediscover man`: manual pages, made of the same texts as `--help`.
+//! `corediscover man`: generates manual pages from the `--help` texts.
 
 use std::path::PathBuf;
 
@@ -14,29 +14,28 @@ use crate::model::version::VERSION;
 /// Arguments of `man`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Write the pages of all commands into this folder, which is made if need be. Without it, the page of the program
-    /// itself is printed: `corediscover man | man -l -`.
+    /// Write the pages of all commands to this directory, creating it if necessary. Without it, the main page
+    /// is printed: `corediscover man | man -l -`.
     directory: Option<PathBuf>,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let mut program = CommandLine::command().disable_help_subcommand(true);
-    // Gives each command its whole name, `corediscover-kv-get`.
+    // Building gives each command its full name, such as `corediscover-kv-get`.
     program.build();
     let Some(folder) = args.directory else {
         output.bytes(&render(&page(program))?)?;
         return Ok(EXIT_FINE);
     };
     std::fs::create_dir_all(&folder)
-        .with_context(|| format!("cannot create the folder {}", folder.display()))
-        .hint("give another folder")?;
+        .with_context(|| format!("cannot create the directory {}", folder.display()))
+        .hint("choose another directory")?;
     let mut commands = vec![program];
     while let Some(command) = commands.pop() {
         commands.extend(command.get_subcommands().filter(|part| !part.is_hide_set()).cloned());
         let page = page(command);
         let path = folder.join(page.get_filename());
-        write_atomic(&path, &render(&page)?, MODE_PUBLIC).hint("give a folder that you may write to")?;
+        write_atomic(&path, &render(&page)?, MODE_PUBLIC).hint("choose a writable directory")?;
         output.data(&format!("{}\n", path.display()))?;
     }
     Ok(EXIT_FINE)
@@ -48,6 +47,6 @@ fn page(command: clap::Command) -> Man {
 
 fn render(page: &Man) -> anyhow::Result<Vec<u8>> {
     let mut text = Vec::new();
-    page.render(&mut text).context("cannot make the manual page")?;
+    page.render(&mut text).context("cannot render the manual page")?;
     Ok(text)
 }

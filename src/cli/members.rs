@@ -1,4 +1,4 @@
-//! `corediscover members`: the members of the cluster, from gossip.
+//! `corediscover members`: lists the cluster's gossip members.
 
 use super::connection::{ConnectionArgs, explain};
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, table};
@@ -7,7 +7,7 @@ use crate::hint::HINT_PREFIX;
 use crate::model::regexp;
 use crate::model::version::own_version;
 
-/// Exit code when no member matches (Consul's).
+/// Exit code when no member matches, as in Consul.
 const EXIT_NONE: u8 = 2;
 
 /// Arguments of `members`.
@@ -18,27 +18,27 @@ pub(crate) struct Args {
     /// Show all tags.
     #[arg(long)]
     detailed: bool,
-    /// Only members whose status matches this regular expression.
+    /// List only members whose status matches this regular expression.
     #[arg(long, default_value = ".*")]
     status: String,
-    /// Only members that match this expression, such as `Tags.role == consul`.
+    /// List only members that match this expression, such as `Tags.role == consul`.
     #[arg(long, value_name = "EXPRESSION")]
     filter: Option<String>,
-    /// Servers of other datacenters; there is one datacenter, so this finds none.
+    /// List the WAN pool, which is always empty because there is only one datacenter.
     #[arg(long)]
     wan: bool,
-    /// Only members of this network segment; the agent refuses it, as that of the free Consul does.
+    /// List only members of this network segment. The agent rejects this, as Consul's community edition does.
     #[arg(long, hide = true)]
     segment: Option<String>,
     /// Print JSON.
     #[arg(long)]
     json: bool,
-    /// Print only Consul's columns; set when the program is called `consul`.
+    /// Print only Consul's columns; set when the binary is invoked as `consul`.
     #[arg(long, hide = true)]
     as_consul: bool,
 }
 
-/// Runs the command; exit code 2 if no member matches, as in Consul.
+/// Lists the members. As in Consul, exits with status 2 if none matches.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let status = match regexp::compile(&args.status) {
         Ok(status) => status,
@@ -61,8 +61,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     members.sort_by(|one, other| one.name.cmp(&other.name));
     if members.is_empty() {
         if args.wan {
-            output
-                .note(&format!("{HINT_PREFIX}there is one datacenter; without -wan its members are listed"));
+            output.note(&format!("{HINT_PREFIX}there is only one datacenter; omit -wan to list its members"));
         }
         return Ok(EXIT_NONE);
     }
@@ -156,7 +155,7 @@ mod tests {
     use super::{Member, standard};
 
     #[test]
-    fn our_own_version_is_the_last_column_and_consul_has_none() {
+    fn version_column_is_last_and_omitted_when_invoked_as_consul() {
         let tags = [("role", "consul"), ("build", "1.21.4:corediscover-0.2.0"), ("dc", "dc1")];
         let member = Member {
             name: "m1".to_owned(),

@@ -1,19 +1,19 @@
-//! Commands of Consul that need what this program does not have. They are refused in words, with the way that there is instead.
+//! Errors for Consul commands that corediscover does not implement, each with a reason and an alternative.
 
 use clap::error::ErrorKind;
 
 use crate::hint::fault;
 
-const NO_LOGIN: &str = "tokens come from `acl token create`, not from other services";
-const NO_LOGIN_ADVICE: &str = "give the token in CONSUL_HTTP_TOKEN or with -token-file";
+const NO_LOGIN: &str = "there are no auth methods; create tokens with `acl token create`";
+const NO_LOGIN_ADVICE: &str = "pass the token in CONSUL_HTTP_TOKEN or with -token-file";
 const NO_MESH: &str = "there is no service mesh";
-const NO_MESH_ADVICE: &str = "programs find each other by DNS, for example web.service.consul";
-const ONE_DATACENTER: &str = "there is one datacenter";
+const NO_MESH_ADVICE: &str = "services discover each other through DNS, for example web.service.consul";
+const ONE_DATACENTER: &str = "there is only one datacenter";
 const ONE_DATACENTER_ADVICE: &str = "`status` shows the cluster";
-const PAID: &str = "Consul has it in its paid edition only";
-const PAID_ADVICE: &str = "`--help` lists the commands that there are";
+const PAID: &str = "it is a Consul Enterprise feature";
+const PAID_ADVICE: &str = "`--help` lists the available commands";
 
-/// A command, why it is not there, and what to do instead.
+/// Each unsupported command, with the reason and an alternative.
 const COMMANDS: &[(&str, &str, &str)] = &[
     ("login", NO_LOGIN, NO_LOGIN_ADVICE),
     ("logout", NO_LOGIN, NO_LOGIN_ADVICE),
@@ -22,18 +22,18 @@ const COMMANDS: &[(&str, &str, &str)] = &[
     ("connect", NO_MESH, NO_MESH_ADVICE),
     ("intention", NO_MESH, NO_MESH_ADVICE),
     ("resource", NO_MESH, NO_MESH_ADVICE),
-    ("troubleshoot", NO_MESH, "`doctor` looks for what is wrong on this machine"),
+    ("troubleshoot", NO_MESH, "`doctor` checks this machine for problems"),
     ("peering", ONE_DATACENTER, ONE_DATACENTER_ADVICE),
     ("services export", ONE_DATACENTER, ONE_DATACENTER_ADVICE),
     ("services exported-services", ONE_DATACENTER, ONE_DATACENTER_ADVICE),
     ("services imported-services", ONE_DATACENTER, ONE_DATACENTER_ADVICE),
-    ("operator usage", "the API alone counts services and nodes", "`GET /v1/operator/usage` has the numbers"),
+    ("operator usage", "usage counts are only available through the API", "use `GET /v1/operator/usage`"),
     ("operator utilization", PAID, PAID_ADVICE),
     ("operator area", PAID, PAID_ADVICE),
     (
         "snapshot decode",
-        "a snapshot has a form of its own",
-        "`operator export` writes keys and services as JSON",
+        "snapshots use a different format from Consul's",
+        "`operator export` writes KV entries and services as JSON",
     ),
     ("snapshot agent", PAID, "run `snapshot save` from a timer"),
     ("license", PAID, PAID_ADVICE),
@@ -41,7 +41,7 @@ const COMMANDS: &[(&str, &str, &str)] = &[
     ("partition", PAID, PAID_ADVICE),
 ];
 
-/// Why clap does not know a command, if Consul does.
+/// Returns an explanatory error if the unknown subcommand is one of Consul's.
 pub(super) fn reason(error: &clap::Error, args: &[String]) -> Option<anyhow::Error> {
     if error.kind() != ErrorKind::InvalidSubcommand {
         return None;
@@ -52,7 +52,7 @@ pub(super) fn reason(error: &clap::Error, args: &[String]) -> Option<anyhow::Err
         given.len() >= words.len() && words.iter().zip(given).all(|(word, given)| word == given)
     };
     let (command, reason, advice) = COMMANDS.iter().find(|(command, ..)| is_asked(command))?;
-    Some(fault(format!("`{command}` is not there: {reason}"), advice))
+    Some(fault(format!("`{command}` is not supported: {reason}"), advice))
 }
 
 #[cfg(test)]
@@ -63,13 +63,13 @@ mod tests {
     use crate::cli::CommandLine;
 
     #[test]
-    fn every_command_that_is_not_there_is_refused_with_its_name() {
+    fn unsupported_commands_are_rejected_by_name() {
         for (command, ..) in COMMANDS {
             let line = format!("consul {command} list -x");
             let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
-            let error = CommandLine::try_parse_from(&args).err().expect("clap does not know it");
-            let told = format!("{:#}", reason(&error, &args).expect("there is a reason"));
-            assert!(told.contains(&format!("`{command}` is not there: ")), "{told}");
+            let error = CommandLine::try_parse_from(&args).err().expect("clap should reject the command");
+            let message = format!("{:#}", reason(&error, &args).expect("the command should have a reason"));
+            assert!(message.contains(&format!("`{command}` is not supported: ")), "{message}");
         }
         let args = ["consul", "nope"].map(str::to_owned);
         let error = CommandLine::try_parse_from(&args).err().unwrap();

@@ -1,7 +1,7 @@
 //! The command line: one file per command. Only `output.rs` prints.
 //!
-//! Exit codes: 0 success, 1 failure, 2 usage error; [`as_consul`] has those of the program `consul`. Consul's flags work with one
-//! dash or two ([`arguments`]).
+//! Exit codes: 0 success, 1 failure, 2 usage error. [`as_consul`] defines the codes used when the binary is
+//! invoked as `consul`. Consul's flags work with one dash or two ([`arguments`]).
 
 mod acl;
 mod address;
@@ -86,7 +86,7 @@ pub(crate) use output::Output;
 #[cfg(any(test, feature = "fuzz"))]
 pub(crate) use template::fuzz_template_config;
 
-/// The program's name.
+/// Name of the binary.
 const NAME: &str = "corediscover";
 /// The command succeeded.
 pub(crate) const EXIT_FINE: u8 = 0;
@@ -105,50 +105,50 @@ struct CommandLine {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Print user-data for blank machines with `CoreOS`: `corediscover cloud-config > user-data`.
+    /// Print cloud-config user-data for new `CoreOS` machines.
     CloudConfig(cloud_config::Args),
-    /// Print user-data for blank machines with Debian or Ubuntu.
+    /// Print cloud-init user-data for new Debian or Ubuntu machines.
     CloudInit(cloud_init::Args),
-    /// Print user-data for blank machines with Flatcar or Fedora `CoreOS`.
+    /// Print an Ignition config for new Flatcar or Fedora `CoreOS` machines.
     Ignition(ignition::Args),
-    /// Print the same as a Butane file, to merge with your own.
+    /// Print the Ignition config as Butane source, to merge with your own.
     Butane(butane::Args),
-    /// Write unit files for systemd, or global units for fleet, into a folder.
+    /// Write systemd units or global fleet units to a directory.
     Units(units::Args),
-    /// Print a compose file that runs agent and registrator as containers.
+    /// Print a compose file that runs the agent and registrator as containers.
     Compose(compose::Args),
-    /// Write the folder tree of a system extension for Flatcar, with this binary in it.
+    /// Write a Flatcar system extension that contains this binary.
     Sysext(sysext::Args),
     /// Write a Vagrantfile for a cluster of local virtual machines.
     Vagrant(vagrant::Args),
-    /// Serve the binary and user-data to booting machines, over HTTP.
+    /// Serve the binary and user-data to booting machines over HTTP.
     ServeProvision(serve_provision::Args),
-    /// Find lines in user-data and units that machines would read differently than intended.
+    /// Check user-data and unit files for mistakes.
     Lint(lint::Args),
-    /// Show how the settings of two spec files differ.
+    /// Compare two spec files.
     Diff(diff::Args),
-    /// Print the docker command that starts an agent container: `$(… cmd:run 10.0.0.1 -d)`.
+    /// Print the `docker run` command that starts an agent container.
     #[command(name = "cmd:run")]
     CmdRun(cmd_run::Args),
-    /// Show which address this machine advertises to the others, and why.
+    /// Show which address this machine would advertise, and why.
     Address(address::Args),
-    /// Install the binary and units on machines over SSH, and show what runs there.
+    /// Install and manage a cluster and its units over SSH.
     Fleet(Box<fleet::Args>),
-    /// Find the other machines through etcd, determine this machine's role, and run the agent in it.
+    /// Form or join a cluster through etcd, then run the agent.
     Bootstrap(bootstrap::Args),
     /// Run the discovery agent.
     Agent(Box<agent::Args>),
-    /// Register Docker's containers as services, without any change to the containers.
+    /// Register Docker containers as services automatically.
     Registrator(registrator::Args),
-    /// Write configuration files from templates, and keep them up to date with services and keys, as consul-template does.
+    /// Render templates from services and KV entries, like consul-template.
     Template(template::Args),
-    /// Run HAProxy so that `http://SERVICE.DOMAIN/` reaches all healthy instances of a service.
+    /// Run HAProxy to route `http://SERVICE.DOMAIN/` to healthy instances.
     Proxy(Box<proxy::Args>),
-    /// Make this machine's resolver, and Docker's containers, resolve names of the domain through the agent.
+    /// Configure the machine and its containers to resolve cluster DNS names.
     Resolved(resolved::Args),
-    /// After updates, reboot one machine after the other, each when the cluster can spare it.
+    /// Coordinate reboots after updates, one machine at a time.
     Reboot(reboot::Args),
-    /// Run a whole cluster on this machine, to try it out or for tests.
+    /// Run a whole cluster on this machine, for demos and tests.
     Up(up::Args),
     /// List the members of the cluster.
     Members(members::Args),
@@ -156,73 +156,73 @@ enum Command {
     Join(join::Args),
     /// Make the agent leave the cluster gracefully and stop.
     Leave(leave::Args),
-    /// Make the agent read its configuration files again.
+    /// Reload the agent's configuration files.
     Reload(reload::Args),
     /// Mark a failed member as having left.
     ForceLeave(force_leave::Args),
-    /// Hide a service or the whole machine from others for a while.
+    /// Put a service or the whole node into maintenance mode.
     Maint(maint::Args),
-    /// Print what the agent knows about itself.
+    /// Print the agent's statistics.
     Info(info::Args),
-    /// Print the agent's log as it is written.
+    /// Stream the agent's log.
     Monitor(monitor::Args),
-    /// Collect what the agent tells about itself in an archive, for somebody who is to help.
+    /// Capture the agent's state, metrics and log in an archive for debugging.
     Debug(debug::Args),
-    /// Estimate the round trip between two nodes.
+    /// Estimate the round-trip time between two nodes.
     Rtt(rtt::Args),
-    /// Read and write keys.
+    /// Read and write the KV store.
     Kv(kv::Args),
     /// Send a user event to all agents.
     Event(event::Args),
-    /// Run a command on all machines that allow it.
+    /// Run a command on all nodes that allow remote execution.
     Exec(exec::Args),
-    /// Run a command while holding a lock, so that it runs on one machine only.
+    /// Run a command while holding a cluster-wide lock.
     Lock(lock::Args),
-    /// Run a command whenever a key, a service or something else changes.
+    /// Run a command whenever a key, a service or other data changes.
     Watch(watch::Args),
     /// List datacenters, nodes and services.
     Catalog(catalog::Args),
-    /// Manage ACLs: who may do what.
+    /// Manage ACL tokens, policies and roles.
     Acl(Box<acl::Args>),
-    /// Register and deregister services at the agent.
+    /// Register and deregister services with the agent.
     Services(services::Args),
     /// Read and write Consul's central configuration entries.
     Config(config::Args),
     /// Check the agent's configuration files.
     #[command(alias = "configtest")]
     Validate(validate::Args),
-    /// Save everything in the cluster to a file, and restore it.
+    /// Save, restore and inspect snapshots of the cluster's state.
     Snapshot(snapshot::Args),
-    /// Show and change the servers: raft, autopilot, their number.
+    /// Manage the servers: Raft peers, autopilot, server count and recovery.
     Operator(operator::Args),
-    /// Look for common problems on this machine and say how to fix them; exit code 1 if there is an error.
+    /// Check this machine for common problems and suggest fixes.
     Doctor(Box<doctor::Args>),
     /// Show the state of the cluster.
     Status(status::Args),
-    /// Say why a name resolves, or does not: from the container to DNS, with the remedy for what is missing.
+    /// Explain why a name does or does not resolve, and how to fix it.
     Explain(explain::Args),
-    /// Take this machine out of its cluster, and everything away that was installed on it.
+    /// Remove this machine from its cluster and uninstall corediscover.
     Uninstall(uninstall::Args),
-    /// Print the script by which a shell completes commands and flags.
+    /// Print a shell completion script.
     Completions(completions::Args),
-    /// Print the manual page, or write the pages of all commands into a folder.
+    /// Print the manual page, or write all pages to a directory.
     Man(man::Args),
-    /// Print a new key in the form of Consul's `encrypt`.
+    /// Generate a new gossip encryption key.
     Keygen,
-    /// Make certificates for agents and their clients.
+    /// Create TLS certificates for agents and their clients.
     Tls(tls::Args),
-    /// List and change the keys with which the members of the cluster encrypt.
+    /// List and change the cluster's encryption keys.
     Keyring(keyring::Args),
     /// Print the version.
     Version(version::Args),
 }
 
-/// Runs the command line `args` (the program's name first).
+/// Runs the command line `args`, whose first element is the binary's name.
 pub fn main(args: Vec<OsString>) -> ExitCode {
     std::panic::set_hook(Box::new(crash::report));
     let is_consul = arguments::is_consul(&args);
     let mut output = if is_consul { Output::of_consul() } else { Output::standard() };
-    // First of all, while there is only one thread.
+    // Switch user first, while the process has only one thread.
     if let Err(error) = own_user::become_it() {
         return output.failure(&error, EXIT_FAILED);
     }
@@ -312,7 +312,7 @@ fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
     }
 }
 
-/// The help of a command, with which Consul's commands answer incomplete ones.
+/// Returns a command's help, which Consul prints when required arguments are missing.
 fn usage_of(name: &str) -> String {
     let mut program = CommandLine::command();
     program.build();
@@ -320,7 +320,7 @@ fn usage_of(name: &str) -> String {
     command.map(|command| command.render_help().to_string()).unwrap_or_default()
 }
 
-/// The text of an error of the operating system as Go writes it: without its number and its capital letter.
+/// Formats an OS error as Go does: in lower case and without the error number.
 fn as_in_go(error: &std::io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or_default();
@@ -338,14 +338,14 @@ impl std::fmt::Display for Usage {
     }
 }
 
-/// Runs an async command to its end.
+/// Runs an async command to completion.
 pub(crate) fn block_on<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let mut result = None;
     run_to_its_end(Box::pin(async { result = Some(future.await) }))?;
     result.context("the command did not run")?
 }
 
-/// Has no type parameter, so that the runtime's code is compiled once and not for each command.
+/// Not generic, so that the runtime's code is compiled once rather than for each command.
 fn run_to_its_end(future: std::pin::Pin<Box<dyn Future<Output = ()> + '_>>) -> anyhow::Result<()> {
     let runtime = crate::host::runtime::build();
     runtime.context("cannot start the runtime's threads")?.block_on(future);

@@ -1,12 +1,12 @@
-//! `corediscover monitor`: prints the agent's log as it is written.
+//! `corediscover monitor`: streams the agent's log.
 
 use rustix::process::Signal;
 
 use super::connection::{ConnectionArgs, explain};
-use super::signals::Passed;
+use super::signals::ForwardedSignals;
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on};
 
-/// The log of an agent.
+/// API path of the log stream.
 pub(super) const PATH: &str = "/v1/agent/monitor";
 
 /// Arguments of `monitor`.
@@ -14,7 +14,7 @@ pub(super) const PATH: &str = "/v1/agent/monitor";
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// `trace`, `debug`, `info`, `warn` or `error`; may be finer than what the agent itself writes down.
+    /// Log level: `trace`, `debug`, `info`, `warn` or `error`; may be more verbose than the agent's own level.
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     log_level: String,
     /// Print each line as JSON.
@@ -22,14 +22,14 @@ pub(crate) struct Args {
     log_json: bool,
 }
 
-/// Runs the command until a signal ends it.
+/// Streams the log until a signal arrives or the agent closes the stream.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
     let mut query = vec![("loglevel", args.log_level.as_str())];
     query.extend(args.log_json.then_some(("logjson", "true")));
     let what = if args.log_json { "Error starting JSON monitor" } else { "Error starting monitor" };
     block_on(async {
-        let mut signals = Passed::catch(&[Signal::INT, Signal::TERM])?;
+        let mut signals = ForwardedSignals::catch(&[Signal::INT, Signal::TERM])?;
         let mut log = tokio::select! {
             _ = signals.next() => return Ok(EXIT_FINE),
             log = client.stream(PATH, &query) => explain(log, what)?,

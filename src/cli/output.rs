@@ -9,18 +9,18 @@ use super::template::EXIT_FLAGS;
 use super::{EXIT_FAILED, EXIT_USAGE};
 use crate::hint;
 
-/// The exit code when the reader of stdout has gone, as in `corediscover … | head`: what shells report of a program that was
-/// ended by SIGPIPE.
-const EXIT_UNREAD: u8 = 141;
+/// Exit code when stdout is a closed pipe, as in `corediscover … | head`. Shells report the same code for a
+/// process killed by SIGPIPE.
+const EXIT_BROKEN_PIPE: u8 = 141;
 
-/// The reader of stdout has gone. The command ends, and says nothing of it.
+/// Stdout is a closed pipe. The command exits silently.
 #[derive(Debug, thiserror::Error)]
-#[error("nobody reads standard output any more")]
-struct Unread;
+#[error("standard output is closed")]
+struct StdoutClosed;
 
 /// Prints the output of a command.
 pub(crate) struct Output {
-    /// The exit code for a wrong command line.
+    /// Exit code for usage errors.
     usage_code: u8,
 }
 
@@ -30,22 +30,22 @@ impl Output {
         Self { usage_code: EXIT_USAGE }
     }
 
-    /// The same when the program is called `consul`, whose wrong command lines end like every other failure.
+    /// Output for the binary invoked as `consul`, where usage errors exit like any other failure.
     pub(super) fn of_consul() -> Self {
         Self { usage_code: EXIT_FAILED }
     }
 
-    /// The same for `template`, whose wrong command lines end like those of consul-template.
+    /// Output for `template`, where usage errors exit with consul-template's code.
     pub(super) fn of_template() -> Self {
         Self { usage_code: EXIT_FLAGS }
     }
 
-    /// The exit code for a wrong command line.
+    /// Returns the exit code for usage errors.
     pub(super) fn usage_code(&self) -> u8 {
         self.usage_code
     }
 
-    /// Says, as Consul does, why a command line cannot be carried out; returns the exit code.
+    /// Prints a usage error without a prefix, as Consul does, and returns the exit code.
     pub(super) fn refuse(&mut self, text: &str) -> u8 {
         self.note(text);
         self.usage_code
@@ -54,7 +54,7 @@ impl Output {
     /// Prints data exactly as given, with no newline added.
     ///
     /// # Errors
-    /// When stdout cannot be written, such as to a full disk. The error for a pipe whose reader has gone is not shown.
+    /// When stdout cannot be written, for example on a full disk. A broken pipe error is never printed.
     #[allow(clippy::unused_self, reason = "the output is a value so that tests and commands share one")]
     pub(crate) fn data(&mut self, text: &str) -> anyhow::Result<()> {
         self.bytes(text.as_bytes())
@@ -68,12 +68,12 @@ impl Output {
     pub(crate) fn bytes(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
         let mut stdout = std::io::stdout().lock();
         match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(Unread.into()),
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(StdoutClosed.into()),
             written => written.context("cannot write to standard output"),
         }
     }
 
-    /// Prints a message for the user on stderr, with a newline. Without a reader it is lost, and the command goes on.
+    /// Prints a line for the user to stderr. Write errors are ignored.
     #[allow(clippy::unused_self, reason = "the output is a value so that tests and commands share one")]
     pub(crate) fn note(&mut self, text: &str) {
         drop(writeln!(std::io::stderr(), "{text}"));
@@ -81,20 +81,20 @@ impl Output {
 
     /// Prints an error with its causes and its hint.
     pub(super) fn failure(&mut self, error: &anyhow::Error, code: u8) -> ExitCode {
-        if error.is::<Unread>() {
-            return ExitCode::from(EXIT_UNREAD);
+        if error.is::<StdoutClosed>() {
+            return ExitCode::from(EXIT_BROKEN_PIPE);
         }
         self.note(&hint::report(error));
         ExitCode::from(code)
     }
 
-    /// Prints clap's message about the command line. Help is a success and goes to stdout.
+    /// Prints clap's usage error or help. Help goes to stdout and counts as success.
     pub(super) fn usage(&mut self, error: &clap::Error) -> ExitCode {
         match error.print() {
-            // A message without a reader is lost, as in `note`.
+            // Write errors on stderr are ignored, as in `note`.
             _ if error.use_stderr() => ExitCode::from(self.usage_code),
             Ok(()) => ExitCode::SUCCESS,
-            Err(failure) if failure.kind() == ErrorKind::BrokenPipe => ExitCode::from(EXIT_UNREAD),
+            Err(failure) if failure.kind() == ErrorKind::BrokenPipe => ExitCode::from(EXIT_BROKEN_PIPE),
             Err(_) => ExitCode::FAILURE,
         }
     }

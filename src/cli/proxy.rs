@@ -18,7 +18,7 @@ use crate::model::provision::spec::{Domain, SpecError};
 use crate::proxy::{self, Settings};
 use crate::tasks::Tasks;
 
-/// Digits of a random name. Sockets cannot have long paths.
+/// Length of the random directory name. It is short because socket paths are limited in length.
 const NAME_DIGITS: usize = 8;
 
 /// Arguments of `proxy`.
@@ -26,13 +26,13 @@ const NAME_DIGITS: usize = 8;
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Answer only in these domains: `http://SERVICE.DOMAIN/` [default: in any].
+    /// Serve `http://SERVICE.DOMAIN/` only for these domains [default: any domain].
     #[arg(long, value_name = "DOMAIN,…", value_delimiter = ',', env = "HAPROXY_DOMAIN", value_parser = domain_or_nothing)]
     domain: Vec<Option<Domain>>,
     /// Serve only instances with this tag.
     #[arg(long, value_name = "TAG")]
     only_tag: Option<String>,
-    /// Addresses to listen on; `::` is for IPv4 too.
+    /// Addresses to listen on; `::` also accepts IPv4.
     #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',', default_value = "0.0.0.0")]
     bind: Vec<IpAddr>,
     /// Port for HTTP, and HTTP/2 without TLS.
@@ -41,37 +41,37 @@ pub(crate) struct Args {
     /// Port for HTTPS.
     #[arg(long, value_name = "PORT", default_value_t = 443, value_parser = clap::value_parser!(u16).range(1..))]
     https_port: u16,
-    /// Serve HTTPS too, with this PEM file, which has a certificate and its key, or a folder of such files. After a change,
-    /// send a SIGHUP.
+    /// Also serve HTTPS, using this PEM file (certificate and key) or directory of such files. Send SIGHUP to
+    /// reload them.
     #[arg(long, value_name = "PATH")]
     certificate: Option<PathBuf>,
-    /// Lead clients from HTTP to HTTPS.
+    /// Redirect HTTP to HTTPS.
     #[arg(long, requires = "certificate")]
     only_https: bool,
-    /// Expect the PROXY protocol from a load balancer in front, and take the clients' addresses from there.
+    /// Expect the PROXY protocol from an upstream load balancer, and take client addresses from it.
     #[arg(long)]
     accept_proxy: bool,
-    /// Do not send a GET to another instance when the first one dies with it. Saves HAProxy a tenth of its processor time.
+    /// Do not retry a GET on another instance if the first one fails mid-request. Saves a tenth of HAProxy's
+    /// CPU time.
     #[arg(long)]
     no_resend: bool,
-    /// Where HAProxy shows its statistics, at `/` for people and at `/metrics` for Prometheus.
+    /// Address of HAProxy's statistics: a web page at `/` and Prometheus metrics at `/metrics`.
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:1936")]
     stats: SocketAddr,
     /// Run HAProxy from this image with Docker [default: this machine's HAProxy, else the image haproxy:lts].
     #[arg(long, value_name = "NAME")]
     image: Option<String>,
-    /// Folder for HAProxy's configuration and sockets [default: a temporary one].
+    /// Directory for HAProxy's configuration and sockets [default: a temporary one].
     #[arg(long, value_name = "DIR")]
     run_dir: Option<PathBuf>,
-    /// File with the settings of this machine, which say where its agent listens.
+    /// This machine's settings file, which provides the agent's address.
     #[arg(long, hide = true, value_name = "FILE", env = VARIABLE, value_parser = path_or_nothing())]
     settings: Option<PathBuf>,
-    /// Stop when the parent process ends.
+    /// Exit when the parent process exits.
     #[arg(long, hide = true)]
     end_with_parent: bool,
 }
 
-/// Runs the command.
 pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
     if args.end_with_parent {
         crate::host::end_with_parent()?;
@@ -114,21 +114,23 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
     Ok(EXIT_FINE)
 }
 
-/// Reads a domain that may be empty, as [`path_or_nothing`] does a path.
+/// Parses a domain that may be empty, like [`path_or_nothing`] for paths.
 fn domain_or_nothing(text: &str) -> Result<Option<Domain>, SpecError> {
     if text.is_empty() { Ok(None) } else { text.parse().map(Some) }
 }
 
-/// The path from the root, because Docker takes no other.
+/// Returns the certificate's absolute path, which Docker requires.
 fn absolute(path: &Path) -> anyhow::Result<String> {
     let path = std::path::absolute(path).with_context(|| format!("cannot use {}", path.display()))?;
     std::fs::metadata(&path)
         .with_context(|| format!("cannot read the certificate {}", path.display()))
-        .hint("--certificate names a PEM file with the certificate and its key, or a folder of such files")?;
+        .hint(
+            "--certificate takes a PEM file with the certificate and its key, or a directory of such files",
+        )?;
     path.into_os_string().into_string().map_err(|path| anyhow::anyhow!("{} is not UTF-8", path.display()))
 }
 
-/// A new folder that only this user can read.
+/// Creates a directory that only this user can read.
 fn temporary_folder() -> anyhow::Result<PathBuf> {
     let name = uuid::Uuid::new_v4().simple().to_string();
     let path = std::env::temp_dir().join(format!("corediscover-proxy-{}", &name[..NAME_DIGITS]));
@@ -137,6 +139,6 @@ fn temporary_folder() -> anyhow::Result<PathBuf> {
         .mode(0o700)
         .create(&path)
         .with_context(|| format!("cannot create {}", path.display()))
-        .hint("choose another folder with --run-dir")?;
+        .hint("choose another directory with --run-dir")?;
     Ok(path)
 }

@@ -1,5 +1,5 @@
-//! `corediscover reboot`: reboots this machine after updates, when the cluster can spare it, and frees the lock of a machine that
-//! does not come back.
+//! `corediscover reboot`: reboots this machine after updates when the cluster can spare it, and releases the
+//! reboot lock of a machine that does not come back.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -18,36 +18,36 @@ use crate::hint::causes;
 use crate::host::{self, program};
 use crate::model::provision::in_force::VARIABLE;
 
-/// Path of the agent's API: who has the reboot lock.
+/// API path of the reboot lock.
 pub(super) const REBOOT_LOCK: &str = "/v1/operator/reboot-lock";
-/// Asks whether this machine may reboot.
+/// FleetLock path that requests permission to reboot.
 const PRE_REBOOT: &str = "/v1/pre-reboot";
-/// Says that this machine is in order.
+/// FleetLock path that reports this machine as healthy.
 const STEADY_STATE: &str = "/v1/steady-state";
-/// What reboots the machine.
+/// The default reboot command.
 const SYSTEMCTL: [&str; 2] = ["systemctl", "reboot"];
 
 /// Files that Debian's package manager locks while it changes packages.
 const PACKAGE_LOCKS: [&str; 2] = ["/var/lib/dpkg/lock-frontend", "/var/lib/dpkg/lock"];
-/// Pause between two looks at the file, and between two requests to the agent.
+/// Interval for polling the file and for retrying requests to the agent.
 const PAUSE: Duration = Duration::from_secs(10);
-/// Longest run of the command that reboots. It only starts the shutdown.
+/// Timeout for the reboot command, which only initiates the shutdown.
 const COMMAND_TIME_MAX: Duration = Duration::from_mins(1);
-/// Longest time in which the shutdown ends this program. Units may take long to stop.
+/// How long to wait for the shutdown to stop this process. Units can be slow to stop.
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_mins(10);
 
 /// Arguments of `reboot`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    command: Part,
+    command: RebootCommand,
 }
 
 #[derive(Subcommand)]
-enum Part {
-    /// Wait until an update asks for a reboot and the cluster can spare this machine, then reboot it. Runs as a unit.
+enum RebootCommand {
+    /// Reboot when an update requires it and the cluster can spare this machine. Runs as a unit.
     Watch(WatchArgs),
-    /// Let the other machines reboot although one has not come back.
+    /// Release the reboot lock of a machine that has not come back.
     Release(ReleaseArgs),
 }
 
@@ -55,13 +55,13 @@ enum Part {
 struct WatchArgs {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// The file by which updates ask for a reboot.
+    /// File that updates create to request a reboot.
     #[arg(long, value_name = "PATH", default_value = "/run/reboot-required")]
     file: PathBuf,
-    /// File with the settings of this machine, which say where its agent listens.
+    /// This machine's settings file, which provides the agent's address.
     #[arg(long, hide = true, value_name = "FILE", env = VARIABLE, value_parser = path_or_nothing())]
     settings: Option<PathBuf>,
-    /// What reboots the machine [default: systemctl reboot].
+    /// Command that reboots the machine [default: systemctl reboot].
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -72,17 +72,16 @@ struct ReleaseArgs {
     connection: ConnectionArgs,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
-        Part::Watch(mut args) => {
+        RebootCommand::Watch(mut args) => {
             args.connection.http_addr =
                 settings_file::at_agent(args.connection.http_addr, args.settings.as_deref())?;
             let client = args.connection.client()?;
             logging::start("info")?;
             block_on(watch(&client, &args.file, &args.command))
         }
-        Part::Release(args) => release(&args.connection.client()?, output),
+        RebootCommand::Release(args) => release(&args.connection.client()?, output),
     }
 }
 
@@ -90,10 +89,10 @@ async fn watch(client: &Client, file: &Path, command: &[String]) -> anyhow::Resu
     let command: Vec<&str> =
         if command.is_empty() { SYSTEMCTL.to_vec() } else { command.iter().map(String::as_str).collect() };
     loop {
-        // A machine that is about to go down when this program starts again must keep the lock.
+        // If this process restarts while a reboot is pending, the machine must keep the lock.
         let goes_down = is_asked(file) && ask(client, PRE_REBOOT).await.is_ok();
         if !goes_down {
-            // Also after a reboot.
+            // This also releases the lock after a reboot.
             is_granted(client, STEADY_STATE, || true).await;
             while !is_asked(file) {
                 sleep(PAUSE).await;
@@ -102,7 +101,7 @@ async fn watch(client: &Client, file: &Path, command: &[String]) -> anyhow::Resu
                 continue;
             }
         }
-        tracing::info!("{} exists, and the cluster can spare this machine: it reboots", file.display());
+        tracing::info!("rebooting: {} exists and the cluster can spare this machine", file.display());
         match program::run(command[0], &command[1..], COMMAND_TIME_MAX).await {
             Ok(_) => sleep(SHUTDOWN_TIME_MAX).await,
             Err(error) => {
@@ -113,7 +112,8 @@ async fn watch(client: &Client, file: &Path, command: &[String]) -> anyhow::Resu
     }
 }
 
-/// Whether an update asks for a reboot and is finished. It asks while further packages are still to be installed.
+/// Whether an update has requested a reboot and has finished. The file can appear while packages are still
+/// being installed.
 fn is_asked(file: &Path) -> bool {
     file.exists() && !PACKAGE_LOCKS.iter().any(|path| is_locked(Path::new(path)))
 }
@@ -124,7 +124,8 @@ fn is_locked(path: &Path) -> bool {
     fcntl_getlk(&file, &Flock::from(FlockType::WriteLock)).is_ok_and(|holder| holder.is_some())
 }
 
-/// Sends a request until the agent grants it; false once `is_wanted` says no. Refusals are logged when their reason changes.
+/// Repeats a request until the agent grants it. Returns `false` once `is_wanted` does. Logs a rejection
+/// whenever its reason changes.
 async fn is_granted(client: &Client, path: &str, is_wanted: impl Fn() -> bool) -> bool {
     let mut logged = String::new();
     while is_wanted() {
@@ -142,14 +143,14 @@ async fn is_granted(client: &Client, path: &str, is_wanted: impl Fn() -> bool) -
 async fn ask(client: &Client, path: &str) -> Result<(), ClientError> {
     let name = match client.agent_self().await {
         Ok(own) => own["Config"]["NodeName"].as_str().unwrap_or_default().to_owned(),
-        // With ACLs, the question about the reboot itself needs no token here: that of the agent counts.
+        // With ACLs, the reboot request itself needs no token, because the agent uses its own.
         Err(error) if error.is_forbidden() => host::name().unwrap_or_default(),
         Err(error) => return Err(error),
     };
     client.fleet_lock(path, &name).await
 }
 
-/// The text in a refusal, which has the form of the FleetLock protocol, or the causes of another error.
+/// Returns the message of a FleetLock error response, or the causes of any other error.
 fn reason(error: ClientError) -> String {
     if let ClientError::Status { body, .. } = &error
         && let Ok(refusal) = serde_json::from_str::<Value>(body)
@@ -165,12 +166,12 @@ fn release(client: &Client, output: &mut Output) -> anyhow::Result<u8> {
         let held: Value = explain(client.get_json(REBOOT_LOCK, &[]).await, "Error reading the reboot lock")?;
         let (Some(id), Some(node)) = (held["ID"].as_str(), held["Node"].as_str()) else { return Ok(None) };
         let answer = client.delete(REBOOT_LOCK, &[("id", id)]).await.and_then(Reply::accepted);
-        explain(answer, "Error freeing the reboot lock")?;
+        explain(answer, "Error releasing the reboot lock")?;
         Ok(Some(node.to_owned()))
     })?;
     match freed {
         Some(node) => output.data(&format!("The other machines no longer wait for {node}\n"))?,
-        None => output.note("no machine has the reboot lock: nothing to release"),
+        None => output.note("no machine holds the reboot lock: nothing to release"),
     }
     Ok(EXIT_FINE)
 }

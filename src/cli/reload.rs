@@ -1,4 +1,4 @@
-//! `corediscover reload`: makes the agent read its configuration again.
+//! `corediscover reload`: reloads the agent's configuration.
 
 use super::connection::ConnectionArgs;
 use super::{EXIT_FINE, Output};
@@ -10,7 +10,6 @@ pub(crate) struct Args {
     connection: ConnectionArgs,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     args.connection.order("/v1/agent/reload", "Error reloading")?;
     output.data("Configuration reload triggered\n")?;

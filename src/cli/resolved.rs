@@ -1,5 +1,5 @@
-//! `corediscover resolved`: makes systemd-resolved ask the agent for names of its domain, undoes that, or shows the
-//! state.
+//! `corediscover resolved`: configures systemd-resolved to forward the cluster's domain to the agent, undoes
+//! that, or shows the current state.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -23,29 +23,29 @@ use crate::resolved::{
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    command: Part,
+    command: ResolvedCommand,
 }
 
 #[derive(Subcommand)]
-enum Part {
-    /// Make the resolver ask the agent for names of its domain. Running it again changes nothing.
+enum ResolvedCommand {
+    /// Forward queries for the cluster's domain to the agent. Safe to run repeatedly.
     Apply(ApplyArgs),
-    /// Restore the address at which the resolver answers containers; run at boot, before dockerd starts.
+    /// Restore the resolver's address for containers; run at boot, before dockerd starts.
     Restore,
     /// Undo `apply`.
     Remove(RemoveArgs),
-    /// Show the settings and look up a test name; exit code 1 if the name is not resolved.
+    /// Show the settings and resolve a test name; exits with status 1 if that fails.
     Status(StatusArgs),
 }
 
-/// A way to make the resolver ask the agent.
+/// How the resolver is configured to forward to the agent.
 #[derive(Clone, Copy, ValueEnum)]
 enum ModeArg {
-    /// The best way that this version of systemd supports.
+    /// The best mode that this version of systemd supports.
     Auto,
     /// A dns-delegate file; needs systemd 258.
     Delegate,
-    /// DNS settings of a network interface created for this purpose; needs systemd 246.
+    /// DNS settings on a dedicated network interface; needs systemd 246.
     Link,
     /// A drop-in for resolved.conf, which also sends all other names to the agent; needs systemd 246.
     DropIn,
@@ -82,13 +82,13 @@ struct TargetArgs {
     /// The agent's domain.
     #[arg(long, default_value = "consul")]
     domain: Domain,
-    /// The address at which the agent's DNS listens.
+    /// Address of the agent's DNS server.
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
     address: IpAddr,
-    /// The port at which the agent's DNS listens.
+    /// Port of the agent's DNS server.
     #[arg(long, value_name = "PORT", default_value = "8600")]
     dns_port: DnsPort,
-    /// File with the settings of this machine, which override these flags. `corediscover fleet apply` writes it.
+    /// This machine's settings file, which overrides these flags. `corediscover fleet apply` writes it.
     #[arg(long, value_name = "FILE", env = VARIABLE, value_parser = path_or_nothing())]
     settings: Option<PathBuf>,
 }
@@ -115,7 +115,7 @@ impl TargetArgs {
 
 #[derive(clap::Args)]
 struct ApplyArgs {
-    /// How to configure the resolver; a way other than auto fails if this machine does not support it.
+    /// How to configure the resolver; an explicit mode fails if this machine does not support it.
     #[arg(long, value_enum, default_value = "auto")]
     mode: ModeArg,
     #[command(flatten)]
@@ -151,10 +151,9 @@ struct StatusArgs {
     json: bool,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
-        Part::Apply(args) => {
+        ResolvedCommand::Apply(args) => {
             if let Some(bridge) = args.bridge {
                 check_bridge(bridge).context(Usage("invalid value of --bridge"))?;
             }
@@ -170,17 +169,18 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             let done = apply(&wanted)?;
             tell(&done.changes, &done.notes, output)?;
             let Target { agent, domain } = &wanted.target;
-            output.note(&format!("the resolver asks {agent} for names of {domain} (mode {})", done.mode));
+            output
+                .note(&format!("the resolver forwards queries for {domain} to {agent} (mode {})", done.mode));
         }
-        Part::Restore => {
+        ResolvedCommand::Restore => {
             let (changes, notes) = restore()?;
             tell(&changes, &notes, output)?;
         }
-        Part::Remove(args) => {
+        ResolvedCommand::Remove(args) => {
             let (changes, notes) = remove(args.docker, !args.no_block)?;
             tell(&changes, &notes, output)?;
         }
-        Part::Status(args) => {
+        ResolvedCommand::Status(args) => {
             let found = status(&args.target.target()?)?;
             let text = if args.json { format!("{:#}\n", as_json(&found)) } else { as_text(&found) };
             output.data(&text)?;
@@ -206,20 +206,20 @@ fn tell(changes: &[String], notes: &[String], output: &mut Output) -> anyhow::Re
     Ok(())
 }
 
-/// Advice if names are not resolved.
+/// Returns a hint if names do not resolve.
 fn advice(found: &Status) -> Option<&'static str> {
     match (&found.agent, found.mode) {
         _ if found.works() => None,
         (Lookup::Failed(_) | Lookup::Silent(_), _) => Some(
-            "the agent does not answer: `systemctl status corediscover-agent`, or give --address and --dns-port",
+            "the agent does not respond: check `systemctl status corediscover-agent`, or set --address and --dns-port",
         ),
-        (_, None) => Some("`corediscover resolved apply` makes the resolver ask the agent"),
+        (_, None) => Some("run `corediscover resolved apply` to forward queries to the agent"),
         (Lookup::Unknown, _) => Some(
-            "the agent knows no server yet, and `corediscover status` shows what it waits for; or ACLs hide the servers from DNS, \
-             and `corediscover explain consul` says so",
+            "either the agent has not found a server yet (see `corediscover status`), or ACLs hide the servers from \
+             DNS (see `corediscover explain consul`)",
         ),
         (Lookup::Found, _) => Some(
-            "`corediscover resolved remove`, then `apply`; `resolvectl status` shows the DNS servers in use",
+            "run `corediscover resolved remove`, then `apply`; `resolvectl status` shows the DNS servers in use",
         ),
     }
 }
@@ -233,7 +233,7 @@ fn lookup(found: &Lookup) -> String {
 }
 
 fn as_text(found: &Status) -> String {
-    let resolver = if found.resolves { "runs" } else { "does not run" };
+    let resolver = if found.resolves { "running" } else { "not running" };
     let mode = found.mode.map_or("not applied", Mode::word);
     let mut rows = vec![
         ["systemd-resolved".to_owned(), format!("{} {resolver}", found.systemd)],
@@ -242,14 +242,16 @@ fn as_text(found: &Status) -> String {
     rows.extend(found.settings.iter().map(|(place, value)| [place.clone(), value.clone()]));
     if !found.containers.is_empty() {
         let addresses: Vec<String> = found.containers.iter().map(ToString::to_string).collect();
-        let docker = if found.docker { "Docker tells them" } else { "Docker does not tell them" };
+        let docker = if found.docker { "Docker points them to" } else { "Docker does not point them to" };
         let text = format!("{} ({docker} {LINK_ADDRESS})", addresses.join(", "));
         rows.push(["for containers".to_owned(), text]);
     }
-    rows.push(["asked for".to_owned(), found.name.clone()]);
-    rows.push(["  by the agent".to_owned(), lookup(&found.agent)]);
-    rows.push(["  by programs".to_owned(), lookup(&found.machine)]);
-    rows.extend(found.container.as_ref().map(|container| ["  by containers".to_owned(), lookup(container)]));
+    rows.push(["test lookup".to_owned(), found.name.clone()]);
+    rows.push(["  via the agent".to_owned(), lookup(&found.agent)]);
+    rows.push(["  from this host".to_owned(), lookup(&found.machine)]);
+    rows.extend(
+        found.container.as_ref().map(|container| ["  from containers".to_owned(), lookup(container)]),
+    );
     lay_out(&rows)
 }
 

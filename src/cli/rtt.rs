@@ -1,4 +1,4 @@
-//! `corediscover rtt`: the estimated round trip between two nodes.
+//! `corediscover rtt`: estimates the round-trip time between two nodes.
 
 use anyhow::Context as _;
 use serde::Deserialize;
@@ -13,10 +13,10 @@ use crate::model::catalog::tables::coordinates::vivaldi::Coordinate;
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Take the coordinates of servers, named `NODE.DATACENTER`.
+    /// Use the WAN coordinates of servers, named `NODE.DATACENTER`.
     #[arg(long)]
     wan: bool,
-    /// Two nodes. With one, the other is the agent's own.
+    /// One or two node names; the second defaults to the agent's node.
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
 }
@@ -36,14 +36,14 @@ struct Datacenter {
 }
 
 impl Datacenter {
-    /// Its servers by the names that `-wan` takes.
+    /// Returns the datacenter's servers, named as `-wan` expects.
     fn servers(self) -> impl Iterator<Item = Row> {
         let Self { datacenter, coordinates } = self;
         coordinates.into_iter().map(move |row| Row { node: format!("{}.{datacenter}", row.node), ..row })
     }
 }
 
-/// Runs the command; texts are Consul's.
+/// Runs the command. The messages match Consul's.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if !(1..=2).contains(&args.nodes.len()) {
         output.note(format!("One or two node names must be specified\n\n{}", usage_of("rtt")).trim_end());
@@ -59,7 +59,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         if nodes.len() == 1 {
             let own = explain(client.agent_self().await, "Unable to look up agent info")?;
             let config = &own["Config"];
-            let name = config["NodeName"].as_str().context("the agent does not tell its name")?;
+            let name = config["NodeName"].as_str().context("the agent did not report its node name")?;
             let datacenter = config["Datacenter"].as_str().unwrap_or_default();
             nodes.push(if args.wan { format!("{name}.{datacenter}") } else { name.to_owned() });
         }
@@ -80,8 +80,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Ok(time) => time,
         Err(text) => {
             output.note(&format!(
-                "{text}\n{HINT_PREFIX}an agent tells its coordinate within 15 s of its start; during an upgrade, an hour after \
-                 the last server"
+                "{text}\n{HINT_PREFIX}an agent publishes its coordinate within 15 s of starting, or during an upgrade, \
+                 one hour after the last server is upgraded"
             ));
             return Ok(EXIT_FAILED);
         }

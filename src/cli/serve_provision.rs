@@ -15,15 +15,15 @@ use crate::tasks::Tasks;
 /// Arguments of `serve-provision`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Where to listen: the address that the machines connect to, `0.0.0.0:8080` for all addresses, `127.0.0.1:8080`
-    /// for this machine alone.
+    /// Address to listen on: the one that the machines connect to, `0.0.0.0:8080` for all addresses, or
+    /// `127.0.0.1:8080` for this machine only.
     #[arg(long, value_name = "IP:PORT")]
     listen: SocketAddr,
     /// The URL at which machines reach this server, if it is behind a router or proxy [default: the address they
     /// connect to].
     #[arg(long, value_name = "URL")]
     url: Option<Url>,
-    /// The binary to serve [default: this program].
+    /// Binary to serve [default: this one].
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
     #[command(flatten)]
@@ -39,7 +39,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     };
     let program = match args.program {
         Some(path) => path,
-        None => std::env::current_exe().context("cannot find the file of this program")?,
+        None => std::env::current_exe().context("cannot find the path of this binary")?,
     };
     let url = args.url.map(|url| url.as_str().trim_end_matches('/').to_owned());
     logging::start("info")?;

@@ -1,4 +1,4 @@
-//! `corediscover services`: registers services at the agent, and deregisters them. Texts are Consul's.
+//! `corediscover services`: registers and deregisters services with the agent. The messages match Consul's.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,44 +15,44 @@ use crate::client::{Reply, escape};
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    what: What,
+    command: ServicesCommand,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
-    /// Register a service, or those that configuration files define.
+enum ServicesCommand {
+    /// Register services from flags or configuration files.
     Register {
         #[command(flatten)]
         connection: ConnectionArgs,
         #[command(flatten)]
         service: Service,
-        /// Files with definitions, as the agent's configuration has them.
+        /// Files with service definitions, in the agent's configuration format.
         #[arg(value_name = "FILE")]
         files: Vec<PathBuf>,
     },
-    /// Deregister a service, or those that configuration files define.
+    /// Deregister services by ID or from configuration files.
     Deregister {
         #[command(flatten)]
         connection: ConnectionArgs,
-        /// Id of the service.
+        /// ID of the service.
         #[arg(long, default_value = "", hide_default_value = true)]
         id: String,
-        /// Files with definitions, as the agent's configuration has them.
+        /// Files with service definitions, in the agent's configuration format.
         #[arg(value_name = "FILE")]
         files: Vec<PathBuf>,
     },
 }
 
-/// A service that flags describe.
+/// A service defined by flags.
 #[derive(clap::Args)]
 struct Service {
-    /// Id of the service, if it is not its name.
+    /// ID of the service [default: its name].
     #[arg(long, default_value = "", hide_default_value = true)]
     id: String,
     /// Name of the service.
     #[arg(long, default_value = "", hide_default_value = true)]
     name: String,
-    /// Address of the service, if it is not the machine's.
+    /// Address of the service [default: the node's address].
     #[arg(long, default_value = "", hide_default_value = true)]
     address: String,
     /// Port of the service.
@@ -70,13 +70,13 @@ struct Service {
     /// Address of the service in another network, such as `wan=192.0.2.1:80`; may be repeated.
     #[arg(long, value_name = "NETWORK=ADDRESS", value_parser = pair)]
     tagged_address: Vec<(String, String)>,
-    /// Kind of the service, if it is a proxy of a service mesh.
+    /// Kind of the service, for service mesh proxies.
     #[arg(long, default_value = "", hide_default_value = true)]
     kind: String,
 }
 
 impl Service {
-    /// The definition, with what was given.
+    /// Builds the body of the registration request.
     fn body(&self) -> Value {
         let mut body = Map::new();
         let texts = [
@@ -102,7 +102,7 @@ impl Service {
     }
 }
 
-/// An address with or without a port, as the API takes it.
+/// Converts an address with an optional port to the API's format.
 fn address(text: &str) -> Value {
     if let Ok(address) = text.parse::<SocketAddr>() {
         return json!({ "Address": address.ip().to_string(), "Port": address.port() });
@@ -114,10 +114,9 @@ fn address(text: &str) -> Value {
     }
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    match args.what {
-        What::Register { connection, service, files } => {
+    match args.command {
+        ServicesCommand::Register { connection, service, files } => {
             let services = match (files.is_empty(), service.name.is_empty()) {
                 (true, true) => {
                     let text = "Service registration requires at least one argument or flags.";
@@ -131,7 +130,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             };
             register(&connection, &services, output)
         }
-        What::Deregister { connection, id, files } => {
+        ServicesCommand::Deregister { connection, id, files } => {
             let services = match (files.is_empty(), id.is_empty()) {
                 (true, true) => {
                     let text = "Service deregistration requires at least one argument or -id.";
@@ -171,7 +170,7 @@ fn register(connection: &ConnectionArgs, services: &[Value], output: &mut Output
 fn deregister(connection: &ConnectionArgs, services: &[Value], output: &mut Output) -> anyhow::Result<u8> {
     let client = connection.client()?;
     for service in services {
-        // As for the agent, an empty id counts as none.
+        // Like the agent, treat an empty ID as unset.
         let given = |key: &str| service[key].as_str().filter(|text| !text.is_empty());
         let id = given("ID").or_else(|| given("Name")).unwrap_or_default();
         let path = format!("/v1/agent/service/deregister/{}", escape(id));

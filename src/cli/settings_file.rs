@@ -1,5 +1,5 @@
-//! The settings file of this machine, which its units name in an environment variable. What it says takes precedence over
-//! flags.
+//! This machine's settings file, whose path the units pass in an environment variable. Its settings take
+//! precedence over flags.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -14,17 +14,17 @@ use crate::model::provision::draft::Draft;
 use crate::model::provision::in_force::{FILE, InForce};
 use crate::model::provision::spec_file;
 
-/// Reads the file; the error names file, line and column. If the file that the units name is removed, or they name none, their
-/// flags count.
+/// Reads the file. Errors include file, line and column. If the path is empty, or is the standard path and
+/// does not exist, returns no settings, so that the flags apply.
 pub(super) fn read(path: &Path) -> anyhow::Result<Draft> {
     let is_removed = || path == Path::new(FILE) && matches!(path.try_exists(), Ok(false));
     if path.as_os_str().is_empty() || is_removed() {
         return Ok(Draft::default());
     }
-    let text = read_text(path).hint("name a file that the users of all units can read")?;
+    let text = read_text(path).hint("the file must be readable by the users of all corediscover units")?;
     spec_file::read(&text)
-        .with_context(|| format!("{} has a mistake", path.display()))
-        .hint("correct that line, or remove it: then the flags in the unit count")
+        .with_context(|| format!("{} is invalid", path.display()))
+        .hint("correct that line, or remove it to use the flags in the unit")
 }
 
 /// The agent's settings in the file.
@@ -39,14 +39,14 @@ pub(super) fn for_agent(path: &Path) -> anyhow::Result<Fragment> {
     })
 }
 
-/// The address at which programs of this machine reach the agent, if the file says where it listens.
+/// Returns the address at which local processes reach the agent, if the file sets `client`.
 pub(super) fn agent_address(file: &Draft) -> Option<IpAddr> {
     let listens = !file.client.is_empty();
     listens.then(|| InForce::default().under(file).spec().agent_address())
 }
 
-/// The agent's address in a unit that names the file: for an agent of this machine, what the file says counts. Other machines, host
-/// names and sockets stay.
+/// Replaces a local IP address in `given` with the agent's address from the settings file. Remote addresses,
+/// hostnames and sockets are left unchanged.
 pub(super) fn at_agent(given: String, file: Option<&Path>) -> anyhow::Result<String> {
     let moved = file.map(read).transpose()?.and_then(|file| agent_address(&file));
     let is_here = |ip: IpAddr| {
@@ -61,7 +61,7 @@ pub(super) fn at_agent(given: String, file: Option<&Path>) -> anyhow::Result<Str
     })
 }
 
-/// Adds an agent's flag for what a unit says in its environment to the unit's command.
+/// Appends the agent flag that corresponds to one of the unit's environment variables to the unit's command.
 pub(super) fn with_flag(mut words: Vec<String>, flag: &str, value: Option<&str>) -> Vec<String> {
     if let Some(value) = value {
         let is_bootstrap = words.get(1).is_some_and(|command| command == "bootstrap");
@@ -81,7 +81,7 @@ mod tests {
     use crate::host::files::{MODE_PUBLIC, write_atomic};
 
     #[test]
-    fn a_file_sets_only_what_it_says() {
+    fn file_overrides_only_the_settings_it_contains() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("corediscover.yaml");
         let read = |text: &[u8]| {

@@ -1,5 +1,5 @@
-//! Unix signals: SIGINT and SIGTERM stop the process, SIGHUP reloads its configuration. A SIGINT (Ctrl-C) after one of the
-//! first two ends it at once.
+//! Unix signals: SIGINT and SIGTERM stop the process, and SIGHUP reloads its configuration. A SIGINT (Ctrl-C)
+//! during shutdown exits immediately.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -15,14 +15,14 @@ use tokio::signal::unix::{self, SignalKind, signal};
 
 use crate::tasks::StopRequest;
 
-/// Exit code of a process that did not stop in good order, as Consul's.
+/// Exit code after a forced shutdown, as in Consul.
 const EXIT_AT_ONCE: i32 = 1;
 
-/// Makes a SIGINT that follows another signal to stop end the process at once, even if it hangs. A SIGTERM never does:
-/// process managers send one after the terminal's SIGINT.
+/// Makes a SIGINT that follows a stop signal exit the process immediately, even if it hangs. SIGTERM never
+/// does this, because process managers send one after the terminal's SIGINT.
 fn end_at_once_when_asked_again() -> std::io::Result<()> {
     let asked = Arc::new(AtomicBool::new(false));
-    // First, so that the first SIGINT does not find the mark that it sets itself.
+    // Register this handler first, so that the first SIGINT does not see the flag that it sets itself.
     flag::register_conditional_shutdown(SIGINT, EXIT_AT_ONCE, asked.clone())?;
     flag::register(SIGINT, asked.clone())?;
     flag::register(SIGTERM, asked)?;
@@ -49,14 +49,14 @@ pub(crate) fn stop_request(on_hangup: impl Fn() + Send) -> anyhow::Result<impl F
     })
 }
 
-/// Signals that a command hands on to what it runs, instead of acting on them itself.
-pub(crate) struct Passed {
+/// Signals that a command catches in order to forward them to its child process.
+pub(crate) struct ForwardedSignals {
     listeners: Vec<(Signal, unix::Signal)>,
-    /// Those that were put back.
+    /// Signals that were put back with `put_back`.
     waiting: VecDeque<Signal>,
 }
 
-impl Passed {
+impl ForwardedSignals {
     /// Catches these signals from now on. Must be called inside the runtime.
     ///
     /// # Errors
@@ -67,7 +67,7 @@ impl Passed {
         Ok(passed)
     }
 
-    /// Catches these signals too, as [`Passed::catch`].
+    /// Catches these signals too, as [`ForwardedSignals::catch`].
     ///
     /// # Errors
     /// When a handler cannot be installed.
@@ -81,7 +81,7 @@ impl Passed {
         Ok(())
     }
 
-    /// The next one.
+    /// Waits for the next signal.
     pub(crate) async fn next(&mut self) -> Signal {
         if let Some(signal) = self.waiting.pop_front() {
             return signal;
@@ -97,13 +97,14 @@ impl Passed {
         .await
     }
 
-    /// Puts signals back that came at a time when they could not be acted on.
+    /// Requeues signals that arrived when they could not be handled.
     pub(crate) fn put_back(&mut self, signals: Vec<Signal>) {
         self.waiting.extend(signals);
     }
 }
 
-/// SIGHUP handler for commands without configuration files. Without a handler the signal would end the process.
+/// SIGHUP handler for commands without configuration files. Without a handler, the signal would terminate the
+/// process.
 pub(crate) fn ignore_hangup() {
-    tracing::warn!("SIGHUP: this command has no configuration files to read again");
+    tracing::warn!("ignoring SIGHUP: this command has no configuration files to reload");
 }

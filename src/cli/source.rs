@@ -1,10 +1,10 @@
-//! Arguments that say where their text is: `@FILE`, or `-` for standard input. Errors are in Consul's words.
+//! Reads arguments that may be `@FILE`, or `-` for standard input. The error messages match Consul's.
 
 use std::io::Read as _;
 
 use super::as_in_go;
 
-/// The text itself, or what it stands for.
+/// Returns the content of the file or standard input that `text` refers to, or else `text` itself.
 pub(super) fn read(text: &str) -> Result<Vec<u8>, String> {
     match text.strip_prefix('@') {
         Some(path) => file(path),
@@ -13,12 +13,11 @@ pub(super) fn read(text: &str) -> Result<Vec<u8>, String> {
     }
 }
 
-/// The content of a file.
 pub(super) fn file(path: &str) -> Result<Vec<u8>, String> {
     std::fs::read(path).map_err(|error| format!("Failed to read file: open {path}: {}", as_in_go(&error)))
 }
 
-/// Everything on standard input.
+/// Reads standard input to the end.
 pub(super) fn standard_input() -> Result<Vec<u8>, String> {
     let mut content = Vec::new();
     match std::io::stdin().read_to_end(&mut content) {

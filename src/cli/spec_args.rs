@@ -1,5 +1,5 @@
-//! The options that all provisioning commands share. They have the names of the spec file's settings; both become a
-//! [`Spec`].
+//! Options shared by all provisioning commands. They are named after the spec file's settings, and are merged
+//! with that file into a [`Spec`].
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -29,27 +29,28 @@ pub(super) struct SpecArgs {
     /// URLs of an existing etcd [default: an etcd on each machine, at 127.0.0.1:2379].
     #[arg(long, value_name = "URL,…", value_delimiter = ',')]
     etcd: Vec<Endpoint>,
-    /// Path on the machines: certificate of the authority that signed etcd's certificate (PEM); required for https.
+    /// Path on the machines of the CA certificate that signed etcd's certificate (PEM); required for https.
     #[arg(long, value_name = "PATH")]
     etcd_ca: Option<MachineFile>,
-    /// Path on the machines: their client certificate for etcd (PEM).
+    /// Path on the machines of their client certificate for etcd (PEM).
     #[arg(long, value_name = "PATH")]
     etcd_cert: Option<MachineFile>,
-    /// Path on the machines: the private key of that certificate (PEM).
+    /// Path on the machines of the client certificate's private key (PEM).
     #[arg(long, value_name = "PATH")]
     etcd_key: Option<MachineFile>,
-    /// Path on the machines: a file with `USER:PASSWORD`, for an etcd with users. Root copies it for the agent.
+    /// Path on the machines of a file with `USER:PASSWORD` for etcd authentication. Root copies it for the
+    /// agent.
     #[arg(long, value_name = "PATH")]
     etcd_user_file: Option<MachineFile>,
-    /// Addresses of machines to join by gossip, without any etcd. The first of them, as many as --servers says,
-    /// become the servers; all other machines are clients.
+    /// Addresses of machines to join by gossip, without etcd. The first N of them (see --servers) become
+    /// servers; all other machines are clients.
     #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',', conflicts_with = "etcd")]
     join: Vec<Peer>,
-    /// Path on the machines: a file with the cluster key, as `keygen` prints it. Root copies it for the agent. Machines that meet
-    /// in etcd have a key without it.
+    /// Path on the machines of a file with the cluster key from `keygen`. Root copies it for the agent.
+    /// Clusters that bootstrap through etcd get a key automatically.
     #[arg(long, value_name = "PATH")]
     encrypt_file: Option<MachineFile>,
-    /// Run HAProxy on every machine, so that `http://SERVICE.DOMAIN/` reaches the service there.
+    /// Run HAProxy on every machine, so that `http://SERVICE.DOMAIN/` reaches the service from any of them.
     #[arg(long)]
     proxy: bool,
     /// How machines get the binary: `url=URL,sha512=DIGEST`, `image=NAME` or `path=/PATH`
@@ -60,7 +61,7 @@ pub(super) struct SpecArgs {
     /// Name of the datacenter [default: dc1].
     #[arg(long, value_name = "NAME")]
     datacenter: Option<Datacenter>,
-    /// The domain that DNS serves [default: consul].
+    /// DNS domain to serve [default: consul].
     #[arg(long, value_name = "DOMAIN")]
     domain: Option<Domain>,
     /// The address that a machine advertises: `private` or `public` from /etc/environment or the cloud's metadata,
@@ -75,21 +76,21 @@ pub(super) struct SpecArgs {
     /// DNS port of the agent [default: 53 for cloud-config, Fedora CoreOS and systemd before 246, else 8600].
     #[arg(long, value_name = "PORT")]
     dns_port: Option<DnsPort>,
-    /// Addresses at which HTTP and DNS listen. 127.0.0.1,172.17.0.1 also serves Docker's containers [default:
-    /// loopback].
+    /// Addresses that HTTP and DNS listen on; use 127.0.0.1,172.17.0.1 to also serve Docker containers
+    /// [default: loopback].
     #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',')]
     client: Vec<IpAddr>,
-    /// The oldest systemd among the machines, 219 or later. Before 239 the units use only what all versions know,
-    /// before 246 DNS is at port 53 [default: 219 for cloud-config and fleet, else 246].
+    /// Oldest systemd version on the machines, 219 or later. Below 239, the units use only options that all
+    /// versions support; below 246, DNS uses port 53 [default: 219 for cloud-config and fleet, else 246].
     #[arg(long, value_name = "VERSION")]
     oldest_systemd: Option<Systemd>,
-    /// A file with these settings, as --print-spec prints it; flags take precedence.
+    /// Read these settings from a file in the format of --print-spec; flags take precedence.
     #[arg(long, value_name = "FILE")]
     spec_file: Option<PathBuf>,
-    /// Print the resulting settings as a commented spec file, and no other output.
+    /// Print the resulting settings as a commented spec file instead of the normal output.
     #[arg(long, conflicts_with = "explain")]
     print_spec: bool,
-    /// Add comments that explain the lines of the output.
+    /// Add explanatory comments to the output.
     #[arg(long)]
     explain: bool,
 }
@@ -99,12 +100,11 @@ pub(super) enum Request {
     /// `--print-spec`: the settings are printed, and nothing is left to do.
     Done,
     /// Output is to be generated.
-    Make(Made),
+    Make(RenderJob),
 }
 
 /// A valid spec, and options for its output.
-pub(super) struct Made {
-    /// The spec.
+pub(super) struct RenderJob {
     pub(super) spec: Box<Spec>,
     explains: bool,
 }
@@ -119,7 +119,7 @@ impl SpecArgs {
                     SpecError::Tls(fault) => fault.advice().to_owned(),
                     _ => format!("see `corediscover {} --help`", format.name()),
                 };
-                advise(error, advice).context(Usage("these options do not fit together"))
+                advise(error, advice).context(Usage("these options conflict with each other"))
             }
             None => error,
         })?;
@@ -127,7 +127,7 @@ impl SpecArgs {
             output.data(&spec_file::print(&spec, format)?)?;
             return Ok(Request::Done);
         }
-        Ok(Request::Make(Made { spec: Box::new(spec), explains }))
+        Ok(Request::Make(RenderJob { spec: Box::new(spec), explains }))
     }
 
     fn into_spec(self, format: Format, more: Draft) -> anyhow::Result<Spec> {
@@ -175,18 +175,18 @@ impl SpecArgs {
     }
 }
 
-impl Made {
-    /// Removes the explanations from a text of the output unless `--explain` was given.
+impl RenderJob {
+    /// Adds explanatory comments to generated output if `--explain` was given.
     pub(super) fn text(&self, text: String) -> String {
         if self.explains { explain(&text) } else { text }
     }
 
-    /// Refuses `--explain` for JSON, which has no comments.
+    /// Rejects `--explain` for JSON, which has no comments.
     pub(super) fn without_comments(&self) -> anyhow::Result<()> {
         if self.explains {
             let error = fault(
                 "JSON has no comments",
-                "`corediscover butane --explain` explains the same, or leave --explain out",
+                "omit --explain, or use `corediscover butane --explain` for a commented equivalent",
             );
             return Err(error.context(Usage("--explain does not work with JSON")));
         }
@@ -204,7 +204,7 @@ impl Made {
     }
 }
 
-/// Reads a spec file; the error names file, line and column.
+/// Reads a spec file. Errors include file, line and column.
 pub(super) fn read_spec_file(path: &Path) -> anyhow::Result<Draft> {
     let text = files::read_text(path).hint("--print-spec prints a spec file to start from")?;
     spec_file::read(&text)
@@ -212,7 +212,7 @@ pub(super) fn read_spec_file(path: &Path) -> anyhow::Result<Draft> {
         .hint("--print-spec prints a spec file with an explanation of each setting")
 }
 
-/// Runs a command that prints one text. `more` has the command's own settings.
+/// Runs a command that prints a single document. `more` holds the command's own settings.
 pub(super) fn print(
     args: SpecArgs,
     format: Format,
@@ -228,10 +228,10 @@ pub(super) fn print(
     Ok(EXIT_FINE)
 }
 
-/// Writes files into a folder, which is created if necessary, and prints their paths.
+/// Writes files to a directory, creating it if necessary, and prints their paths.
 pub(super) fn write_files(
     folder: &Path,
-    made: &Made,
+    made: &RenderJob,
     files: Vec<OutputFile>,
     output: &mut Output,
 ) -> anyhow::Result<()> {
@@ -239,8 +239,8 @@ pub(super) fn write_files(
         let path = folder.join(&file.path);
         let parent = path.parent().unwrap_or(folder);
         std::fs::create_dir_all(parent)
-            .with_context(|| format!("cannot create the folder {}", parent.display()))
-            .hint("choose another folder with --out")?;
+            .with_context(|| format!("cannot create the directory {}", parent.display()))
+            .hint("choose another directory with --out")?;
         files::write_atomic(&path, made.text(file.text).as_bytes(), MODE_PUBLIC)?;
         output.data(&format!("{}\n", path.display()))?;
     }

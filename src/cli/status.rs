@@ -1,4 +1,4 @@
-//! `corediscover status`: the cluster on one screen.
+//! `corediscover status`: prints an overview of the cluster's leader, members, services and problems.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -20,11 +20,12 @@ use crate::model::protocol;
 use crate::model::sync::servers::{TAG_CLUSTER, TAG_RPC_PORT, TAG_SPARE};
 use crate::model::sync::{Blocked, GOSSIP_PORT_CHECK, STORAGE_CHECK};
 
-/// A voter that the leader has not heard for this long cannot write, in milliseconds. It answers several times a second.
+/// Milliseconds without contact to the leader after which a voter counts as unavailable. A healthy voter
+/// responds several times a second.
 const CONTACT_MILLIS_MAX: u64 = 10_000;
-/// The number of servers from which on one may be lost.
+/// Smallest number of servers that tolerates a failure.
 const SERVERS_USUAL: usize = 3;
-/// Most instances that are listed because they are not in DNS.
+/// Maximum number of instances listed under "Not in DNS".
 const HIDDEN_SHOWN_MAX: usize = 10;
 
 /// Arguments of `status`.
@@ -40,7 +41,7 @@ pub(crate) struct Args {
 /// The state of the cluster as one agent sees it.
 #[derive(Debug, Serialize)]
 pub(super) struct Status {
-    /// Node name of the agent that was asked.
+    /// Node name of the queried agent.
     pub(super) node: Option<String>,
     /// RPC address of the leader; empty if there is none.
     pub(super) leader: String,
@@ -50,20 +51,20 @@ pub(super) struct Status {
     pub(super) fault_tolerance: usize,
     /// Members by name.
     pub(super) members: Vec<MemberLine>,
-    /// Passing instances of each service.
+    /// Number of passing instances of each service.
     pub(super) services: BTreeMap<String, usize>,
-    /// Instances that are not in DNS, each with the link that is missing.
+    /// Instances that are not in DNS, each with the reason.
     pub(super) not_in_dns: Vec<String>,
-    /// How many more there are.
+    /// Number of further such instances that the agent omitted.
     #[serde(skip)]
     pub(super) not_in_dns_more: usize,
-    /// Sentences on the replacement of missing servers.
+    /// Report lines about the servers and their replacement.
     pub(super) servers: Vec<String>,
-    /// What the loss of a machine means for a small cluster, and the way back.
+    /// For a small cluster, the consequences of losing a machine and how to recover.
     pub(super) advice: Vec<String>,
-    /// Sentences on inconsistencies in the cluster.
+    /// Messages about inconsistencies in the cluster.
     pub(super) warnings: Vec<String>,
-    /// The warnings as values, for `doctor`.
+    /// The warnings in structured form, for `doctor`.
     #[serde(skip)]
     pub(super) disagreements: Vec<Disagreement>,
     /// The members, for `doctor`.
@@ -80,7 +81,7 @@ pub(super) struct MemberLine {
     pub(super) status: String,
 }
 
-/// Runs the command; exit code 1 when there is no leader.
+/// Prints the status. Exits with status 1 if there is no leader.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
     let status = block_on(async { Ok(read(&client).await) })?;
@@ -90,7 +91,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     Ok(if status.leader.is_empty() { EXIT_FAILED } else { EXIT_FINE })
 }
 
-/// Asks one agent for everything. Stale reads work without a leader too.
+/// Reads the whole status from one agent, using stale reads so that it works without a leader.
 pub(super) async fn read(client: &Client) -> Result<Status, ClientError> {
     let leader = client.status_leader().await?.unwrap_or_default();
     let voters: Vec<String> = client.get_json("/v1/status/peers", &[]).await?;
@@ -106,22 +107,22 @@ pub(super) async fn read(client: &Client) -> Result<Status, ClientError> {
         services.insert(name, passing);
     }
     let mut status = assess(leader, voters, &members, services);
-    // Without a token, the agent does not say that it hides any. It is a member itself.
+    // Without a token, the agent does not report filtering. An empty list implies it, since the agent is
+    // itself a member.
     if hides_members || members.is_empty() {
-        // A server that the token may not read is not dead.
+        // A server that is hidden from the token must not be reported as dead.
         status.disagreements.retain(|found| !matches!(found, Disagreement::Voter { name: None, .. }));
         status.disagreements.push(Disagreement::Hidden);
     }
     let (hidden, more) = explain::hidden(client).await?;
     status.not_in_dns = hidden.iter().map(explain::in_short).collect();
     status.not_in_dns_more = more;
-    // Names of servers that count for nothing when another one fails.
+    // Names of servers that do not count towards the fault tolerance.
     let mut unable = Vec::new();
     if status.leader.is_empty() {
-        // A cluster that is just beginning has no leader either, but all its servers are alive.
+        // A cluster that is still forming has no leader either, but all its servers are alive.
         if status.disagreements.iter().any(|found| matches!(found, Disagreement::Voter { .. })) {
-            let way_back =
-                "`corediscover doctor` says what to start, and the way back if a server is lost for good";
+            let way_back = "Run `corediscover doctor` to see what to start, or how to recover if a server is lost for good";
             status.advice.push(way_back.to_owned());
         }
     } else {
@@ -155,7 +156,8 @@ pub(super) async fn read(client: &Client) -> Result<Status, ClientError> {
     Ok(status)
 }
 
-/// The passing instances of all services in one answer, however many there are. An agent of an earlier release has none.
+/// Counts the passing instances of all services with one request. Returns `None` if the agent is too old for
+/// that.
 async fn passing_instances(client: &Client) -> Result<Option<BTreeMap<String, usize>>, ClientError> {
     let rows: Vec<Value> = match client.get_json("/v1/internal/ui/services", &[("stale", "")]).await {
         Err(ClientError::Status { .. }) => return Ok(None),
@@ -168,7 +170,7 @@ async fn passing_instances(client: &Client) -> Result<Option<BTreeMap<String, us
     Ok(rows.iter().map(passing).collect())
 }
 
-/// Other clusters found at addresses that this agent is configured to join. An agent of release 0.1 cannot tell.
+/// Returns other clusters found at the agent's join addresses. Agents of release 0.1 do not report them.
 async fn other_clusters(client: &Client) -> Result<Vec<OtherCluster>, ClientError> {
     match client.get_json("/v1/agent/other-clusters", &[]).await {
         Err(ClientError::Status { .. }) => Ok(Vec::new()),
@@ -176,7 +178,7 @@ async fn other_clusters(client: &Client) -> Result<Vec<OtherCluster>, ClientErro
     }
 }
 
-/// The keys by which the asked agent's configuration asks for protection in vain.
+/// Returns the security settings that the agent's configuration contains but that have no effect.
 fn ignored_protection(own: &Value) -> Option<String> {
     let keys = own["DebugConfig"][IGNORED_PROTECTION].as_array().into_iter().flatten();
     let keys: Vec<&str> = keys.filter_map(Value::as_str).collect();
@@ -199,14 +201,15 @@ fn acl_problems(members: &[Member], own: &Value) -> Vec<acl_policy::Problem> {
         })
         .collect();
     let mut problems = acl_policy::problems(&members, policy, uses_acls);
-    // An agent of an earlier release does not know the cluster's policy, so its response proves nothing about newer members.
+    // An older agent has no record of the cluster's policy, so its response proves nothing about newer members.
     if members.iter().any(|member| own["Config"]["NodeName"] == member.name && member.is_old()) {
         problems.retain(|problem| matches!(problem, acl_policy::Problem::OldMembers(_)));
     }
     problems
 }
 
-/// The alarm about a machine that does not come back from its reboot. An agent of release 0.1 has none.
+/// Returns the alarm about a machine that has not come back from a reboot. Agents of release 0.1 do not
+/// report it.
 async fn late_reboot(client: &Client) -> Result<Option<String>, ClientError> {
     match client.get_json::<Value>(REBOOT_LOCK, &[("stale", "")]).await {
         Err(ClientError::Status { .. }) => Ok(None),
@@ -214,8 +217,8 @@ async fn late_reboot(client: &Client) -> Result<Option<String>, ClientError> {
     }
 }
 
-/// Messages of servers whose disks are full, by node name, from the catalog. The asked agent is added directly: a full
-/// disk can keep the catalog from being written.
+/// Returns the disk-full warnings from the catalog, by node name. The queried agent's own warning is added
+/// directly, because a full disk can prevent catalog writes.
 async fn full_disks(client: &Client, own: &Value) -> Result<BTreeMap<String, String>, ClientError> {
     let checks: Vec<Value> = client.get_json("/v1/health/state/warning", &[("stale", "")]).await?;
     let said = checks.iter().filter(|check| check["CheckID"] == STORAGE_CHECK);
@@ -226,7 +229,7 @@ async fn full_disks(client: &Client, own: &Value) -> Result<BTreeMap<String, Str
         .collect())
 }
 
-/// Machines that a firewall keeps out of gossip, from the catalog.
+/// Returns the machines whose gossip port is blocked by a firewall, according to the catalog.
 async fn cut_off(client: &Client) -> Result<Vec<CutOff>, ClientError> {
     let filter = format!("CheckID == {GOSSIP_PORT_CHECK}");
     let query = [("stale", ""), ("filter", filter.as_str())];
@@ -241,7 +244,7 @@ async fn cut_off(client: &Client) -> Result<Vec<CutOff>, ClientError> {
     Ok(checks.iter().filter(|check| check["CheckID"] == GOSSIP_PORT_CHECK).filter_map(read).collect())
 }
 
-/// The names of voters that do not answer the leader.
+/// Returns the names of voters that have had no recent contact with the leader.
 fn unheard(report: &Value) -> impl Iterator<Item = String> {
     let voters = report["Servers"].as_array().into_iter().flatten().filter(|server| server["Voter"] == true);
     let silent = voters.filter(|server| {
@@ -275,7 +278,7 @@ fn assess(
         })
         .collect();
     if voters.is_empty() {
-        // No server answers this client, but gossip remembers who they were.
+        // No server responds to this client, so take the servers from the gossip member list.
         voters.extend(
             members.iter().filter(|member| member.is_server() && member.status != LEFT).map(rpc_address),
         );
@@ -310,7 +313,7 @@ const ALIVE: u8 = 1;
 const LEFT: u8 = 3;
 
 fn role(member: &Member, address: &String, leader: &str, voters: &[String], peers: &[Peer]) -> String {
-    // A machine that is gone, or a name that it no longer has.
+    // A live member now has this address: the machine was replaced or renamed.
     let is_past = member.status != ALIVE && peers.iter().any(|peer| peer.alive && peer.rpc == *address);
     let role = match (member.is_server(), address == leader, voters.contains(address)) {
         (true, ..) if is_past => "server (not voting)",
@@ -322,29 +325,29 @@ fn role(member: &Member, address: &String, leader: &str, voters: &[String], peer
     role.to_owned()
 }
 
-/// What the loss of a machine means for a cluster of two, and the way back.
+/// Explains what losing a machine means for a two-machine cluster, and how to recover.
 fn few_machines(leader: &str, voters: usize) -> Vec<String> {
     if voters > 1 {
         return vec![
-            "Both servers are needed: if one is lost, nothing can be written. Add a third machine".to_owned(),
-            "If one is lost for good, `corediscover operator recover` on the other goes on with all keys"
+            "Both servers are needed: if one is lost, all writes fail. Add a third machine".to_owned(),
+            "If one is lost for good, run `corediscover operator recover` on the other; the KV entries are kept"
                 .to_owned(),
         ];
     }
     vec![
         format!(
-            "Without {leader} nothing can be written, and only it has the keys: keep a backup (`corediscover operator export \
-             FILE`), or add a third machine"
+            "{leader} is the only server: without it, writes fail and the KV entries are unavailable. Keep a \
+             backup (`corediscover operator export FILE`), or add a third machine"
         ),
         format!(
-            "If {leader} is lost for good: `corediscover operator recover` on the other machine, then `corediscover operator \
-             import FILE`"
+            "If {leader} is lost for good, run `corediscover operator recover` on the other machine, then \
+             `corediscover operator import FILE`"
         ),
     ]
 }
 
 impl Status {
-    /// How many more voters may fail before no write succeeds. Those in `unable` do not count as working.
+    /// Returns how many more voters may fail before quorum is lost. Voters in `unable` count as failed.
     fn tolerance(&self, unable: &[String]) -> usize {
         if self.leader.is_empty() {
             return 0;
@@ -357,11 +360,12 @@ impl Status {
         working.saturating_sub(self.voters.len() / 2 + 1)
     }
 
-    /// Says what a cluster with fewer than three servers risks, unless an operator wants it so.
+    /// Adds advice about the risks of having fewer than three servers, unless an operator set that number.
     ///
-    /// Clients do not become servers by themselves when there are three machines: the log does not tell whether the cluster was
-    /// founded with one server for lack of machines or on purpose (`-bootstrap-expect 1`, `fleet up --servers 1`), and a number
-    /// that somebody chose is kept. So the command is printed, here and by `doctor` and `fleet up`.
+    /// Clients are not promoted automatically once there are three machines. The log does not record whether
+    /// the cluster was bootstrapped with one server for lack of machines or on purpose
+    /// (`-bootstrap-expect 1`, `fleet up --servers 1`), and a deliberate choice must be kept. So `status`,
+    /// `doctor` and `fleet up` print the command instead.
     fn advise_more_servers(&mut self, report: &Value, members: &[Member]) {
         let wanted = report["Wanted"].as_u64().and_then(|wanted| usize::try_from(wanted).ok());
         if report["WantedByOperator"] == true || wanted.is_none_or(|wanted| wanted >= SERVERS_USUAL) {
@@ -380,7 +384,7 @@ impl Status {
         }
     }
 
-    /// The state as text.
+    /// Renders the status as text.
     pub(super) fn text(&self) -> Result<String, std::fmt::Error> {
         let mut text = String::new();
         let leader = if self.leader.is_empty() { "none" } else { &self.leader };
@@ -403,7 +407,7 @@ impl Status {
         rows.extend(self.services.iter().map(|(name, passing)| [name.clone(), passing.to_string()]));
         writeln!(text, "\n{}", table::lay_out(&rows).trim_end())?;
         if !self.not_in_dns.is_empty() {
-            writeln!(text, "\nNot in DNS (`corediscover explain` says what to do):")?;
+            writeln!(text, "\nNot in DNS (run `corediscover explain` for fixes):")?;
         }
         for instance in self.not_in_dns.iter().take(HIDDEN_SHOWN_MAX) {
             writeln!(text, "{instance}")?;
@@ -427,7 +431,7 @@ mod tests {
     use crate::client::Member;
 
     #[test]
-    fn a_dead_member_is_not_shown_as_the_leader_that_has_its_address_now() {
+    fn dead_member_with_the_leaders_address_is_not_shown_as_leader() {
         let member = |name: &str, status: u8| Member {
             name: name.to_owned(),
             addr: "10.0.0.1".to_owned(),

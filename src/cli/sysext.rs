@@ -1,4 +1,4 @@
-//! `corediscover sysext`: writes the folder tree of a systemd system extension, with this binary in it.
+//! `corediscover sysext`: writes the directory tree of a systemd system extension that contains this binary.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -13,27 +13,26 @@ use crate::model::provision::draft::Draft;
 use crate::model::provision::format::Format;
 use crate::model::provision::sysext::{BINARY_FILE, Host, NAME, sysext};
 
-/// File mode of programs.
+/// File mode of executables.
 const MODE_PROGRAM: u32 = 0o755;
 
 /// Arguments of `sysext`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The folder to write into; it is created if it does not exist.
+    /// Output directory; created if it does not exist.
     #[arg(long, value_name = "DIR", required_unless_present = "print_spec")]
     out: Option<PathBuf>,
     /// The target system: `flatcar`, `ID=SYSEXT_LEVEL` from another system's os-release, or `_any` (needs systemd
     /// 252).
     #[arg(long, value_name = "SYSTEM", default_value = "flatcar")]
     system: Host,
-    /// Leave out the binary; otherwise the tree contains a copy of this program.
+    /// Do not copy this binary into the tree.
     #[arg(long)]
     no_binary: bool,
     #[command(flatten)]
     spec: SpecArgs,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let request = args.spec.request(Format::Sysext, Draft::default(), output)?;
     if let (Request::Make(made), Some(out)) = (request, args.out) {
@@ -42,8 +41,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             output.data(&format!("{}\n", copy_binary(&out)?.display()))?;
         }
         output.note(&format!(
-            "note: `mksquashfs {} {NAME}.raw -all-root -noappend` makes an image of it for /etc/extensions; the folder \
-             itself also works there, as /etc/extensions/{NAME}",
+            "note: `mksquashfs {} {NAME}.raw -all-root -noappend` builds an image for /etc/extensions; \
+             alternatively, install the directory itself as /etc/extensions/{NAME}",
             out.display()
         ));
         made.note_etcd(output);
@@ -51,9 +50,9 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     Ok(EXIT_FINE)
 }
 
-/// Copies the running program into the tree. A temporary name hides it until the copy is complete.
+/// Copies the running binary into the tree, under a temporary name until the copy is complete.
 fn copy_binary(out: &Path) -> anyhow::Result<PathBuf> {
-    let program = std::env::current_exe().context("cannot find the file of this program")?;
+    let program = std::env::current_exe().context("cannot find the path of this binary")?;
     let target = out.join(BINARY_FILE);
     let unfinished = target.with_extension("new");
     let copy = || -> std::io::Result<()> {
@@ -64,6 +63,6 @@ fn copy_binary(out: &Path) -> anyhow::Result<PathBuf> {
     };
     copy()
         .with_context(|| format!("cannot copy {} to {}", program.display(), target.display()))
-        .hint("choose another folder with --out, or leave the binary out with --no-binary")?;
+        .hint("choose another directory with --out, or omit the binary with --no-binary")?;
     Ok(target)
 }

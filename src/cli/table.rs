@@ -1,15 +1,15 @@
-//! Tables as Consul prints them: left-aligned columns, two blanks between, no borders.
+//! Formats tables as Consul does: left-aligned columns, two spaces apart, no borders.
 
-/// Blanks between two columns.
+/// Number of spaces between columns.
 const GAP: usize = 2;
 
-/// Lays out rows of equal length; the last column is not padded. Ends with a newline. Characters that nobody sees, or that
-/// would break the table, are written as `\u{a0}`: names may contain them.
+/// Lays out rows of equal length, each ending with a newline. The last column is not padded. Invisible and
+/// control characters, which names may contain, are escaped like `\u{a0}`.
 pub(super) fn lay_out<Row: AsRef<[String]>>(rows: &[Row]) -> String {
     lay_out_apart(rows, GAP)
 }
 
-/// As [`lay_out`], with so many blanks between two columns.
+/// Like [`lay_out`], with `gap` spaces between columns.
 pub(super) fn lay_out_apart<Row: AsRef<[String]>>(rows: &[Row], gap: usize) -> String {
     aligned(rows.iter().map(AsRef::as_ref).collect(), gap)
 }
@@ -39,7 +39,7 @@ fn aligned(rows: Vec<&[String]>, gap: usize) -> String {
     text
 }
 
-/// A text in which nobody can hide anything, or break a line.
+/// Escapes control and invisible characters, which could hide content or break a line.
 pub(super) fn visible(cell: &str) -> String {
     let is_hidden = |letter: char| {
         letter.is_control()
@@ -58,12 +58,12 @@ mod tests {
     use super::lay_out;
 
     #[test]
-    fn columns_are_two_blanks_apart() {
+    fn columns_are_two_spaces_apart() {
         let rows = [["Node".to_owned(), "DC".to_owned()], ["a-long-name".to_owned(), "dc1".to_owned()]];
         assert_eq!(lay_out(&rows), "Node         DC\na-long-name  dc1\n");
     }
     #[test]
-    fn a_name_cannot_break_the_table_or_hide_a_part_of_itself() {
+    fn escapes_newlines_and_invisible_characters() {
         let rows = [["a\nb\u{a0}c".to_owned(), "größe 1".to_owned()]];
         assert_eq!(lay_out(&rows), "a\\nb\\u{a0}c  größe 1\n");
     }

@@ -1,4 +1,4 @@
-//! `corediscover tls`: makes an authority and certificates for agents and their clients, as Consul's command does.
+//! `corediscover tls`: creates a CA and certificates for agents and their clients, like `consul tls`.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -7,112 +7,111 @@ use super::{EXIT_FAILED, EXIT_FINE, Output};
 use crate::host::files::{MODE_PRIVATE, MODE_PUBLIC, write_atomic};
 use crate::host::tls::{Authority, Issued, Wanted, new_authority};
 
-/// Stands for the domain in the usual names of the authority's files.
+/// Placeholder for the domain in the default names of the CA files.
 const DOMAIN_MARK: &str = "#DOMAIN#";
-/// Most certificates of one kind in a folder, as in Consul.
+/// Maximum number of certificates of one kind in a directory, as in Consul.
 const NUMBERS_MAX: usize = 10_000;
-/// Most days for which a certificate holds.
+/// Maximum validity of a certificate, in days.
 const DAYS_MAX: i64 = 36_500;
-/// Told with each certificate of a server.
-const SERVER_NOTE: &str = "==> WARNING: who has a server's private key can become a server, which reads and changes \
-                           everything. Copy it to that server alone.";
+/// Warning printed with every server certificate.
+const SERVER_NOTE: &str = "==> WARNING: anyone with a server's private key can become a server and read and \
+                           change everything. Copy the key to that server only.";
 
 /// Arguments of `tls`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    what: What,
+    command: TlsCommand,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
-    /// The authority that signs the cluster's certificates.
+enum TlsCommand {
+    /// Manage the certificate authority (CA) that signs the cluster's certificates.
     #[command(subcommand)]
     Ca(Ca),
-    /// Certificates that it signs.
+    /// Manage certificates signed by the CA.
     #[command(subcommand)]
     Cert(Cert),
 }
 
 #[derive(clap::Subcommand)]
 enum Ca {
-    /// Make an authority: a certificate for all machines, and a private key that none of them needs.
+    /// Create a CA. All machines need its certificate; none needs its private key.
     Create(CaArgs),
 }
 
 #[derive(clap::Subcommand)]
 enum Cert {
-    /// Make a certificate with its private key, in this folder.
+    /// Create a certificate and its private key in the current directory.
     Create(CertArgs),
 }
 
 #[derive(clap::Args)]
 struct CaArgs {
-    /// Days for which the authority holds.
+    /// Number of days for which the CA is valid.
     #[arg(long, default_value_t = 1825, value_parser = clap::value_parser!(u32).range(1..=DAYS_MAX))]
     days: u32,
-    /// The cluster's domain, with which the names of the files begin.
+    /// The cluster's domain, also used as the prefix of the file names.
     #[arg(long, default_value = "consul")]
     domain: String,
-    /// Name of the authority.
+    /// Common name of the CA.
     #[arg(long, default_value = "Consul Agent CA", value_name = "NAME")]
     common_name: String,
-    /// Certificates count for names in the domain and for localhost alone. This cannot be changed later.
+    /// Restrict the CA to names in the domain and localhost. This cannot be changed later.
     #[arg(long)]
     name_constraint: bool,
-    /// With that, another domain for which they count, such as that of the web interface; repeatable.
+    /// With -name-constraint, an additional permitted domain, such as that of the web UI; may be repeated.
     #[arg(long, value_name = "DOMAIN", requires = "name_constraint")]
     additional_name_constraint: Vec<String>,
 }
 
 #[derive(clap::Args)]
 struct CertArgs {
-    /// For a server.
+    /// Create a server certificate.
     #[arg(long)]
     server: bool,
-    /// For an agent that is a client.
+    /// Create a certificate for a client agent.
     #[arg(long)]
     client: bool,
-    /// For commands that ask an agent.
+    /// Create a certificate for command-line clients.
     #[arg(long)]
     cli: bool,
-    /// File with the authority's certificate.
+    /// CA certificate file.
     #[arg(long, default_value = "#DOMAIN#-agent-ca.pem", value_name = "FILE")]
     ca: String,
-    /// File with the authority's private key.
+    /// CA private key file.
     #[arg(long, default_value = "#DOMAIN#-agent-ca-key.pem", value_name = "FILE")]
     key: String,
-    /// Days for which the certificate holds.
+    /// Number of days for which the certificate is valid.
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=DAYS_MAX))]
     days: u32,
-    /// The datacenter.
+    /// Name of the datacenter.
     #[arg(long, default_value = "dc1", value_name = "NAME")]
     dc: String,
     /// The cluster's domain.
     #[arg(long, default_value = "consul")]
     domain: String,
-    /// The server's name, for a certificate that holds for it too.
+    /// With -server, a node name for which the certificate is also valid.
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// Another name by which the agent is called, beside localhost; repeatable.
+    /// DNS name to include in addition to localhost; may be repeated.
     #[arg(long, value_name = "NAME")]
     additional_dnsname: Vec<String>,
-    /// Another address by which the agent is called, beside 127.0.0.1; repeatable.
+    /// IP address to include in addition to 127.0.0.1; may be repeated.
     #[arg(long, value_name = "ADDRESS")]
     additional_ipaddress: Vec<IpAddr>,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    match args.what {
-        What::Ca(Ca::Create(args)) => create_authority(&args, output),
-        What::Cert(Cert::Create(args)) => create_certificate(&args, output),
+    match args.command {
+        TlsCommand::Ca(Ca::Create(args)) => create_authority(&args, output),
+        TlsCommand::Cert(Cert::Create(args)) => create_certificate(&args, output),
     }
 }
 
 fn create_authority(args: &CaArgs, output: &mut Output) -> anyhow::Result<u8> {
     let files = [format!("{}-agent-ca.pem", args.domain), format!("{}-agent-ca-key.pem", args.domain)];
-    // Without its key, an authority that machines trust could sign nothing more.
+    // Never overwrite a CA: machines may already trust it, and without its key it could sign nothing more.
     if let Some(there) = files.iter().find(|file| Path::new(file).exists()) {
         output.note(&format!("{there} already exists."));
         return Ok(EXIT_FAILED);
@@ -153,21 +152,21 @@ fn create_certificate(args: &CertArgs, output: &mut Output) -> anyhow::Result<u8
     save(&issued, &files, output)
 }
 
-/// The certificate with the names by which agents and clients call this kind.
+/// Describes the certificate, with the names that peers use for this kind.
 fn wanted(args: &CertArgs, kind: &str) -> Wanted {
     let name = format!("{kind}.{}.{}", args.dc, args.domain);
     let mut names = args.additional_dnsname.clone();
     names.extend(args.node.as_ref().map(|node| format!("{node}.{name}")));
     names.extend([name.clone(), "localhost".to_owned()]);
     let mut addresses = args.additional_ipaddress.clone();
-    // A command is called by nobody.
+    // A CLI client accepts no connections.
     addresses.extend((!args.cli).then_some(IpAddr::V4(Ipv4Addr::LOCALHOST)));
     Wanted { name, names, addresses, days: args.days }
 }
 
 fn save(issued: &Issued, files: &[String; 2], output: &mut Output) -> anyhow::Result<u8> {
     let [certificate, key] = files;
-    // First what must not be lost.
+    // Write the key first, since it must not be lost.
     write_atomic(Path::new(key), issued.key.as_bytes(), MODE_PRIVATE)?;
     write_atomic(Path::new(certificate), issued.certificate.as_bytes(), MODE_PUBLIC)?;
     output.data(&format!("==> Saved {certificate}\n==> Saved {key}\n"))?;

@@ -14,25 +14,25 @@ use crate::model::acl::Secret;
 /// Options for `https://` addresses.
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(super) struct TlsArgs {
-    /// Authority that signed the agent's certificate (PEM file).
+    /// CA certificate that signed the agent's certificate (PEM file).
     #[arg(long, env = "CONSUL_CACERT", value_name = "FILE", value_parser = path_or_nothing())]
     pub(super) ca_file: Option<PathBuf>,
-    /// Folder of such files.
+    /// Directory of CA certificates.
     #[arg(long, env = "CONSUL_CAPATH", value_name = "DIR", value_parser = path_or_nothing())]
     pub(super) ca_path: Option<PathBuf>,
-    /// Certificate for agents that ask for one (PEM file).
+    /// Client certificate, for agents that require one (PEM file).
     #[arg(long, env = "CONSUL_CLIENT_CERT", value_name = "FILE", value_parser = path_or_nothing())]
     pub(super) client_cert: Option<PathBuf>,
-    /// Its private key (PEM file).
+    /// Private key of the client certificate (PEM file).
     #[arg(long, env = "CONSUL_CLIENT_KEY", value_name = "FILE", value_parser = path_or_nothing())]
     pub(super) client_key: Option<PathBuf>,
-    /// Name in the agent's certificate, if it is not the host in the address.
+    /// Server name to expect in the agent's certificate, if it differs from the host in the address.
     #[arg(long, env = "CONSUL_TLS_SERVER_NAME", value_name = "NAME")]
     pub(super) tls_server_name: Option<String>,
 }
 
 impl TlsArgs {
-    /// What the environment says, for a command without these options.
+    /// Reads the options from the environment, for commands that lack these flags.
     pub(super) fn of_environment() -> Self {
         let path = |name: &str| std::env::var_os(name).map(PathBuf::from);
         Self {
@@ -44,8 +44,8 @@ impl TlsArgs {
         }
     }
 
-    /// The client for this address, encrypted if the address or `CONSUL_HTTP_SSL` says so. A proxy before the agent gets the name and
-    /// the password in `CONSUL_HTTP_AUTH`.
+    /// Builds a client for this address, using TLS if the address or `CONSUL_HTTP_SSL` requires it.
+    /// `CONSUL_HTTP_AUTH` supplies credentials for a proxy in front of the agent.
     pub(super) fn client(&self, address: Address, token: Secret) -> anyhow::Result<Client> {
         let address = if switch("CONSUL_HTTP_SSL")?.unwrap_or(false) { address.with_tls() } else { address };
         let is_encrypted = matches!(address, Address::Https { .. });
@@ -56,7 +56,7 @@ impl TlsArgs {
         Ok(if name.is_empty() { client } else { client.with_login(name, password) })
     }
 
-    /// The client for this address. `verifies` is whether the agent needs a certificate that is trusted.
+    /// Builds a client for this address. `verifies` enables verification of the agent's certificate.
     pub(super) fn client_at(
         &self,
         address: Address,
@@ -66,7 +66,7 @@ impl TlsArgs {
         if !matches!(address, Address::Https { .. }) {
             return Ok(Client::new(address, token)?);
         }
-        // A unit file sets a variable to nothing to say that there is none.
+        // Unit files unset a variable by setting it to the empty string.
         let given = |path: &Option<PathBuf>| path.clone().filter(|path| !path.as_os_str().is_empty());
         let authorities: Vec<PathBuf> =
             given(&self.ca_file).into_iter().chain(given(&self.ca_path)).collect();
@@ -80,8 +80,8 @@ impl TlsArgs {
             (None, None) => None,
             _ => {
                 return Err(fault(
-                    "-client-cert and -client-key belong together, and one of them is missing",
-                    "give both; CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY say the same",
+                    "-client-cert and -client-key must be given together",
+                    "pass both flags, or set CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY",
                 ));
             }
         };
@@ -90,10 +90,10 @@ impl TlsArgs {
     }
 }
 
-/// A variable that switches something on or off; `None` if it is not set.
+/// Reads a boolean environment variable; `None` if it is not set.
 fn switch(name: &str) -> anyhow::Result<Option<bool>> {
     let Some(text) = std::env::var_os(name).filter(|text| !text.is_empty()) else { return Ok(None) };
     let text = text.to_string_lossy().into_owned();
     let read = go_bool(&text).map_err(anyhow::Error::msg);
-    read.with_context(|| format!("{name} cannot be read")).hint("use true or false").map(Some)
+    read.with_context(|| format!("invalid value of {name}")).hint("use true or false").map(Some)
 }

@@ -1,4 +1,5 @@
-//! Where commands find the ACL token: in a file or a variable, because every user of the machine sees command lines.
+//! Reads the ACL token from a file or an environment variable, which unlike command lines are hidden from
+//! other users.
 
 use std::path::{Path, PathBuf};
 
@@ -8,10 +9,11 @@ use crate::hint::fault;
 use crate::host::files::read_text;
 use crate::model::acl::Secret;
 
-/// The token in the file, or else `text`; empty without both. As in Consul, the file counts before the text.
+/// Returns the token from `file`, or else `text`, or else an empty token. As in Consul, the file takes
+/// precedence.
 pub(super) fn read(file: Option<&Path>, text: Option<&str>) -> anyhow::Result<Secret> {
-    const UNUSABLE: &str = "the file with the ACL token is not usable";
-    // A unit file sets a variable to nothing to say that there is none.
+    const UNUSABLE: &str = "cannot use the ACL token file";
+    // Unit files unset a variable by setting it to the empty string.
     let Some(path) = file.filter(|path| !path.as_os_str().is_empty()) else {
         return Ok(text.unwrap_or_default().into());
     };
@@ -19,19 +21,19 @@ pub(super) fn read(file: Option<&Path>, text: Option<&str>) -> anyhow::Result<Se
     if token.contains(char::is_control) {
         let error = fault(
             format!("{} has more than one line", path.display()),
-            "write the secret of the token into it, and nothing else",
+            "the file must contain only the token's secret",
         );
         return Err(error.context(UNUSABLE));
     }
     Ok(token.into())
 }
 
-/// As [`read`], for commands that take the text only from the environment.
+/// Like [`read`], with `CONSUL_HTTP_TOKEN` as the fallback.
 pub(super) fn of_file(file: Option<&Path>) -> anyhow::Result<Secret> {
     read(file, std::env::var("CONSUL_HTTP_TOKEN").ok().as_deref())
 }
 
-/// As [`read`], for commands without options for it.
+/// Like [`read`], using only the environment, for commands without token flags.
 pub(super) fn of_environment() -> anyhow::Result<Secret> {
     of_file(std::env::var_os("CONSUL_HTTP_TOKEN_FILE").map(PathBuf::from).as_deref())
 }
@@ -43,8 +45,8 @@ mod tests {
     use super::read;
 
     #[test]
-    #[allow(clippy::disallowed_methods, reason = "what a crash would leave of a test's file does not matter")]
-    fn the_file_counts_before_the_text_and_has_one_line() {
+    #[allow(clippy::disallowed_methods, reason = "a test file does not need an atomic write")]
+    fn token_file_takes_precedence_and_must_be_one_line() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("token");
         std::fs::write(&file, "a\n").unwrap();

@@ -1,7 +1,8 @@
-//! `corediscover uninstall`: takes this machine out of its cluster, and everything away that was installed on it.
+//! `corediscover uninstall`: removes this machine from its cluster and deletes everything that was installed
+//! on it.
 //!
-//! The order matters: what could keep the machine in its cluster, or its containers from resolving names, is an error before
-//! anything is deleted. Every step can be repeated.
+//! The order matters: anything that could leave the machine in its cluster, or break name resolution in its
+//! containers, fails before anything is deleted. Every step is idempotent.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -30,17 +31,17 @@ use crate::model::provision::units::{AGENT, INSTALLED, REGISTRATOR};
 use crate::model::resolved::LINK_ADDRESS;
 use crate::resolved::withdraw;
 
-/// The folder of units that were installed on this machine, not by a package.
+/// Directory of locally installed (not packaged) units.
 const UNITS: &str = "/etc/systemd/system";
-/// What `corediscover fleet` keeps on a machine.
+/// State directory of `corediscover fleet` on a machine.
 const FLEET_DATA: &str = "/var/lib/corediscover-fleet";
-/// The agent's data. With a dynamic user, the first is a link to the second, which systemd makes.
+/// The agent's data directory. With a dynamic user, systemd makes `DATA` a symlink to `PRIVATE_DATA`.
 const DATA: &str = "/var/lib/corediscover";
 const PRIVATE_DATA: &str = "/var/lib/private/corediscover";
 const PRIVATE_LINKS: [&str; 2] = ["private/corediscover", PRIVATE_DATA];
-/// The configuration.
+/// The configuration directory.
 const CONFIGURATION: &str = "/etc/corediscover";
-/// Timeout of one call of systemctl. An agent that stops may hand over its place first.
+/// Timeout for one call of systemctl. A stopping server may first hand over its role.
 const SYSTEMD_WAIT: Duration = Duration::from_mins(2);
 
 /// Arguments of `uninstall`.
@@ -48,22 +49,23 @@ const SYSTEMD_WAIT: Duration = Duration::from_mins(2);
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Delete the agent's data and configuration too. Without it they stay, and the machine can join a cluster as a new one.
+    /// Also delete the agent's data and configuration. By default they are kept, and the machine can join a
+    /// cluster as a new member.
     #[arg(long)]
     purge: bool,
-    /// Go on if the agent does not answer, or if the other servers have no majority without this one.
+    /// Continue even if the agent does not respond or the remaining servers would lose quorum.
     #[arg(long)]
     force: bool,
 }
 
-/// Runs the command.
 pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if !rustix::process::geteuid().is_root() {
         return Err(fault("only root can uninstall corediscover", "run this with sudo"));
     }
     if !unit_files::systemd_runs() {
-        let advice = "a container is removed with `docker rm`; an agent that was started by hand ends with `corediscover leave`";
-        return Err(fault("systemd does not run here, so nothing was installed as a service", advice));
+        let advice =
+            "remove a container with `docker rm`, or stop a manually started agent with `corediscover leave`";
+        return Err(fault("systemd is not running, so nothing was installed as a service", advice));
     }
     let units: Vec<&str> = INSTALLED.into_iter().filter(|unit| unit_files::find(unit).is_some()).collect();
     if let Some(unit) = units
@@ -73,31 +75,31 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
     {
         return Err(fault(
             format!("fleet runs {}, and would start it again", unit.path.display()),
-            "`fleetctl destroy` with the names of these units takes them off all machines",
+            "run `fleetctl destroy` on these units to remove them from all machines",
         ));
     }
     if args.connection.http_addr == USUAL_ADDRESS {
         args.connection.http_addr = agent_address().unwrap_or(args.connection.http_addr);
     }
     let leaving = prepare(&args, output)?;
-    let (changes, is_given) =
-        withdraw().context("nothing was uninstalled: containers may need what cannot be taken back")?;
+    let (changes, is_given) = withdraw()
+        .context("nothing was uninstalled: cannot undo the DNS settings that containers may rely on")?;
     for change in changes {
         output.data(&format!("{change}\n"))?;
     }
     if is_given {
         output.note(&format!(
-            "containers that run now go on asking the resolver at {LINK_ADDRESS}, which answers until the next boot; \
-             those that are started after `systemctl restart docker` ask the machine's own servers"
+            "running containers keep using the resolver at {LINK_ADDRESS}, which works until the next reboot; \
+             containers started after `systemctl restart docker` use the machine's own DNS servers"
         ));
     }
     let (mut purge, has_stopped) = (args.purge, leaving.is_none());
     if let Some(Leaving { client, is_only }) = leaving {
-        // Otherwise it would register the containers again.
+        // Stop the registrator first, or it would register the containers again.
         if units.contains(&REGISTRATOR) {
             systemctl(&["stop", REGISTRATOR])?;
         }
-        // A server lets a client take its place first.
+        // A server first hands its role over to a client.
         match explain(block_on(async { Ok(client.leave().await) })?, "Error leaving") {
             Ok(()) => output.data("left the cluster\n")?,
             Err(error) if args.force => output.note(&causes(&error)),
@@ -106,7 +108,7 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
         if purge && is_only {
             purge = false;
             output.note(
-                "this was the only server, so its data is not deleted: do that when `corediscover status` on another \
+                "this was the only server, so its data was kept: delete it once `corediscover status` on another \
                  member shows a leader",
             );
         }
@@ -115,7 +117,7 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if purge && has_stopped && !args.force && data.join(RAFT_FOLDER).exists() {
         purge = false;
         output.note(
-            "the agent of this server did not run, and others may not have all of its data, so that is not deleted",
+            "this server's data was kept: its agent was not running, so the other servers may not have all of it",
         );
     }
     remove_units(&units, args.purge, output)?;
@@ -124,7 +126,7 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
         remove(Path::new(CONFIGURATION), output)?;
     }
     for folder in [fleet::UNITS, fleet::LOADED, FLEET_DATA] {
-        // Fails while it has units of the user, which stay.
+        // This fails if the directory still contains the user's units, which are kept.
         drop(std::fs::remove_dir(folder));
     }
     remove_program(output)?;
@@ -134,11 +136,12 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
 /// An agent that can leave its cluster.
 struct Leaving {
     client: Client,
-    /// It is the only server of a cluster that goes on: nobody else has all of the data yet.
+    /// Whether it is the only server of a cluster that continues, so that no other machine has all the data
+    /// yet.
     is_only: bool,
 }
 
-/// Makes sure that the others can do without this machine. `None` if its agent does not run.
+/// Checks that the cluster can spare this machine. Returns `None` if its agent is not running.
 fn prepare(args: &Args, output: &mut Output) -> anyhow::Result<Option<Leaving>> {
     let state = systemctl(&["show", "--property=ActiveState", AGENT])?;
     let runs = ["active", "activating", "reloading"];
@@ -153,10 +156,10 @@ fn prepare(args: &Args, output: &mut Output) -> anyhow::Result<Option<Leaving>> 
     if !is_here(client.address()) {
         return Err(fault(
             format!(
-                "the agent at {} is not this machine's, and would leave the cluster instead",
+                "the agent at {} is on another machine, so the wrong machine would leave the cluster",
                 client.address()
             ),
-            "name this machine's own agent with --http-addr, or unset CONSUL_HTTP_ADDR",
+            "select the local agent with --http-addr, or unset CONSUL_HTTP_ADDR",
         ));
     }
     let own = match block_on(async { Ok(client.agent_self().await) })? {
@@ -166,12 +169,12 @@ fn prepare(args: &Args, output: &mut Output) -> anyhow::Result<Option<Leaving>> 
             return Ok(None);
         }
         Err(error) if error.is_forbidden() => {
-            return explain(Err(error), "nothing was uninstalled: the agent refuses");
+            return explain(Err(error), "nothing was uninstalled: the agent rejected the request");
         }
         Err(error) => {
             return Err(fault(
-                format!("the agent runs and does not answer, so it cannot leave its cluster: {error}"),
-                "name its address with --http-addr, or go on without leaving with --force",
+                format!("the agent is running but does not respond, so it cannot leave its cluster: {error}"),
+                "set its address with --http-addr, or use --force to uninstall without leaving",
             ));
         }
     };
@@ -180,7 +183,7 @@ fn prepare(args: &Args, output: &mut Output) -> anyhow::Result<Option<Leaving>> 
         Err(error) if error.is_unreachable() && !args.force => {
             return explain(Err(error), "nothing was uninstalled, because the cluster's state is unknown");
         }
-        // An agent whose cluster has not formed has nobody who needs it.
+        // If the cluster has not formed, no other machine depends on this agent.
         Err(_) => return Ok(Some(Leaving { client, is_only: false })),
     };
     if !args.force {
@@ -191,10 +194,10 @@ fn prepare(args: &Args, output: &mut Output) -> anyhow::Result<Option<Leaving>> 
         Departure::Harmful { servers, left } if !args.force => {
             return Err(fault(
                 format!(
-                    "nothing was uninstalled: of {servers} servers only {left} would answer without this one, and the \
-                     cluster could not be changed any more"
+                    "nothing was uninstalled: without this machine only {left} of {servers} servers would be \
+                     available, and the cluster would lose quorum"
                 ),
-                "start the servers that are down, or add a machine that can take this one's place; --force goes on all the same",
+                "start the servers that are down, or add a machine to replace this one; --force uninstalls anyway",
             ));
         }
         Departure::AtOnce | Departure::Harmful { .. } => false,
@@ -202,14 +205,15 @@ fn prepare(args: &Args, output: &mut Output) -> anyhow::Result<Option<Leaving>> 
     Ok(Some(Leaving { client, is_only }))
 }
 
-/// Refuses to judge by a part of the members: this machine could be the only one with the keys of the others.
+/// Fails if ACLs hide some members, because this machine could hold the only copy of their cluster's KV
+/// entries.
 fn check_sight(found: &[Disagreement]) -> anyhow::Result<()> {
     if !found.contains(&Disagreement::Hidden) {
         return Ok(());
     }
     Err(fault(
-        "nothing was uninstalled: the token may not read all machines, so nobody knows whether they can do without this one",
-        "name a file with a token that has `node` read for all machines, with -token-file; --force goes on all the same",
+        "nothing was uninstalled: the token cannot read all nodes, so it is unknown whether the cluster needs this one",
+        "pass a token with `node` read permission for all nodes with -token-file; --force uninstalls anyway",
     ))
 }
 
@@ -233,8 +237,8 @@ fn is_here(address: &Address) -> bool {
 
 fn tell_to_forget(output: &mut Output) {
     output.note(&format!(
-        "this machine's agent cannot say goodbye. If the others still list it, `corediscover force-leave {}` on one of them \
-         makes all forget it",
+        "this machine's agent cannot leave the cluster gracefully. If other members still list it, run \
+         `corediscover force-leave {}` on one of them",
         quote(&node_name())
     ));
 }
@@ -258,7 +262,7 @@ fn remove_units(units: &[&str], purge: bool, output: &mut Output) -> anyhow::Res
     if !units.is_empty() {
         systemctl(&[&["disable", "--now"], units].concat())?;
     }
-    // Also without units: an earlier run may have been interrupted after it had removed them.
+    // Do this even if no units remain: an earlier run may have been interrupted after removing them.
     remove_settings(output)?;
     for unit in INSTALLED {
         remove(&Path::new(UNITS).join(unit), output)?;
@@ -278,7 +282,7 @@ fn remove_units(units: &[&str], purge: bool, output: &mut Output) -> anyhow::Res
 fn remove_settings(output: &mut Output) -> anyhow::Result<()> {
     let folders = READERS.map(|unit| Path::new(UNITS).join(format!("{unit}.d")));
     remove(Path::new(NEW_FILE), output)?;
-    // Without a drop-in that names it, the file is the user's own.
+    // If no drop-in refers to the file, it belongs to the user.
     if folders.iter().any(|folder| folder.join(DROP_IN).exists()) {
         remove(Path::new(FILE), output)?;
         remove(Path::new(KEY_FILE), output)?;
@@ -286,7 +290,7 @@ fn remove_settings(output: &mut Output) -> anyhow::Result<()> {
     }
     for folder in folders {
         remove(&folder.join(DROP_IN), output)?;
-        // Fails while it has files of the user, which stay.
+        // This fails if the directory still contains the user's files, which are kept.
         drop(std::fs::remove_dir(folder));
     }
     Ok(())
@@ -294,46 +298,52 @@ fn remove_settings(output: &mut Output) -> anyhow::Result<()> {
 
 fn remove_data(data: &Path, purge: bool, output: &mut Output) -> anyhow::Result<()> {
     if data != Path::new(DATA) && data.exists() {
-        output.note(&format!("the agent's data stays in {}, which its unit names", data.display()));
+        output.note(&format!(
+            "the agent's data is kept in {}, the custom data directory set in its unit",
+            data.display()
+        ));
         return Ok(());
     }
     if purge {
         let elsewhere = std::fs::read_link(DATA).ok();
         let elsewhere = elsewhere.filter(|place| !PRIVATE_LINKS.iter().any(|link| place == Path::new(link)));
         if let Some(place) = elsewhere {
-            output.note(&format!("the agent's data stays in {}, to which {DATA} led", place.display()));
+            output.note(&format!(
+                "the agent's data is kept in {}, the target of the symlink {DATA}",
+                place.display()
+            ));
         }
         return [DATA, PRIVATE_DATA].iter().try_for_each(|path| remove(Path::new(path), output));
     }
     if data.join(INCARNATION_FILE).exists() {
         let aside = reset_data(data, false, &[], None)?;
         output.note(&format!(
-            "the agent's data is kept in {}; remove that folder when you no longer need it",
+            "the agent's data is kept in {}; remove that directory when you no longer need it",
             aside.display()
         ));
     }
     Ok(())
 }
 
-/// Removes the program and the link to it. On Fedora CoreOS the program itself is where the link is elsewhere.
+/// Removes the binary and its symlink. On Fedora CoreOS, the binary itself is at the symlink's path.
 fn remove_program(output: &mut Output) -> anyhow::Result<()> {
-    let own = std::env::current_exe().context("cannot find this program's own file")?;
+    let own = std::env::current_exe().context("cannot find the path of this binary")?;
     let is_link = std::fs::read_link(LINK_PATH).is_ok_and(|target| target == Path::new(BINARY_PATH));
     if is_link || std::fs::canonicalize(LINK_PATH).is_ok_and(|path| path == own) {
         remove(Path::new(LINK_PATH), output)?;
     }
     remove(Path::new(BINARY_PATH), output)?;
     if own.starts_with("/usr") && own.exists() {
-        output.note(&format!("{} belongs to a package: remove that with the package manager", own.display()));
+        output.note(&format!("{} belongs to a package: remove it with the package manager", own.display()));
     }
     Ok(())
 }
 
-/// Removes a file, a link or a folder, if it is there. Where a link leads, everything stays.
+/// Removes a file, symlink or directory if it exists. Does not follow symlinks.
 fn remove(path: &Path, output: &mut Output) -> anyhow::Result<()> {
     let Ok(found) = std::fs::symlink_metadata(path) else { return Ok(()) };
     let removed = if found.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
-    // A folder on which a disk is mounted can only be emptied.
+    // A mount point can only be emptied, not removed.
     let is_empty = || std::fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
     removed
         .or_else(|error| if found.is_dir() && is_empty() { Ok(()) } else { Err(error) })
@@ -351,14 +361,14 @@ mod tests {
     use super::{Disagreement, Output, causes, check_sight, is_here, remove};
 
     #[test]
-    fn no_server_leaves_machines_that_the_token_may_not_read() {
+    fn fails_if_the_token_cannot_read_all_members() {
         let refused = causes(&check_sight(&[Disagreement::Hidden]).unwrap_err());
         assert!(refused.starts_with("nothing was uninstalled"), "{refused}");
         check_sight(&[Disagreement::NoLeader]).unwrap();
     }
 
     #[test]
-    fn only_this_machines_own_agent_may_leave() {
+    fn only_local_addresses_count_as_this_machines_agent() {
         for (address, here) in [
             ("127.0.0.1:8500", true),
             ("https://[::1]:8501", true),
@@ -370,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_link_leads_to_stays() {
+    fn remove_does_not_follow_symlinks() {
         let folder = tempfile::tempdir().unwrap();
         let (place, link) = (folder.path().join("place"), folder.path().join("link"));
         std::fs::create_dir_all(place.join("inside")).unwrap();

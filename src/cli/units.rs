@@ -1,4 +1,4 @@
-//! `corediscover units`: unit files for systemd or fleet, written into a folder.
+//! `corediscover units`: writes unit files for systemd or fleet to a directory.
 
 use std::path::PathBuf;
 
@@ -19,19 +19,18 @@ pub(crate) struct Args {
     /// Write units for systemd without fleet (the default).
     #[arg(long)]
     systemd: bool,
-    /// The folder to write into; it is created if it does not exist.
+    /// Output directory; created if it does not exist.
     #[arg(long, value_name = "DIR", required_unless_present = "print_spec")]
     out: Option<PathBuf>,
-    /// Write only this unit, for example `--only corediscover-registrator.service`; may be repeated [default: all
-    /// units but corediscover-reboot.service, which reboots machines after updates, corediscover-template.service, which
-    /// writes files from templates, and corediscover-proxy.service].
+    /// Write only this unit, for example `--only corediscover-registrator.service`; may be repeated [default:
+    /// all units except corediscover-reboot.service (reboots after updates), corediscover-template.service
+    /// (renders templates) and corediscover-proxy.service].
     #[arg(long, value_name = "UNIT")]
     only: Vec<String>,
     #[command(flatten)]
     spec: SpecArgs,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let fleet = if args.fleet || args.systemd { Some(args.fleet) } else { None };
     let request = args.spec.request(Format::Units, Draft { fleet, ..Draft::default() }, output)?;

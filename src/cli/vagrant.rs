@@ -1,4 +1,4 @@
-//! `corediscover vagrant`: writes a Vagrantfile, and the units that it installs on its machines, into a folder.
+//! `corediscover vagrant`: writes a Vagrantfile and the units for its machines to a directory.
 
 use std::path::PathBuf;
 
@@ -13,30 +13,29 @@ use crate::model::provision::vagrant::{BoxName, Machines, OwnBox, vagrant_with};
 /// Arguments of `vagrant`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The folder to write into; it is created if it does not exist.
+    /// Output directory; created if it does not exist.
     #[arg(long, value_name = "DIR", required_unless_present = "print_spec")]
     out: Option<PathBuf>,
     /// Number of machines. Their addresses begin at 172.28.128.3.
     #[arg(long, value_name = "N", default_value = "3")]
     machines: Machines,
-    /// Another box than Flatcar's, with systemd and the user `vagrant`, for example `ubuntu/jammy64`.
+    /// Box to use instead of Flatcar, such as `ubuntu/jammy64`; it needs systemd and the user `vagrant`.
     #[arg(long = "box", value_name = "NAME")]
     own_box: Option<BoxName>,
-    /// Where that box is, if Vagrant does not know it by its name.
+    /// URL of the box, if Vagrant cannot find it by name.
     #[arg(long, value_name = "URL", requires = "own_box")]
     box_url: Option<Url>,
     #[command(flatten)]
     spec: SpecArgs,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let request = args.spec.request(Format::Vagrant, Draft::default(), output)?;
     if let (Request::Make(made), Some(out)) = (request, args.out) {
         args.machines
             .check(&made.spec)
             .hint("see `corediscover vagrant --help`")
-            .map_err(|error| error.context(Usage("these options do not fit together")))?;
+            .map_err(|error| error.context(Usage("these options conflict with each other")))?;
         let url = args.box_url.map(|url| url.to_string());
         let own_box = args.own_box.map(|name| OwnBox { name, url });
         write_files(&out, &made, vagrant_with(&made.spec, args.machines, own_box.as_ref())?, output)?;

@@ -1,4 +1,4 @@
-//! `corediscover validate`: reads configuration files as an agent does at its start, and says whether it would start.
+//! `corediscover validate`: checks configuration files exactly as the agent does at startup.
 
 use std::path::PathBuf;
 
@@ -9,24 +9,24 @@ use crate::hint;
 /// Arguments of `validate`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Say nothing about a configuration that is valid.
+    /// Print nothing if the configuration is valid.
     #[arg(long)]
     quiet: bool,
-    /// Format of the files, whatever their names end in.
+    /// Format of the files, regardless of their extension.
     #[arg(long, value_name = "hcl|json")]
     config_format: Option<String>,
-    /// The same as a path, for `configtest` of early releases of Consul.
+    /// Same as a positional path; for compatibility with `configtest` in early Consul releases.
     #[arg(long, hide = true)]
     config_file: Vec<PathBuf>,
-    /// The same.
+    /// Same as -config-file.
     #[arg(long, hide = true)]
     config_dir: Vec<PathBuf>,
-    /// Files, and folders of files.
+    /// Configuration files or directories.
     #[arg(value_name = "PATH")]
     paths: Vec<PathBuf>,
 }
 
-/// Runs the command; texts are Consul's.
+/// Runs the command. The messages match Consul's.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let dialect = match args.config_format.as_deref() {
         None | Some("") => None,

@@ -1,4 +1,4 @@
-//! `corediscover version`, and `consul version` when called under that name.
+//! `corediscover version`: prints the version, in Consul's format when invoked as `consul`.
 
 use super::{EXIT_FINE, Output};
 use crate::model::version::{CONSUL_VERSION, REVISION, VERSION};
@@ -6,18 +6,17 @@ use crate::model::version::{CONSUL_VERSION, REVISION, VERSION};
 /// Arguments of `version`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// `pretty` or `json`.
+    /// Output format: `pretty` or `json`.
     #[arg(long, default_value = "pretty", value_parser = ["pretty", "json"])]
     format: String,
     /// Print JSON.
     #[arg(long)]
     json: bool,
-    /// Print the version as Consul does; set when the program is called `consul`.
+    /// Print the version as Consul does; set when the binary is invoked as `consul`.
     #[arg(long, hide = true)]
     as_consul: bool,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let text = if args.json || args.format == "json" {
         // Test harnesses for Consul parse exactly this layout.

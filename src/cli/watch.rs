@@ -1,11 +1,11 @@
-//! `corediscover watch`: prints what there is now, or hands every change to a command or a URL.
+//! `corediscover watch`: prints the current data, or sends every change to a command or a URL.
 
 use std::time::Duration;
 
 use rustix::process::Signal;
 
 use super::connection::{ConnectionArgs, explain};
-use super::signals::Passed;
+use super::signals::ForwardedSignals;
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on};
 use crate::agent::watches::{INDEX_VARIABLE, Post, input};
 use crate::client::{Client, ClientError, Reply};
@@ -14,9 +14,9 @@ use crate::host::handler::{self, GRACE, Handler, Line};
 use crate::model::api::go;
 use crate::model::watch::{Answer, Change, Follower, Parameters, Watch, WatchError};
 
-/// How an answer that is an error begins, as Consul's command says it.
+/// Prefix of error messages, as in Consul.
 const FAILED: &str = "Error querying Consul agent";
-/// What agents say while the servers choose a leader, such as after a boot.
+/// The agent's error while the servers are electing a leader, for example after boot.
 const NO_LEADER: &str = "No cluster leader";
 
 /// Arguments of `watch`.
@@ -24,34 +24,34 @@ const NO_LEADER: &str = "No cluster leader";
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// What to watch: `key`, `keyprefix`, `services`, `nodes`, `service`, `checks` or `event`.
+    /// Type of data to watch: `key`, `keyprefix`, `services`, `nodes`, `service`, `checks` or `event`.
     #[arg(long = "type", value_name = "TYPE", default_value = "", hide_default_value = true)]
     kind: String,
-    /// Key, for `key`.
+    /// Key to watch, for type `key`.
     #[arg(long, default_value = "", hide_default_value = true)]
     key: String,
-    /// Beginning of the keys, for `keyprefix`.
+    /// Key prefix to watch, for type `keyprefix`.
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Name of the service, for `service` and `checks`.
+    /// Name of the service, for types `service` and `checks`.
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     service: String,
-    /// Only instances with this tag, for `service`; may be repeated.
+    /// Watch only instances with this tag, for type `service`; may be repeated.
     #[arg(long)]
     tag: Vec<String>,
-    /// Only instances whose checks pass, for `service`: true or false.
+    /// Watch only instances whose checks pass, for type `service`: true or false.
     #[arg(long = "passingonly", value_name = "BOOL")]
     only_passing: Option<bool>,
-    /// Only checks in this state, for `checks`.
+    /// Watch only checks in this state, for type `checks`.
     #[arg(long, default_value = "", hide_default_value = true)]
     state: String,
-    /// Name of the event, for `event`; without it, all events.
+    /// Name of the event, for type `event` [default: all events].
     #[arg(long, default_value = "", hide_default_value = true)]
     name: String,
-    /// Only rows that match this expression, for the catalog and health.
+    /// Filter expression, for the catalog and health types.
     #[arg(long, value_name = "EXPRESSION", default_value = "", hide_default_value = true)]
     filter: String,
-    /// Let a shell (`SHELL`) read the command; `-shell=false` starts the program itself.
+    /// Run the command in a shell (`SHELL`); `-shell=false` runs it directly.
     #[arg(
         long,
         value_name = "BOOL",
@@ -60,8 +60,8 @@ pub(crate) struct Args {
         default_missing_value = "true"
     )]
     shell: Option<bool>,
-    /// Gets every change as JSON on standard input, the first at once; or a URL to which it is sent. Without a command, what
-    /// there is now is printed.
+    /// Command or URL that receives the current data and every change as JSON; a command gets it on standard
+    /// input. Without one, the current data is printed.
     command: Vec<String>,
 }
 
@@ -91,7 +91,8 @@ impl Args {
     }
 }
 
-/// What people wrote after the flags: one text for a shell, or a program and its arguments.
+/// Builds the command from the trailing arguments: a shell script, or with `-shell=false` a program and its
+/// arguments.
 pub(super) fn line(words: &[String], shell: Option<bool>) -> Line {
     if shell == Some(false) {
         return Line::Program(words.to_vec());
@@ -99,14 +100,13 @@ pub(super) fn line(words: &[String], shell: Option<bool>) -> Line {
     Line::script_for(std::env::var_os("SHELL").as_deref(), words.join(" "))
 }
 
-/// Who gets the changes.
+/// Where changes are sent.
 enum Target {
     Output,
     Command(Line),
     Url(Post),
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let watch = match Watch::new(args.parameters()) {
         Ok(watch) => watch,
@@ -123,7 +123,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
     let query = args.connection.query();
     block_on(async {
-        let mut signals = Passed::catch(&[Signal::INT, Signal::TERM])?;
+        let mut signals = ForwardedSignals::catch(&[Signal::INT, Signal::TERM])?;
         follow(&client, &query, Follower::new(watch), &target, &mut signals, output).await
     })
 }
@@ -133,7 +133,7 @@ async fn follow(
     query: &[(&str, &str)],
     mut follower: Follower,
     target: &Target,
-    signals: &mut Passed,
+    signals: &mut ForwardedSignals,
     output: &mut Output,
 ) -> anyhow::Result<u8> {
     let mut has_answered = false;
@@ -154,13 +154,14 @@ async fn follow(
                 Duration::ZERO
             }
             Err(error) => {
-                // The first question also tests the command line. Only a command has time to wait for a leader.
+                // An error on the first query is fatal, since the arguments may be wrong. Only a watch with a
+                // handler waits for a leader.
                 let waits = !matches!(target, Target::Output) && causes(&error).contains(NO_LEADER);
                 if !has_answered && !waits {
                     return Err(error);
                 }
                 let pause = follower.failed();
-                output.note(&format!("{}; the next attempt is in {pause:?}", causes(&error)));
+                output.note(&format!("{}; retrying in {pause:?}", causes(&error)));
                 pause
             }
         };
@@ -173,17 +174,17 @@ async fn follow(
 
 fn take(follower: &mut Follower, reply: Result<Reply, ClientError>) -> anyhow::Result<Option<Change>> {
     let reply = explain(reply, FAILED)?;
-    // The follower knows whether something may be missing.
+    // The follower decides whether a 404 is an error.
     let reply = if reply.status == 404 { reply } else { explain(reply.accepted(), FAILED)? };
     let answer = Answer { status: reply.status, index: reply.index(), body: &reply.body };
     follower.answered(answer).map_err(|error| anyhow::Error::new(error).context(FAILED))
 }
 
-/// Hands a change on; `Some` is the exit code if that was the last one.
+/// Delivers a change. Returns the exit code if the watch should stop.
 async fn tell(
     target: &Target,
     change: &Change,
-    signals: &mut Passed,
+    signals: &mut ForwardedSignals,
     output: &mut Output,
 ) -> anyhow::Result<Option<u8>> {
     let failure = match target {

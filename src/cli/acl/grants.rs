@@ -1,8 +1,8 @@
-//! The flags that say what a token or role may do.
+//! Flags that grant permissions to a token or role.
 
 use super::rows::{Grants, Link, NodeIdentity, ServiceIdentity, TemplatedPolicy, Variables};
 
-/// Flags of tokens and roles.
+/// Flags shared by tokens and roles.
 #[derive(clap::Args, Default)]
 pub(super) struct GrantArgs {
     /// ID of a policy to attach; may be repeated.
@@ -11,10 +11,10 @@ pub(super) struct GrantArgs {
     /// Name of a policy to attach; may be repeated.
     #[arg(long, value_name = "NAME")]
     policy_name: Vec<String>,
-    /// Allow registration of this service, in all datacenters or in some: `web:dc1,dc2`; may be repeated.
+    /// Service identity to attach, optionally limited to datacenters: `web:dc1,dc2`; may be repeated.
     #[arg(long, value_name = "SERVICE")]
     service_identity: Vec<String>,
-    /// Allow the agent of this node to register itself: `n1:dc1`; may be repeated.
+    /// Node identity to attach, which lets that node's agent register itself: `n1:dc1`; may be repeated.
     #[arg(long, value_name = "NODE:DATACENTER")]
     node_identity: Vec<String>,
     /// Name of a templated policy to attach, such as `builtin/service`.
@@ -25,7 +25,7 @@ pub(super) struct GrantArgs {
     var: Option<String>,
 }
 
-/// Further flags of tokens.
+/// Flags that attach roles to a token.
 #[derive(clap::Args, Default)]
 pub(super) struct RoleArgs {
     /// ID of a role to attach; may be repeated.
@@ -43,7 +43,7 @@ impl RoleArgs {
 }
 
 impl GrantArgs {
-    /// What the flags grant.
+    /// Parses the flags into grants.
     pub(super) fn read(&self) -> Result<Grants, String> {
         let services = self.service_identity.iter().map(|text| {
             let parts: Vec<&str> = text.split(':').collect();
@@ -75,11 +75,11 @@ impl GrantArgs {
     }
 }
 
-/// Reads what stands in a template. All that templates know is a name.
+/// Parses a `-var` argument. The only variable of templated policies is `name`.
 pub(super) fn variable(text: &str) -> Result<Variables, String> {
     match text.split_once(':') {
         Some((key, value)) if key.eq_ignore_ascii_case("name") => Ok(Variables { name: value.to_owned() }),
-        _ => Err(format!("Malformed -var argument: {text:?}; `name:VALUE` is expected")),
+        _ => Err(format!("Malformed -var argument: {text:?}; expected `name:VALUE`")),
     }
 }
 
@@ -89,12 +89,11 @@ fn links(ids: &[String], names: &[String]) -> Vec<Link> {
 }
 
 impl Grants {
-    /// Whether nothing is granted.
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Takes over what `given` has. A group that it has replaces ours, or with `add` is added to it.
+    /// Applies `given`. Each non-empty list in it replaces the current list, or extends it if `add` is set.
     pub(super) fn change(&mut self, given: Self, add: bool) {
         merge(&mut self.policies, given.policies, add);
         merge(&mut self.roles, given.roles, add);
@@ -120,7 +119,7 @@ mod tests {
     use super::GrantArgs;
 
     #[test]
-    fn identities_name_their_datacenters() {
+    fn parses_and_merges_identities_with_datacenters() {
         let args = GrantArgs {
             service_identity: vec!["web".to_owned(), "db:dc1,dc2".to_owned()],
             node_identity: vec!["n1:dc1".to_owned()],

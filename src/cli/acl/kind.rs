@@ -1,34 +1,33 @@
-//! What `acl policy`, `acl role` and `acl token` have in common: to find a row, and to read, list and delete rows.
+//! Operations shared by `acl policy`, `acl role` and `acl token`: find, read, list and delete.
 
 use serde::de::DeserializeOwned;
 
 use super::rows::{Policy, Role, Token};
-use super::{Agent, ID_LENGTH, Which, failed, whole_id};
+use super::{Agent, ID_LENGTH, Selector, failed, whole_id};
 use crate::cli::{EXIT_FINE, Output, usage_of};
 use crate::client::escape;
 
-const NO_WHICH: &str = "Must specify either the -id or -name parameters";
+const NO_SELECTOR: &str = "Must specify either the -id or -name parameters";
 
-/// A kind of row.
+/// A kind of ACL object.
 pub(super) trait Kind: DeserializeOwned {
-    /// How messages call it, and the path of one.
+    /// Singular name, used in messages and in the API path of one object.
     const ONE: &'static str;
-    /// The path of all of them.
+    /// Plural name, used in the API path of the list.
     const ALL: &'static str;
-    /// Whether a whole name may stand in the place of an id.
+    /// Whether a full name is accepted in place of an ID.
     const NAME_IS_ID: bool = false;
 
-    /// Its id.
     fn id(&self) -> &String;
 
-    /// Its name; empty if rows of this kind have none.
+    /// The object's name; empty for kinds without names.
     fn name(&self) -> &str;
 }
 
 impl Kind for Policy {
     const ONE: &'static str = "policy";
     const ALL: &'static str = "policies";
-    // Consul does so with the names of builtin policies.
+    // Consul accepts the name of a built-in policy as an ID.
     const NAME_IS_ID: bool = true;
 
     fn id(&self) -> &String {
@@ -66,12 +65,12 @@ impl Kind for Token {
     }
 }
 
-/// The path of a row, by its id.
+/// Returns the API path of the object with this ID.
 pub(super) fn path<T: Kind>(id: &str) -> String {
     format!("/v1/acl/{}/{}", T::ONE, escape(id))
 }
 
-/// Says that a row cannot be created without a name.
+/// Reports that `-name` is required to create an object.
 pub(super) fn refuse_no_name(output: &mut Output) -> u8 {
     output.refuse(&format!("Missing require '-name' flag\n{}", usage_of("acl").trim_end()))
 }
@@ -89,7 +88,7 @@ impl Agent<'_> {
         self.get(&format!("/v1/acl/{}", T::ALL), what)
     }
 
-    /// Deletes the row that was found, and says so.
+    /// Deletes the object in `found` and prints a confirmation.
     pub(super) fn delete_found<T: Kind>(
         &self,
         found: Result<String, u8>,
@@ -105,15 +104,15 @@ impl Agent<'_> {
         Ok(EXIT_FINE)
     }
 
-    /// The id of the row that is meant, or the exit code after it was said why there is none.
+    /// Resolves `which` to a full ID. On failure, prints the reason and returns the exit code.
     pub(super) fn find<T: Kind>(
         &self,
-        which: &Which,
+        which: &Selector,
         output: &mut Output,
     ) -> anyhow::Result<Result<String, u8>> {
-        let Which { id, name } = which;
+        let Selector { id, name } = which;
         if id.is_empty() && name.is_empty() {
-            return Ok(Err(output.refuse(NO_WHICH)));
+            return Ok(Err(output.refuse(NO_SELECTOR)));
         }
         if id.len() == ID_LENGTH {
             return Ok(Ok(id.clone()));

@@ -1,4 +1,4 @@
-//! `corediscover acl`: tokens, policies and roles, as Consul's commands have them.
+//! `corediscover acl`: manages tokens, policies and roles, compatible with `consul acl`.
 
 mod grants;
 mod kind;
@@ -19,9 +19,9 @@ use crate::client::{Client, ClientError, Query, Reply, escape};
 use crate::model::acl::rules;
 use crate::model::api::go;
 
-/// Length of a whole id; shorter ones are its beginning.
+/// Length of a full ID; anything shorter is a prefix.
 const ID_LENGTH: usize = 36;
-/// What the agent's tokens are for.
+/// Token types that `set-agent-token` accepts.
 const AGENT_TOKENS: [&str; 10] = [
     "default",
     "agent",
@@ -39,39 +39,41 @@ const AGENT_TOKENS: [&str; 10] = [
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    what: What,
+    command: AclCommand,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
-    /// Create the first management token of the cluster.
+enum AclCommand {
+    /// Create the cluster's first management token.
     Bootstrap {
         #[command(flatten)]
-        asked: Asked,
+        common: CommonArgs,
         /// File with the secret for the new token; `-` reads standard input. Without it, a secret is generated.
         #[arg(value_name = "FILE")]
         secret: Option<String>,
     },
-    /// Create, print, change and delete tokens.
+    /// Create, read, update and delete tokens.
     Token(token::Args),
-    /// Create, print, change and delete policies, which are named sets of rules.
+    /// Create, read, update and delete policies (named sets of rules).
     Policy(policy::Args),
-    /// Create, print, change and delete roles, which are permissions that several tokens share.
+    /// Create, read, update and delete roles (permissions shared by several tokens).
     Role(role::Args),
-    /// Show the built-in policy templates; a token fills in the name of a service or node.
+    /// Show the built-in policy templates, which take a service or node name.
     TemplatedPolicy(templated::Args),
     /// Set a token that the agent uses for its own requests.
     SetAgentToken {
         #[command(flatten)]
         connection: ConnectionArgs,
-        /// Kind of the token: `default`, `agent`, `agent_recovery`, `config_file_service_registration`, `dns`, `replication`.
+        /// Token type: `default`, `agent`, `agent_recovery`, `config_file_service_registration`, `dns` or
+        /// `replication`.
         #[arg(default_value = "", hide_default_value = true)]
         kind: String,
-        /// Secret of the token. Use `-` to read it from standard input: other users can see command lines.
+        /// Token secret. Prefer `-`, which reads it from standard input, because other users can see command
+        /// lines.
         #[arg(default_value = "", hide_default_value = true)]
         secret: String,
     },
-    /// Convert rules from the syntax of Consul 0.6 to 1.3 to the current one.
+    /// Convert legacy rules (Consul 0.6 to 1.3) to the current syntax.
     TranslateRules {
         /// Rules to convert: text, `@file`, or `-` for standard input.
         #[arg(default_value = "", hide_default_value = true)]
@@ -79,22 +81,22 @@ enum What {
     },
 }
 
-/// The agent that is asked, and how its answer is printed.
+/// Flags for the agent connection and the output format.
 #[derive(clap::Args)]
-struct Asked {
+struct CommonArgs {
     #[command(flatten)]
     connection: ConnectionArgs,
     #[command(flatten)]
-    shape: Shape,
+    shape: OutputArgs,
 }
 
-/// How a row is printed.
+/// Output flags.
 #[derive(clap::Args, Clone, Copy)]
-struct Shape {
+struct OutputArgs {
     /// Output format.
     #[arg(long, value_enum, default_value_t = Format::Pretty)]
     format: Format,
-    /// Also print the hash and the indexes of creation and last change.
+    /// Also print the hash and the create and modify indexes.
     #[arg(long)]
     meta: bool,
 }
@@ -105,7 +107,7 @@ enum Format {
     Json,
 }
 
-impl Shape {
+impl OutputArgs {
     fn print(self, output: &mut Output, rows: &impl Pretty) -> anyhow::Result<u8> {
         match self.format {
             Format::Pretty => output.data(&format!("{}\n", rows.pretty(self.meta)))?,
@@ -118,13 +120,13 @@ impl Shape {
     }
 }
 
-/// Which row is meant: by its id or the beginning of that, or by its name.
+/// Selects a policy or role by ID, ID prefix or name.
 #[derive(clap::Args)]
-struct Which {
+struct Selector {
     /// ID, or a unique prefix of it.
     #[arg(long, default_value = "", hide_default_value = true)]
     id: String,
-    /// Name.
+    /// Name of the policy or role.
     #[arg(long, default_value = "", hide_default_value = true)]
     name: String,
 }
@@ -144,18 +146,18 @@ impl<'a> Agent<'a> {
         self.connection.query()
     }
 
-    /// Reads a row; `what` begins the error message.
+    /// Reads an object; `what` is the prefix of the error message.
     fn get<T: DeserializeOwned>(&self, path: &str, what: &str) -> anyhow::Result<T> {
         explain(self.try_get(path)?, what)
     }
 
-    /// Reads a row that may be missing.
+    /// Reads an object that may not exist.
     fn try_get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<Result<T, ClientError>> {
         let query = self.query();
         block_on(async { Ok(self.client.get_json(path, &query).await) })
     }
 
-    /// Writes a row and returns it as it is now.
+    /// Writes an object and returns the stored version.
     fn put<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize, what: &str) -> anyhow::Result<T> {
         let (body, query) = (go::compact(body)?, self.query());
         let written = block_on(async { Ok(put(&self.client, path, &query, body).await) })?;
@@ -180,7 +182,7 @@ async fn put<T: DeserializeOwned>(
         .map_err(|source| ClientError::Answer { path: path.to_owned(), source })
 }
 
-/// The whole id that begins so, of the ids that there are.
+/// Expands a prefix to the single ID in `ids` that starts with it.
 fn whole_id<'a>(
     beginning: &str,
     kind: &str,
@@ -194,31 +196,30 @@ fn whole_id<'a>(
     }
 }
 
-/// Says why a command failed.
+/// Prints the error and returns the failure exit code.
 fn failed(output: &mut Output, text: &str) -> u8 {
     output.note(text);
     EXIT_FAILED
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    match args.what {
-        What::Bootstrap { asked, secret } => bootstrap(&asked, secret.as_deref(), output),
-        What::Token(args) => token::run(args, output),
-        What::Policy(args) => policy::run(args, output),
-        What::Role(args) => role::run(args, output),
-        What::TemplatedPolicy(args) => templated::run(args, output),
-        What::SetAgentToken { connection, kind, secret } => {
+    match args.command {
+        AclCommand::Bootstrap { common, secret } => bootstrap(&common, secret.as_deref(), output),
+        AclCommand::Token(args) => token::run(args, output),
+        AclCommand::Policy(args) => policy::run(args, output),
+        AclCommand::Role(args) => role::run(args, output),
+        AclCommand::TemplatedPolicy(args) => templated::run(args, output),
+        AclCommand::SetAgentToken { connection, kind, secret } => {
             set_agent_token(&connection, &kind, &secret, output)
         }
-        What::TranslateRules { rules } => translate(&rules, output),
+        AclCommand::TranslateRules { rules } => translate(&rules, output),
     }
 }
 
-fn bootstrap(asked: &Asked, file: Option<&str>, output: &mut Output) -> anyhow::Result<u8> {
+fn bootstrap(common: &CommonArgs, file: Option<&str>, output: &mut Output) -> anyhow::Result<u8> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
-    struct Wanted {
+    struct BootstrapRequest {
         #[serde(skip_serializing_if = "String::is_empty")]
         bootstrap_secret: String,
     }
@@ -227,10 +228,10 @@ fn bootstrap(asked: &Asked, file: Option<&str>, output: &mut Output) -> anyhow::
         Ok(secret) => secret.unwrap_or_default(),
         Err(error) => return Ok(failed(output, &format!("Error reading bootstrap secret: {error}"))),
     };
-    let wanted = Wanted { bootstrap_secret: String::from_utf8_lossy(&secret).trim().to_owned() };
-    let agent = Agent::new(&asked.connection)?;
+    let wanted = BootstrapRequest { bootstrap_secret: String::from_utf8_lossy(&secret).trim().to_owned() };
+    let agent = Agent::new(&common.connection)?;
     let token: Token = agent.put("/v1/acl/bootstrap", &wanted, "Failed ACL bootstrapping")?;
-    asked.shape.print(output, &token)
+    common.shape.print(output, &token)
 }
 
 fn set_agent_token(
@@ -241,7 +242,7 @@ fn set_agent_token(
 ) -> anyhow::Result<u8> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
-    struct Given {
+    struct TokenRequest {
         token: String,
     }
     if kind.is_empty() {
@@ -268,7 +269,7 @@ fn set_agent_token(
     };
     let agent = Agent::new(connection)?;
     let (path, query) = (format!("/v1/agent/token/{}", escape(kind)), agent.query());
-    let body = go::compact(&Given { token })?;
+    let body = go::compact(&TokenRequest { token })?;
     let set = block_on(async { Ok(agent.client.put(&path, &query, body).await.and_then(Reply::accepted)) })?;
     explain(set, &format!("Failed to set ACL token {kind:?}"))?;
     output.data(&format!("ACL token {kind:?} set successfully\n"))?;
@@ -296,7 +297,7 @@ mod tests {
     use super::whole_id;
 
     #[test]
-    fn the_beginning_of_an_id_is_enough_if_there_is_one_such() {
+    fn id_prefix_must_match_exactly_one_id() {
         let ids = ["aa1".to_owned(), "aa2".to_owned(), "b".to_owned()];
         assert_eq!(whole_id("aa1", "token", &ids).unwrap(), "aa1");
         assert_eq!(whole_id("aa", "token", &ids).unwrap_err(), "Partial token ID is not unique");

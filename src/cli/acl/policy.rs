@@ -1,8 +1,8 @@
-//! `acl policy`.
+//! `acl policy`: creates, reads, updates, deletes and lists ACL policies.
 
 use super::kind::{path, refuse_no_name};
-use super::rows::{Listed, Policy};
-use super::{Agent, Asked, Which, failed};
+use super::rows::{Policy, PolicySummary};
+use super::{Agent, CommonArgs, Selector, failed};
 use crate::cli::connection::ConnectionArgs;
 use crate::cli::{Output, source};
 
@@ -10,15 +10,15 @@ use crate::cli::{Output, source};
 #[derive(clap::Args)]
 pub(super) struct Args {
     #[command(subcommand)]
-    what: What,
+    command: PolicyCommand,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
+enum PolicyCommand {
     /// Create a policy.
     Create {
         #[command(flatten)]
-        asked: Asked,
+        common: CommonArgs,
         /// Name of the policy.
         #[arg(long, default_value = "", hide_default_value = true)]
         name: String,
@@ -28,16 +28,16 @@ enum What {
     /// Print a policy.
     Read {
         #[command(flatten)]
-        asked: Asked,
+        common: CommonArgs,
         #[command(flatten)]
-        which: Which,
+        which: Selector,
     },
-    /// Change a policy.
+    /// Update a policy.
     Update {
         #[command(flatten)]
-        asked: Asked,
+        common: CommonArgs,
         #[command(flatten)]
-        which: Which,
+        which: Selector,
         #[command(flatten)]
         content: Content,
         /// Clear the fields that are not given, instead of keeping them.
@@ -49,18 +49,18 @@ enum What {
         #[command(flatten)]
         connection: ConnectionArgs,
         #[command(flatten)]
-        which: Which,
+        which: Selector,
     },
     /// List all policies.
     List {
         #[command(flatten)]
-        asked: Asked,
+        common: CommonArgs,
     },
 }
 
 #[derive(clap::Args)]
 struct Content {
-    /// Description.
+    /// Description of the policy.
     #[arg(long)]
     description: Option<String>,
     /// Rules: text, `@file`, or `-` for standard input.
@@ -72,11 +72,12 @@ struct Content {
 }
 
 impl Content {
-    /// Changes what was given.
+    /// Overwrites the fields of `policy` for which a flag was given.
     fn apply(self, policy: &mut Policy) -> Result<(), String> {
         if let Some(rules) = self.rules {
-            let rules = source::read(&rules)
-                .and_then(|rules| String::from_utf8(rules).map_err(|_| "the text is not UTF-8".to_owned()));
+            let rules = source::read(&rules).and_then(|rules| {
+                String::from_utf8(rules).map_err(|_| "the rules are not valid UTF-8".to_owned())
+            });
             policy.rules = rules.map_err(|error| format!("Error loading rules: {error}"))?;
         }
         if let Some(description) = self.description {
@@ -90,8 +91,8 @@ impl Content {
 }
 
 pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    match args.what {
-        What::Create { asked: Asked { connection, shape }, name, content } => {
+    match args.command {
+        PolicyCommand::Create { common: CommonArgs { connection, shape }, name, content } => {
             if name.is_empty() {
                 return Ok(refuse_no_name(output));
             }
@@ -103,14 +104,14 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             let created: Policy = agent.put("/v1/acl/policy", &policy, "Failed to create new policy")?;
             shape.print(output, &created)
         }
-        What::Read { asked: Asked { connection, shape }, which } => {
+        PolicyCommand::Read { common: CommonArgs { connection, shape }, which } => {
             let agent = Agent::new(&connection)?;
             match agent.find::<Policy>(&which, output)? {
                 Ok(id) => shape.print(output, &agent.read::<Policy>(&id)?),
                 Err(code) => Ok(code),
             }
         }
-        What::Update { asked: Asked { connection, shape }, which, content, no_merge } => {
+        PolicyCommand::Update { common: CommonArgs { connection, shape }, which, content, no_merge } => {
             let agent = Agent::new(&connection)?;
             let id = match agent.find::<Policy>(&which, output)? {
                 Ok(id) => id,
@@ -120,7 +121,7 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             if no_merge {
                 policy = Policy { id: policy.id, name: policy.name, ..Policy::default() };
             }
-            // With an id, the name is the new one.
+            // Together with -id, -name renames the policy.
             if !which.id.is_empty() && !which.name.is_empty() {
                 policy.name = which.name;
             }
@@ -130,14 +131,14 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             let updated: Policy = agent.put(&path::<Policy>(&id), &policy, "Failed to update policy")?;
             shape.print(output, &updated)
         }
-        What::Delete { connection, which } => {
+        PolicyCommand::Delete { connection, which } => {
             let agent = Agent::new(&connection)?;
             let found = agent.find::<Policy>(&which, output)?;
             agent.delete_found::<Policy>(found, output)
         }
-        What::List { asked: Asked { connection, shape } } => {
+        PolicyCommand::List { common: CommonArgs { connection, shape } } => {
             let policies: Vec<Policy> = Agent::new(&connection)?.list()?;
-            shape.print(output, &policies.iter().map(Listed::from).collect::<Vec<_>>())
+            shape.print(output, &policies.iter().map(PolicySummary::from).collect::<Vec<_>>())
         }
     }
 }

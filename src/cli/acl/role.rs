@@ -1,9 +1,9 @@
-//! `acl role`.
+//! `acl role`: creates, reads, updates, deletes and lists ACL roles.
 
 use super::grants::GrantArgs;
 use super::kind::{path, refuse_no_name};
 use super::rows::Role;
-use super::{Agent, Asked, Which, failed};
+use super::{Agent, CommonArgs, Selector, failed};
 use crate::cli::Output;
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::client::escape;
@@ -15,19 +15,19 @@ const NOT_FOUND: u16 = 404;
 #[derive(clap::Args)]
 pub(super) struct Args {
     #[command(subcommand)]
-    what: What,
+    command: RoleCommand,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
+enum RoleCommand {
     /// Create a role.
     Create {
         #[command(flatten)]
-        asked: Asked,
+        common: CommonArgs,
         /// Name of the role.
         #[arg(long, default_value = "", hide_default_value = true)]
         name: String,
-        /// Description.
+        /// Description of the role.
         #[arg(long, default_value = "", hide_default_value = true)]
         description: String,
         #[command(flatten)]
@@ -36,21 +36,21 @@ enum What {
     /// Print a role.
     Read {
         #[command(flatten)]
-        asked: Asked,
+        common: CommonArgs,
         #[command(flatten)]
-        which: Which,
+        which: Selector,
     },
-    /// Change a role. Policies and identities that are given are added to the present ones.
+    /// Update a role. The given policies and identities are added to the existing ones.
     Update {
         #[command(flatten)]
-        asked: Asked,
+        common: CommonArgs,
         /// ID of the role, or a unique prefix of it.
         #[arg(long, default_value = "", hide_default_value = true)]
         id: String,
         /// New name.
         #[arg(long)]
         name: Option<String>,
-        /// Description.
+        /// New description.
         #[arg(long)]
         description: Option<String>,
         #[command(flatten)]
@@ -64,18 +64,18 @@ enum What {
         #[command(flatten)]
         connection: ConnectionArgs,
         #[command(flatten)]
-        which: Which,
+        which: Selector,
     },
     /// List all roles.
     List {
         #[command(flatten)]
-        asked: Asked,
+        common: CommonArgs,
     },
 }
 
 pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    match args.what {
-        What::Create { asked: Asked { connection, shape }, name, description, grants } => {
+    match args.command {
+        RoleCommand::Create { common: CommonArgs { connection, shape }, name, description, grants } => {
             if name.is_empty() {
                 return Ok(refuse_no_name(output));
             }
@@ -93,8 +93,15 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
                 Agent::new(&connection)?.put("/v1/acl/role", &role, "Failed to create new role")?;
             shape.print(output, &created)
         }
-        What::Read { asked, which } => read(&asked, &which, output),
-        What::Update { asked: Asked { connection, shape }, id, name, description, grants, no_merge } => {
+        RoleCommand::Read { common, which } => read(&common, &which, output),
+        RoleCommand::Update {
+            common: CommonArgs { connection, shape },
+            id,
+            name,
+            description,
+            grants,
+            no_merge,
+        } => {
             if id.is_empty() {
                 return Ok(output.refuse("Cannot update a role without specifying the -id parameter"));
             }
@@ -103,7 +110,7 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
                 Err(error) => return Ok(output.refuse(&error)),
             };
             let agent = Agent::new(&connection)?;
-            let id = match agent.find::<Role>(&Which { id, name: String::new() }, output)? {
+            let id = match agent.find::<Role>(&Selector { id, name: String::new() }, output)? {
                 Ok(id) => id,
                 Err(code) => return Ok(code),
             };
@@ -118,20 +125,20 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
                 agent.put(&path::<Role>(&id), &role, &format!("Error updating role {id:?}"))?;
             shape.print(output, &updated)
         }
-        What::Delete { connection, which } => {
+        RoleCommand::Delete { connection, which } => {
             let agent = Agent::new(&connection)?;
             let found = agent.find::<Role>(&which, output)?;
             agent.delete_found::<Role>(found, output)
         }
-        What::List { asked: Asked { connection, shape } } => {
+        RoleCommand::List { common: CommonArgs { connection, shape } } => {
             let roles: Vec<Role> = Agent::new(&connection)?.list()?;
             shape.print(output, &roles)
         }
     }
 }
 
-fn read(asked: &Asked, which: &Which, output: &mut Output) -> anyhow::Result<u8> {
-    let agent = Agent::new(&asked.connection)?;
+fn read(common: &CommonArgs, which: &Selector, output: &mut Output) -> anyhow::Result<u8> {
+    let agent = Agent::new(&common.connection)?;
     let (path, missing) = if which.id.is_empty() && !which.name.is_empty() {
         let name = &which.name;
         (format!("/v1/acl/role/name/{}", escape(name)), format!("Role not found with name {name:?}"))
@@ -143,6 +150,6 @@ fn read(asked: &Asked, which: &Which, output: &mut Output) -> anyhow::Result<u8>
     };
     match agent.try_get::<Role>(&path)? {
         Err(error) if error.code() == Some(NOT_FOUND) => Ok(failed(output, &missing)),
-        found => asked.shape.print(output, &explain(found, "Error reading role")?),
+        found => common.shape.print(output, &explain(found, "Error reading role")?),
     }
 }

@@ -1,4 +1,4 @@
-//! Tokens, policies and roles in the agent's answers, and as Consul's commands print them.
+//! Tokens, policies and roles as the agent returns them, and their output in Consul's format.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 use crate::cli::table::visible;
 use crate::client::null_is_default;
 
-/// How a row is printed for people.
+/// Human-readable output of an ACL object.
 pub(super) trait Pretty: Serialize {
-    /// Its lines; with `meta` also those that say when it has changed.
+    /// Formats the object; `meta` adds the hash and the create and modify indexes.
     fn pretty(&self, meta: bool) -> String;
 }
 
-/// A policy or role that another row refers to.
+/// A reference to a policy or role.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Link {
@@ -72,7 +72,7 @@ pub(super) struct Grants {
     pub(super) templated_policies: Vec<TemplatedPolicy>,
 }
 
-/// A token. The fields have the order of Go's client.
+/// A token. The field order matches Consul's Go client.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Token {
@@ -96,7 +96,7 @@ pub(super) struct Token {
     pub(super) hash: String,
 }
 
-/// A policy. In lists it has no rules.
+/// A policy. List responses omit the rules.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Policy {
@@ -113,7 +113,6 @@ pub(super) struct Policy {
     pub(super) modify_index: u64,
 }
 
-/// A role.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Role {
@@ -263,10 +262,10 @@ impl Pretty for Vec<Role> {
     }
 }
 
-/// The policies in a list, whose rules nobody has asked for.
+/// A policy as shown in a list, without its rules.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Listed<'a> {
+pub(super) struct PolicySummary<'a> {
     #[serde(rename = "ID")]
     id: &'a str,
     name: &'a str,
@@ -279,7 +278,7 @@ pub(super) struct Listed<'a> {
     policy: &'a Policy,
 }
 
-impl<'a> From<&'a Policy> for Listed<'a> {
+impl<'a> From<&'a Policy> for PolicySummary<'a> {
     fn from(policy: &'a Policy) -> Self {
         Self {
             id: &policy.id,
@@ -294,9 +293,9 @@ impl<'a> From<&'a Policy> for Listed<'a> {
     }
 }
 
-impl Pretty for Vec<Listed<'_>> {
+impl Pretty for Vec<PolicySummary<'_>> {
     fn pretty(&self, meta: bool) -> String {
-        let one = |row: &Listed<'_>| {
+        let one = |row: &PolicySummary<'_>| {
             let name = visible(row.name);
             format!("{name}:\n   ID:           {}\n{}", row.id, row.policy.lines("   ", meta))
         };
@@ -311,13 +310,13 @@ fn history(before: &str, hash: &str, create_index: u64, modify_index: u64) -> St
     )
 }
 
-/// Bytes in base64 as hexadecimal digits.
+/// Converts base64 to hexadecimal.
 fn digits(base64: &str) -> String {
     let bytes = STANDARD.decode(base64).unwrap_or_default();
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A time as Go prints it.
+/// Formats a timestamp as Go does.
 fn time(text: &str) -> String {
     match text.parse::<Timestamp>() {
         Ok(time) => time.strftime("%Y-%m-%d %H:%M:%S%.f +0000 UTC").to_string(),
@@ -325,7 +324,7 @@ fn time(text: &str) -> String {
     }
 }
 
-/// A text of several lines in which nobody can hide anything.
+/// Escapes control characters other than newlines and tabs, so that they cannot hide content in a terminal.
 fn text(text: &str) -> String {
     let lines = text.split('\n').map(|line| line.split('\t').map(visible).collect::<Vec<_>>().join("\t"));
     lines.collect::<Vec<_>>().join("\n")
@@ -339,7 +338,7 @@ mod tests {
     use crate::model::api::go;
 
     #[test]
-    fn rows_are_printed_as_consul_prints_them() {
+    fn output_matches_consul_format() {
         let token: Token = serde_json::from_value(json!({
             "AccessorID": "a", "SecretID": "s", "Description": "t1", "Policies": [{"ID": "p", "Name": "p1"}],
             "ServiceIdentities": [{"ServiceName": "web"}], "NodeIdentities": null, "Local": false, "Hash": "AQI=",

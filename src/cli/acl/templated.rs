@@ -1,4 +1,4 @@
-//! `acl templated-policy`.
+//! `acl templated-policy`: lists, reads and previews the built-in policy templates.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::grants::variable;
 use super::rows::{Policy, Pretty};
-use super::{Agent, Asked, Shape, failed};
+use super::{Agent, CommonArgs, OutputArgs, failed};
 use crate::cli::connection::ConnectionArgs;
 use crate::cli::{EXIT_FINE, Output};
 use crate::client::escape;
@@ -16,20 +16,20 @@ use crate::model::api::acl::preview;
 #[derive(clap::Args)]
 pub(super) struct Args {
     #[command(subcommand)]
-    what: What,
+    command: TemplatedPolicyCommand,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
+enum TemplatedPolicyCommand {
     /// List the names of all templated policies.
     List {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
-    /// Print the variables of a templated policy, and with -meta also its rules.
+    /// Print a templated policy's variables; -meta adds its rules.
     Read {
         #[command(flatten)]
-        asked: Asked,
+        common: CommonArgs,
         /// Name of the templated policy, such as `builtin/service`.
         #[arg(long, default_value = "", hide_default_value = true)]
         name: String,
@@ -37,11 +37,11 @@ enum What {
     /// Print the rules of a templated policy with its variables filled in.
     Preview {
         #[command(flatten)]
-        shape: Shape,
+        shape: OutputArgs,
         /// Name of the templated policy, such as `builtin/service`.
         #[arg(long, default_value = "", hide_default_value = true)]
         name: String,
-        /// Value for its variable: `name:web`.
+        /// Value of the template variable: `name:web`.
         #[arg(long, value_name = "NAME:VALUE")]
         var: Option<String>,
     },
@@ -70,22 +70,24 @@ impl Pretty for PolicyTemplate {
 }
 
 pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    match args.what {
-        What::List { connection } => {
+    match args.command {
+        TemplatedPolicyCommand::List { connection } => {
             let agent = Agent::new(&connection)?;
             let what = "Failed to retrieve the templated policies list";
             let all: BTreeMap<String, PolicyTemplate> = agent.get("/v1/acl/templated-policies", what)?;
             output.data(&all.keys().map(|name| format!("{name}\n")).collect::<String>())?;
             Ok(EXIT_FINE)
         }
-        What::Read { name, .. } if name.is_empty() => Ok(output.refuse("Must specify the -name parameter")),
-        What::Read { asked: Asked { connection, shape }, name } => {
+        TemplatedPolicyCommand::Read { name, .. } if name.is_empty() => {
+            Ok(output.refuse("Must specify the -name parameter"))
+        }
+        TemplatedPolicyCommand::Read { common: CommonArgs { connection, shape }, name } => {
             let path = format!("/v1/acl/templated-policy/name/{}", escape(&name));
             let what = format!("Error reading templated policy with name {name:?}");
             let template: PolicyTemplate = Agent::new(&connection)?.get(&path, &what)?;
             shape.print(output, &template)
         }
-        What::Preview { shape, name, var } => {
+        TemplatedPolicyCommand::Preview { shape, name, var } => {
             let made = var.as_deref().map(variable).transpose();
             let made = made.and_then(|variable| preview(&name, &variable.unwrap_or_default().name));
             match made {

@@ -1,4 +1,4 @@
-//! What the agent reports about the cluster and about itself.
+//! Queries the agent about itself and the cluster.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -18,20 +18,20 @@ use crate::model::names::ClusterId;
 use crate::model::resolved::firewall::Firewall;
 use crate::model::sync::servers::{TAG_CLUSTER, TAG_NODE_ID};
 
-/// Timeout for all requests to the agent together: a hung agent accepts no connection, or never answers.
+/// Total timeout for all requests to the agent. A hung agent may never accept the connection or never respond.
 const ANSWER_WAIT: Duration = Duration::from_secs(20);
 
-/// The status of a living member, in the agent's answers.
+/// Status code of an alive member in the agent's responses.
 const ALIVE: u8 = 1;
 
-/// An agent that answers.
+/// Facts reported by a responding agent.
 #[derive(Debug, Clone)]
 pub(super) struct Agent {
     /// Its view of the cluster.
     pub(super) told: Told,
     /// The members, with the fields that identify them.
     pub(super) members: Vec<identity::Member>,
-    /// Its cluster.
+    /// Its cluster ID.
     pub(super) cluster: Option<ClusterId>,
     /// The address that it advertises.
     pub(super) address: IpAddr,
@@ -39,16 +39,16 @@ pub(super) struct Agent {
     pub(super) node: String,
     /// Its gossip port.
     pub(super) port: u16,
-    /// What it knows about the cluster's key.
+    /// Its gossip encryption state.
     pub(super) gossip: Gossip,
 }
 
 impl Agent {
-    /// The facts for firewall rules on this machine.
+    /// Returns the facts needed to suggest firewall rules for this machine.
     pub(super) fn here(&self, firewall: Firewall) -> Here {
         let others = self.members.iter().filter(|member| member.name != self.node);
         let others: Vec<IpAddr> = others.filter_map(|member| member.address.parse().ok()).collect();
-        // Without the length of the prefix, the rules name each machine.
+        // If the prefix length is unknown, the rules list each machine separately.
         let machine = crate::host::address::facts().ok();
         let prefix = machine.and_then(|machine| Some(machine.interface_of(self.address)?.prefix));
         let others = gossip_port::others(self.address, prefix, &others);
@@ -56,21 +56,21 @@ impl Agent {
     }
 }
 
-/// Asks the agent; the error says why it tells nothing.
+/// Queries the agent. The error distinguishes a rejected request from an agent that does not respond.
 pub(super) async fn ask(client: anyhow::Result<Client>) -> Result<Agent, Untold> {
     let client = client.map_err(|error| Untold::Refused(causes(&error)))?;
     match tokio::time::timeout(ANSWER_WAIT, read(&client)).await {
         Ok(Ok(agent)) => Ok(agent),
         Ok(Err(error)) if is_refusal(&error) => Err(Untold::Refused(causes(&error))),
         Ok(Err(error)) => Err(Untold::Silent(causes(&error))),
-        Err(_) => Err(Untold::Silent(format!("no answer within {ANSWER_WAIT:?}"))),
+        Err(_) => Err(Untold::Silent(format!("no response within {ANSWER_WAIT:?}"))),
     }
 }
 
-/// Whether the agent works, and only wants a token or a certificate.
+/// Whether the agent is healthy and only requires a token or a certificate.
 fn is_refusal(error: &anyhow::Error) -> bool {
     let Some(error) = error.downcast_ref::<ClientError>() else { return false };
-    // Then the cluster is at fault, and not the token.
+    // This error is caused by the cluster, not by the token.
     let lacks_servers =
         matches!(error, ClientError::Status { body, .. } if body.contains("no server answers"));
     error.is_about_tls() || error.is_forbidden() && !lacks_servers
@@ -124,7 +124,7 @@ mod tests {
     use super::{ClientError, is_refusal};
 
     #[test]
-    fn an_agent_refuses_for_lack_of_a_token_and_not_of_servers() {
+    fn only_token_errors_count_as_refusals() {
         for (code, body, refuses) in [
             (403, "Permission denied: anonymous token lacks permission 'agent:read'", true),
             (403, "ACL not found", true),

@@ -1,4 +1,4 @@
-//! Facts about this machine: units, listening sockets, Docker, the clock, files.
+//! Gathers facts about this machine: units, listening sockets, Docker, the clock and file permissions.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -29,16 +29,16 @@ use crate::registrator;
 const LOOK_WAIT: Duration = Duration::from_secs(20);
 /// Timeout for one call of systemctl or journalctl.
 const SYSTEMD_WAIT: Duration = Duration::from_secs(10);
-/// Timeout for Docker's version.
+/// Timeout for Docker's version request.
 const DOCKER_WAIT: Duration = Duration::from_secs(10);
-/// How many of the last lines of a unit's journal are searched for an error.
+/// Number of recent journal lines that are searched for a unit's error.
 const JOURNAL_LINES: &str = "50";
-/// The engine's process, and where its program may be.
+/// Process name of the Docker daemon, and the usual paths of its binary.
 const ENGINE: &str = "dockerd";
 const ENGINE_PROGRAMS: [&str; 3] = ["/usr/bin/dockerd", "/usr/sbin/dockerd", "/usr/local/bin/dockerd"];
-/// The engine's unit.
+/// The Docker daemon's unit.
 const ENGINE_UNIT: &str = "docker.service";
-/// Files that say where Docker listens, beside its unit.
+/// Files other than its unit that configure where Docker listens.
 const ENGINE_FILES: [&str; 4] = [
     "/etc/docker/daemon.json",
     "/etc/default/docker",
@@ -46,16 +46,16 @@ const ENGINE_FILES: [&str; 4] = [
     "/run/flannel_docker_opts.env",
 ];
 
-/// Folders of the programs that set up a machine from its user-data: cloud-init and coreos-cloudinit.
+/// State directories of cloud-init and coreos-cloudinit, which set up a machine from its user-data.
 const USER_DATA: [&str; 2] = ["/var/lib/cloud/instance", "/var/lib/coreos-cloudinit"];
 
-/// Whether containers run on a machine that was set up from user-data. The metadata service itself is not asked.
-pub(super) fn may_tell_containers(docker: &Result<Docker, String>) -> bool {
+/// Whether Docker runs on a machine that was set up from user-data. Does not query the metadata service.
+pub(super) fn may_expose_user_data(docker: &Result<Docker, String>) -> bool {
     let runs = matches!(docker, Ok(Docker { engine: Engine::Answers { .. }, .. }));
     runs && USER_DATA.iter().any(|path| Path::new(path).exists())
 }
 
-/// Asks systemd for the state of our units, and for the last error of those that do not run well.
+/// Queries systemd for the state of our units and the last error of each unhealthy one.
 pub(super) async fn units(settings: &Settings) -> Result<Facts, String> {
     let properties = format!("--property={PROPERTIES}");
     let arguments: Vec<&str> = ["show", properties.as_str()].into_iter().chain(units::INSTALLED).collect();
@@ -64,7 +64,7 @@ pub(super) async fn units(settings: &Settings) -> Result<Facts, String> {
     for unit in units.iter_mut().filter(|unit| unit.is_installed() && unit.is_troubled()) {
         let name = unit.name().to_owned();
         let arguments = ["--no-pager", "-q", "-o", "cat", "-n", JOURNAL_LINES, "-u", &name];
-        // Without a journal, the unit's state is reported alone.
+        // If there is no journal, only the unit's state is reported.
         let journal = program::run("journalctl", &arguments, SYSTEMD_WAIT).await.unwrap_or_default();
         unit.said = journal.lines().rfind(|line| line.contains("error: ")).map(str::to_owned);
     }
@@ -89,7 +89,8 @@ fn docker_is_installed() -> bool {
         || ENGINE_PROGRAMS.iter().any(|program| Path::new(program).exists())
 }
 
-/// The last error of the process that a unit started last, with its advice. `None` without one, or without a journal.
+/// Returns the last error and hint logged by the unit's most recent process, or `None` if there is no error
+/// or no journal.
 pub(super) async fn last_error_since_start(unit: &str) -> Option<String> {
     // systemd has an `InvocationID` only since 232, and `--value` since 230.
     let show = ["show", "--property=ExecMainPID", unit];
@@ -100,7 +101,7 @@ pub(super) async fn last_error_since_start(unit: &str) -> Option<String> {
     last_error(&journal)
 }
 
-/// The last error of a journal, with its causes and its advice in one line.
+/// Extracts the last error from journal output, joining its causes and hint into one line.
 fn last_error(journal: &str) -> Option<String> {
     let lines: Vec<&str> = journal.lines().collect();
     let at = lines.iter().rposition(|line| line.starts_with("error: "))?;
@@ -121,14 +122,14 @@ pub(super) async fn listeners() -> Result<Vec<Listener>, String> {
     looked.map_err(|error| causes(&error))
 }
 
-/// This machine's identity as its disk has it.
+/// This machine's identity as stored on disk.
 #[derive(Debug)]
 pub(super) struct Disk {
     pub(super) machine_id: File,
     pub(super) incarnation: Option<Incarnation>,
     pub(super) cluster: Option<ClusterId>,
     pub(super) addresses: Vec<IpAddr>,
-    /// What could not be read, and why.
+    /// The error, if part of the identity could not be read.
     pub(super) unread: Option<String>,
 }
 
@@ -167,16 +168,16 @@ fn machine_id(path: &Path) -> File {
     }
 }
 
-/// Asks Docker for its version, but only if it runs: by socket activation, the question would start it.
+/// Queries Docker's version, but only if Docker is running: with socket activation, the request would start it.
 pub(super) async fn docker(settings: &Settings) -> Result<Docker, String> {
     let host = settings.docker_host.clone();
     let needed = settings.has_unit(REGISTRATOR);
     let path = host.strip_prefix("unix://").map(str::to_owned);
-    let looked = program::within("look at Docker's socket", LOOK_WAIT, move || {
+    let looked = program::within("inspect Docker's socket", LOOK_WAIT, move || {
         let socket = path.as_deref().map(docker_socket::file).transpose()?.flatten();
         let installed = docker_is_installed();
         let has_group = docker_socket::has_group(docker::GROUP)?;
-        // Podman's service runs only while it is asked something.
+        // Podman's service runs only while it handles requests.
         let is_docker = !socket.as_ref().is_some_and(|socket| socket.podman);
         let is_service = path.is_some() && unit_files::systemd_runs() && is_docker;
         let stopped = is_service && !sockets::runs(ENGINE)?;
@@ -197,16 +198,16 @@ pub(super) async fn docker(settings: &Settings) -> Result<Docker, String> {
         None => match tokio::time::timeout(DOCKER_WAIT, registrator::version(&host)).await {
             Ok(Ok(found)) => Engine::Answers { version: found.version, api: found.api },
             Ok(Err(error)) => Engine::Silent(causes(&error)),
-            Err(_) => Engine::Silent(format!("no answer within {DOCKER_WAIT:?}")),
+            Err(_) => Engine::Silent(format!("no response within {DOCKER_WAIT:?}")),
         },
     };
     Ok(Docker { host, socket, engine, installed, needed, has_group })
 }
 
-/// Asks the listeners that may be Docker's whether they serve its API without TLS.
+/// Probes the listeners that may belong to Docker for an API without TLS.
 pub(super) async fn open_docker(listeners: &Result<Vec<Listener>, String>) -> Result<OpenDocker, String> {
     let candidates = candidates(listeners.as_ref().map_err(Clone::clone)?);
-    let looked = program::within("ask for Docker's API", LOOK_WAIT, move || {
+    let looked = program::within("probe Docker's API", LOOK_WAIT, move || {
         let ask = |at| docker_socket::answers_without_tls(at).map_err(|error| causes(&error));
         let asked = candidates.into_iter().map(|at| Asked { at, answers: ask(at) }).collect();
         let unit = unit_files::find(ENGINE_UNIT).into_iter();
@@ -238,16 +239,17 @@ pub(super) async fn clock(store: &Store) -> clock::Facts {
     clock::Facts { synchronised, container, others: store.clocks() }
 }
 
-/// Reads owners and modes of the units, of the programs that they run, and of the agent's data.
+/// Reads the owners and modes of the unit files, the binaries that they run, and the agent's data.
 pub(super) async fn files(settings: &Settings) -> Result<Modes, String> {
     let (units, data_dir) = (settings.units.clone(), settings.data_dir.clone());
     let secrets = settings.etcd_secrets();
-    let looked = program::within("look at the files", LOOK_WAIT, move || {
+    let looked = program::within("inspect the files", LOOK_WAIT, move || {
         let mut modes = Modes::default();
         for (_, unit) in &units {
             unit.paths().into_iter().for_each(|path| modes.file(path, Purpose::Unit));
         }
-        // Before the commands: each path is looked at once, and the agent's unit copies these files.
+        // Secrets come first: each path is recorded only once, and the agent unit's commands also name these
+        // files.
         for path in &secrets {
             modes.file(path, Purpose::Secret);
         }
@@ -255,7 +257,7 @@ pub(super) async fn files(settings: &Settings) -> Result<Modes, String> {
             for command in command_line::commands(&unit.texts()) {
                 let [program, arguments @ ..] = &command.words[..] else { continue };
                 modes.file(Path::new(program), Purpose::Runs);
-                // A path among the arguments may be a script that root runs. Arguments of our own program are not.
+                // A path argument may be a script that root runs, unless the command is corediscover itself.
                 let is_ours = program.ends_with("/corediscover");
                 let scripts = arguments.iter().filter(|word| !is_ours && word.starts_with('/'));
                 scripts.map(Path::new).for_each(|path| modes.file(path, Purpose::Runs));
@@ -275,7 +277,7 @@ mod tests {
     use super::last_error;
 
     #[test]
-    fn the_last_error_of_a_journal_is_shown_with_its_causes_and_advice() {
+    fn last_journal_error_includes_causes_and_hint() {
         let journal =
             "error: an old one\nhint: old\nwrote a file\nerror: no\n -> because\nhint: do it\nmore\n";
         assert_eq!(last_error(journal).unwrap(), "error: no; because; hint: do it");

@@ -1,4 +1,4 @@
-//! Settings for units that are missing on this machine, taken from the units that are installed.
+//! Derives the settings for a missing unit from the units that are installed.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::model::provision::units::{AGENT, INSTALL, RESOLVED};
 use crate::model::resolved::RESOLVER;
 
 impl Settings {
-    /// The settings. `docker`: whether Docker is installed.
+    /// Returns the settings for generating missing units. `docker` is whether Docker is installed.
     pub(super) fn known(&self, docker: bool) -> Known {
         Known { docker, resolver: unit_files::find(RESOLVER).is_some(), ..self.of_units() }
     }
@@ -51,7 +51,7 @@ impl Settings {
         }
     }
 
-    /// The path of the program that the units run. The install unit is left out: it runs a shell.
+    /// Returns the path of the binary that the units run. Skips the install unit, which runs a shell.
     fn binary(&self) -> Option<String> {
         let units = self.units.iter().filter(|(name, _)| *name != INSTALL);
         let mut commands = units.flat_map(|(_, unit)| command_line::commands(&unit.texts()));
@@ -60,10 +60,12 @@ impl Settings {
     }
 }
 
-/// The `--join` and `--servers` flags for a cluster that was formed by gossip, read from the agent's data. Without them
-/// the new unit would wait for an etcd that never existed. A server has the list of the first servers in its birth
-/// certificate. A client has only the addresses of peers, so it gets `--servers 1`, which makes it a client again.
-/// `None` if the data tells of no such cluster.
+/// Reads the `--join` and `--servers` flags of a gossip-bootstrapped cluster from the agent's data directory.
+/// Returns `None` if the data shows no such cluster.
+///
+/// Without these flags the new unit would wait for an etcd that does not exist. A server finds the initial
+/// servers in its bootstrap certificate. A client has only peer addresses, so it gets `--servers 1`, which
+/// keeps it a client.
 fn without_etcd(data_dir: &Path) -> Option<Vec<(&'static str, String)>> {
     // Files that cannot be read are reported by another check.
     if remembered(data_dir).is_ok_and(|(_, local)| local.record.is_some()) {
@@ -110,7 +112,7 @@ mod tests {
         settings
     }
 
-    /// The arguments of the command that writes the missing unit.
+    /// Returns the arguments of the command that writes the missing unit.
     #[track_caller]
     fn written(missing: &str, draft: Draft) -> String {
         let command = without(missing, draft).of_units().command(&[missing]);
@@ -119,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_unit_is_written_alone_and_with_the_settings_of_the_installed_ones() {
+    fn command_writes_only_the_missing_unit_with_installed_settings() {
         let etcd = |url: &str| vec![url.parse().unwrap()];
         let gossip = Draft {
             join: ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(|peer| peer.parse().unwrap()).to_vec(),
@@ -170,7 +172,7 @@ mod tests {
         assert!(!command.contains("--etcd") && command.contains(" --dns-port 5353 "), "{command}");
     }
 
-    /// The command for a machine that has lost its agent's unit, and whose data directory has these files.
+    /// Returns the suggested flags for a machine that has no agent unit and these files in its data directory.
     #[track_caller]
     fn with_data(files: &[(&str, &[u8])]) -> String {
         let folder = tempfile::tempdir().unwrap();
@@ -185,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agents_unit_needs_no_etcd_if_the_cluster_was_formed_without() {
+    fn agent_unit_needs_no_etcd_after_gossip_bootstrap() {
         let peers = br#"{"format": 1, "data": ["10.0.0.2:8301", "[fd00::3]:8301"]}"#;
         let member = |number: u8| InitialMember {
             machine_id: format!("m{number}").parse().unwrap(),
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agents_unit_gets_its_settings_from_the_other_units() {
+    fn agent_unit_takes_its_settings_from_the_other_units() {
         let own = Draft { domain: Some("corp.example".parse().unwrap()), ..Draft::default() };
         let mut settings = without(AGENT, own.clone());
         settings.read_units();

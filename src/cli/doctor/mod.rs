@@ -1,7 +1,7 @@
-//! `corediscover doctor`: looks for common faults of a machine.
+//! `corediscover doctor`: checks a machine for common problems.
 //!
-//! It changes nothing, and works without an agent, Docker, etcd or systemd. Checks that could not be made are reported
-//! as such. Every call that could hang has a timeout.
+//! It changes nothing, and works without an agent, Docker, etcd or systemd. Checks that could not run are
+//! reported as skipped. Every call that could hang has a timeout.
 
 mod cluster;
 mod machine;
@@ -29,19 +29,19 @@ use settings::Settings;
 pub(crate) struct Args {
     #[command(flatten)]
     etcd: EtcdArgs,
-    /// The file that holds this machine's id.
+    /// File that contains this machine's ID.
     #[arg(long, value_name = "FILE")]
     machine_id_file: Option<PathBuf>,
-    /// The address that the agent should advertise, as in `bootstrap --advertise`.
+    /// Address that the agent should advertise, as in `bootstrap --advertise`.
     #[arg(long, value_name = "ADDR|SOURCE")]
     advertise: Option<String>,
     /// The agent's data directory.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// The agent's domain.
+    /// The agent's DNS domain.
     #[arg(long)]
     domain: Option<String>,
-    /// The port of the agent's DNS.
+    /// The agent's DNS port.
     #[arg(long, value_name = "PORT")]
     dns_port: Option<u16>,
     /// Address of the agent: `host:port`, `http://host:port`, `https://host:port` or `unix:///path`.
@@ -49,10 +49,10 @@ pub(crate) struct Args {
     http_addr: Option<String>,
     #[command(flatten)]
     tls: TlsArgs,
-    /// File with the ACL token for the agent; `CONSUL_HTTP_TOKEN` may have the token itself.
+    /// File that contains the ACL token; alternatively, set `CONSUL_HTTP_TOKEN`.
     #[arg(long, env = "CONSUL_HTTP_TOKEN_FILE", value_parser = path_or_nothing())]
     token_file: Option<PathBuf>,
-    /// URL of Docker [default: as in the registrator's unit, else the usual socket].
+    /// Docker URL [default: from the registrator's unit, or the default socket].
     #[arg(long, value_name = "URL", env = "DOCKER_HOST")]
     docker_host: Option<String>,
     /// Print JSON.
@@ -60,7 +60,7 @@ pub(crate) struct Args {
     json: bool,
 }
 
-/// Runs the command; exit code 1 when there is an error, not for warnings.
+/// Runs the checks. Exits with status 1 on errors, but not on warnings.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let as_json = args.json;
     let settings = Settings::find(args)?;
@@ -82,7 +82,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     Ok(if errors == 0 { EXIT_FINE } else { EXIT_FAILED })
 }
 
-/// Whether the commands are for a shell of root. Under sudo this process is root, and the shell its user's.
+/// Whether the suggested commands will be run in a root shell. Under sudo, this process is root but the shell
+/// is not.
 fn is_for_root() -> bool {
     let is_by_sudo = std::env::var("SUDO_UID").is_ok_and(|user| user != "0");
     rustix::process::geteuid().is_root() && !is_by_sudo
@@ -121,7 +122,7 @@ async fn examine(settings: Settings) -> Report {
     let notes = cluster_key::remarks(&cluster_key::Facts {
         gossip: agent.as_ref().ok().map(|agent| agent.gossip.clone()),
         open_etcd: store.open_with_key(),
-        user_data: machine::may_tell_containers(&docker),
+        user_data: machine::may_expose_user_data(&docker),
     });
     let checks = vec![
         units,
@@ -176,7 +177,7 @@ async fn examine(settings: Settings) -> Report {
     Report { settings: settings.sources, checks, notes }
 }
 
-/// Adds to a check what could not be read.
+/// Notes in a check that some of its input could not be read.
 fn with_unread(unread: Option<String>, check: Check) -> Check {
     match unread {
         Some(why) => check.but_not(why),

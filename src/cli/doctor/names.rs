@@ -1,4 +1,5 @@
-//! Whether names of the domain resolve: for systemd-resolved, for programs, and inside a container.
+//! Tests whether the cluster's DNS names resolve through systemd-resolved, through the C library and inside a
+//! container.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::model::resolved::{Mode, RESOLVER, Target};
 use crate::registrator::a_container;
 use crate::resolved::{Lookup, Status, ask_inside, firewall, status};
 
-/// Timeout of a lookup: the resolver asks its servers one after the other, some seconds each.
+/// Timeout for a lookup. The resolver tries its servers in turn, for several seconds each.
 const ANSWER_WAIT: Duration = Duration::from_secs(30);
 /// Timeout for nft to list its chains.
 const FIREWALL_WAIT: Duration = Duration::from_secs(10);
@@ -26,25 +27,25 @@ const DOCKER_WAIT: Duration = Duration::from_secs(10);
 /// Part of our error message when `getent` finds no such name.
 const NO_SUCH_NAME: &str = "failed:";
 
-/// What the resolver answers.
+/// Results of querying systemd-resolved.
 #[derive(Debug)]
 pub(super) struct Resolver {
     status: Status,
-    /// The resolver can only ask servers on port 53.
+    /// Whether the resolver can only query servers on port 53.
     pub(super) is_plain: bool,
 }
 
-/// Asks the resolver and the agent.
+/// Queries the resolver and the agent.
 pub(super) async fn ask(settings: &Settings) -> Result<Resolver, String> {
-    let Some(agent) = settings.dns_target() else { return Err("the agent's DNS is switched off".to_owned()) };
+    let Some(agent) = settings.dns_target() else { return Err("the agent's DNS is disabled".to_owned()) };
     let target = Target { agent, domain: settings.domain.clone() };
-    let asked = program::within("ask the resolver", ANSWER_WAIT, move || status(&target)).await;
+    let asked = program::within("query the resolver", ANSWER_WAIT, move || status(&target)).await;
     asked
         .map(|status| Resolver { is_plain: status.mode == Some(Mode::Plain), status })
         .map_err(|error| causes(&error))
 }
 
-/// Looks the name up through the C library, as programs do.
+/// Resolves the name through the C library, as applications do.
 pub(super) async fn library(settings: &Settings) -> Result<Answer, String> {
     let name = format!("consul.service.{}", settings.domain);
     match program::run("getent", &["ahosts", &name], ANSWER_WAIT).await {
@@ -54,28 +55,29 @@ pub(super) async fn library(settings: &Settings) -> Result<Answer, String> {
     }
 }
 
-/// Looks the name up inside a running container.
+/// Resolves the name inside a running container.
 pub(super) async fn inside(
     settings: &Settings,
     docker: &Result<Docker, String>,
     resolver: &Result<Resolver, String>,
 ) -> Result<Inside, String> {
     if !matches!(docker, Ok(Docker { engine: Engine::Answers { .. }, .. })) {
-        return Err("Docker does not answer".to_owned());
+        return Err("Docker does not respond".to_owned());
     }
-    let Ok(resolver) = resolver else { return Err("the resolver was not asked".to_owned()) };
+    let Ok(resolver) = resolver else { return Err("the resolver could not be queried".to_owned()) };
     if resolver.status.containers.is_empty() {
-        return Err("the resolver is not set up to answer containers (`resolved apply --docker`)".to_owned());
+        return Err("the resolver is not set up to serve containers (`resolved apply --docker`)".to_owned());
     }
     let found = tokio::time::timeout(DOCKER_WAIT, a_container(&settings.docker_host)).await;
     let (container, pid) = match found {
         Ok(Ok(Some(found))) => found,
-        Ok(Ok(None)) => return Err("no container with a network of its own runs".to_owned()),
+        Ok(Ok(None)) => return Err("no running container has its own network".to_owned()),
         Ok(Err(error)) => return Err(causes(&error)),
-        Err(_) => return Err(format!("Docker names no container within {DOCKER_WAIT:?}")),
+        Err(_) => return Err(format!("Docker did not list its containers within {DOCKER_WAIT:?}")),
     };
     let name = resolver.status.name.clone();
-    let asked = program::within("ask in a container", ANSWER_WAIT, move || ask_inside(pid, &name)).await;
+    let asked =
+        program::within("query DNS in a container", ANSWER_WAIT, move || ask_inside(pid, &name)).await;
     let asked = asked.map_err(|error| causes(&error))?;
     Ok(Inside {
         container,
@@ -85,13 +87,13 @@ pub(super) async fn inside(
     })
 }
 
-/// Which firewall filters incoming packets; iptables if nft does not answer in time.
+/// Detects the firewall that filters incoming packets. Assumes iptables if nft times out.
 pub(super) async fn find_firewall() -> Firewall {
-    let looked = program::within("look at the firewall", FIREWALL_WAIT, || Ok(firewall())).await;
+    let looked = program::within("inspect the firewall", FIREWALL_WAIT, || Ok(firewall())).await;
     looked.unwrap_or(Firewall::Iptables)
 }
 
-/// The last error of the resolver's unit, if that unit should serve containers and does not.
+/// Returns the last error of the resolver's unit, if that unit should serve containers but does not.
 pub(super) async fn said(settings: &Settings, resolver: &Result<Resolver, String>) -> Option<String> {
     let is_served = |found: &Resolver| !found.status.containers.is_empty() && found.status.docker;
     if !settings.serves_containers() || resolver.as_ref().is_ok_and(is_served) {
@@ -101,7 +103,7 @@ pub(super) async fn said(settings: &Settings, resolver: &Result<Resolver, String
 }
 
 impl Resolver {
-    /// The facts for the check.
+    /// Assembles the input of the resolver check.
     pub(super) fn facts(
         &self,
         settings: &Settings,

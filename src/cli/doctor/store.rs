@@ -1,4 +1,4 @@
-//! Facts about etcd: the state of each endpoint, and the keys below the prefix.
+//! Gathers facts about etcd: the state of each endpoint, and the keys under the prefix.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::model::fleet::shell::quote;
 
 /// Timeout for reading the keys.
 const ANSWER_WAIT: Duration = Duration::from_secs(20);
-/// Timeout for the clocks of etcd's other members.
+/// Timeout for reading the clocks of the other etcd members.
 const CLOCK_WAIT: Duration = Duration::from_secs(5);
 /// Names of etcd's unit: on old CoreOS, on its successors, on Debian.
 const UNITS: [&str; 3] = ["etcd2.service", "etcd-member.service", "etcd.service"];
@@ -34,7 +34,7 @@ pub(super) struct Store {
 
 /// Gathers the facts.
 pub(super) async fn ask(settings: &Settings) -> Store {
-    let Some(args) = settings.etcd.clone() else { return Store::none("no etcd is named") };
+    let Some(args) = settings.etcd.clone() else { return Store::none("etcd is not configured") };
     let (urls, tls) = match etcd(&args) {
         Ok((_, urls, tls)) => (urls, tls),
         Err(error) => return Store::none(&causes(&error)),
@@ -45,10 +45,10 @@ pub(super) async fn ask(settings: &Settings) -> Store {
     if clocks.is_empty()
         && let Ok(examined) = &examined
     {
-        // Only the local etcd was asked: the other members of its cluster run on machines with their own clocks.
+        // Only the local etcd was queried, so compare clocks with the other members of its cluster.
         let members: Vec<String> = examined.members.iter().filter(|url| !is_here(url)).cloned().collect();
         let asking = ask_each(&members, tls.as_ref());
-        // Without an answer, the clock is not compared.
+        // On timeout, the clocks are not compared.
         let others = tokio::time::timeout(CLOCK_WAIT, asking).await.unwrap_or_default();
         clocks = others.iter().filter_map(clock).collect();
     }
@@ -61,7 +61,7 @@ pub(super) async fn ask(settings: &Settings) -> Store {
     }
 }
 
-/// Reads the keys through the endpoints that answer; all of them have the same keys.
+/// Reads the keys through the responding endpoints, which all hold the same data.
 async fn examine(args: &EtcdArgs, answered: &[Answered]) -> Result<Examined, String> {
     let answers = |endpoint: &&EtcdUrl| {
         let url = endpoint.to_string();
@@ -69,12 +69,12 @@ async fn examine(args: &EtcdArgs, answered: &[Answered]) -> Result<Examined, Str
     };
     let alive: Vec<EtcdUrl> = args.etcd.iter().filter(answers).cloned().collect();
     if alive.is_empty() {
-        return Err("no etcd answers".to_owned());
+        return Err("no etcd endpoint responds".to_owned());
     }
     let (store, ..) = etcd(&EtcdArgs { etcd: alive, ..args.clone() }).map_err(|error| causes(&error))?;
     match tokio::time::timeout(ANSWER_WAIT, store.examine()).await {
         Ok(examined) => examined.map_err(|error| causes(&error)),
-        Err(_) => Err(format!("no answer within {ANSWER_WAIT:?}")),
+        Err(_) => Err(format!("no response within {ANSWER_WAIT:?}")),
     }
 }
 
@@ -88,7 +88,7 @@ fn is_here(url: &str) -> bool {
     let host = rest.rsplit_once(':').map_or(rest, |(host, _)| host).trim_matches(['[', ']']);
     match host.parse::<IpAddr>() {
         Ok(ip) if ip.is_loopback() || ip.is_unspecified() => true,
-        // Without the list, every address counts as another machine's.
+        // If the local addresses cannot be listed, treat the address as remote.
         Ok(ip) => interfaces::addresses().is_ok_and(|own| own.iter().any(|(_, address)| *address == ip)),
         Err(_) => host == "localhost" || crate::host::name().is_ok_and(|name| name == host),
     }
@@ -105,12 +105,12 @@ impl Store {
         }
     }
 
-    /// What the machines have written to etcd, or why it cannot be read.
+    /// Returns the bootstrap state stored in etcd, or the reason why it cannot be read.
     pub(super) fn view(&self) -> Result<View, String> {
         self.examined.as_ref().map(|examined| examined.view.clone()).map_err(Clone::clone)
     }
 
-    /// The URL of an etcd that has the cluster's key and asks nobody who they are.
+    /// Returns etcd's URL if etcd stores the cluster key and requires no authentication.
     pub(super) fn open_with_key(&self) -> Option<String> {
         let (certificate, _) = self.examined.as_ref().ok()?.view.certificate.as_ref()?;
         let args = self.args.as_ref()?;
@@ -123,7 +123,7 @@ impl Store {
         self.clocks.clone()
     }
 
-    /// The facts for the check of etcd.
+    /// Assembles the input of the etcd check.
     pub(super) fn facts(&self) -> Facts {
         let endpoint = |answered: &Answered| Endpoint {
             here: is_here(&answered.url),
@@ -140,7 +140,7 @@ impl Store {
     fn spaces(&self, examined: &Examined) -> Spaces {
         let foreign = examined.other.as_ref().and_then(|view| match &view.certificate {
             Some((certificate, _)) => {
-                Some(format!("the birth certificate of cluster {}", certificate.cluster_id))
+                Some(format!("the bootstrap certificate of cluster {}", certificate.cluster_id))
             }
             None if view.claims.is_empty() => None,
             None => Some(format!("the claims of {} machines", view.claims.len())),
@@ -155,7 +155,7 @@ impl Store {
         }
     }
 
-    /// The command that removes a key, without the key.
+    /// Returns the `etcdctl` command that deletes a key; the caller appends the key.
     pub(super) fn remove(&self) -> String {
         self.etcdctl(self.examined.as_ref().map_or(Space::V3, |examined| examined.space))
     }
@@ -166,7 +166,7 @@ impl Store {
             Space::V2 => (2, "rm", ["--ca-file", "--cert-file", "--key-file"], "--username"),
             Space::V3 => (3, "del", ["--cacert", "--cert", "--key"], "--user"),
         };
-        // etcdctl asks for the password.
+        // etcdctl prompts for the password.
         let user = args.user().ok().flatten().map(|known| format!(" {user}={}", quote(&known.name)));
         let user = user.unwrap_or_default();
         let files = [&args.etcd_ca, &args.etcd_cert, &args.etcd_key];

@@ -1,4 +1,4 @@
-//! What the machines answer to a job, printed as it arrives.
+//! Prints the nodes' responses to a remote exec job as they arrive.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,31 +14,31 @@ use crate::client::Reply;
 use crate::hint::HINT_PREFIX;
 use crate::model::remote_exec::{Announcement, Answer};
 
-/// Exit code when a command failed or did not end (Consul's).
+/// Exit code when a command failed or did not finish, as in Consul.
 const EXIT_COMMAND_FAILED: u8 = 2;
-/// How long the agent may wait for the next answer, in one request.
-const QUESTION: &str = "5s";
-/// Before what a machine has written.
-const WRITTEN: &str = "   ";
-/// Before what is said about a machine.
-const SAID: &str = "==>";
+/// Wait time of each blocking query for new responses.
+const QUERY_WAIT: &str = "5s";
+/// Prefix of a node's output lines.
+const OUTPUT_PREFIX: &str = "   ";
+/// Prefix of status lines about a node.
+const STATUS_PREFIX: &str = "==>";
 
-/// The answers so far.
-pub(super) struct Answers<'a> {
+/// The responses received so far.
+pub(super) struct Responses<'a> {
     keys: &'a Keys<'a>,
     announced: &'a Announcement,
     wait: Duration,
     is_verbose: bool,
-    /// Keys that were printed.
+    /// Keys that have already been printed.
     printed: BTreeSet<String>,
-    /// The index of the last list of keys.
+    /// Index of the last key listing, for the next blocking query.
     index: u64,
     acknowledged: usize,
     ended: usize,
     has_failed: bool,
 }
 
-impl<'a> Answers<'a> {
+impl<'a> Responses<'a> {
     pub(super) fn new(
         keys: &'a Keys<'a>,
         announced: &'a Announcement,
@@ -58,7 +58,7 @@ impl<'a> Answers<'a> {
         }
     }
 
-    /// Prints answers until there are none for a while; returns the exit code.
+    /// Prints responses until none arrives within the timeout. Returns the exit code.
     pub(super) async fn print(mut self, output: &mut Output) -> anyhow::Result<u8> {
         let begin = Instant::now();
         let mut heard = begin;
@@ -79,23 +79,23 @@ impl<'a> Answers<'a> {
         }
         if acknowledged == 0 {
             output.note(&format!(
-                "{HINT_PREFIX}an agent runs such commands only if its configuration has `disable_remote_exec = false`"
+                "{HINT_PREFIX}remote execution only works on agents configured with `disable_remote_exec = false`"
             ));
         }
         let is_fine = !self.has_failed && ended >= acknowledged;
         Ok(if is_fine { EXIT_FINE } else { EXIT_COMMAND_FAILED })
     }
 
-    /// Waits for keys that were not printed. Those of a machine are in the order in which things happened there.
+    /// Waits for keys that have not been printed yet. Each node's keys are returned in chronological order.
     async fn news(&mut self) -> anyhow::Result<Vec<(String, Answer, String)>> {
         let index = self.index.to_string();
         let mut query: Vec<(&str, &str)> = self.keys.query.clone();
-        query.extend([("keys", ""), ("separator", ""), ("index", index.as_str()), ("wait", QUESTION)]);
+        query.extend([("keys", ""), ("separator", ""), ("index", index.as_str()), ("wait", QUERY_WAIT)]);
         let listed = self.keys.client.kv_get(&self.announced.folder(), &query).await;
         let listed = explain(listed.and_then(Reply::accepted), "Failed to read results")?;
         self.index = listed.index().unwrap_or(0);
         let keys: Vec<String> =
-            serde_json::from_slice(&listed.body).context("the agent's keys are not understood")?;
+            serde_json::from_slice(&listed.body).context("cannot parse the agent's key list")?;
         let new = keys.into_iter().filter(|key| !self.printed.contains(key));
         let mut news: Vec<_> = new
             .filter_map(|key| {
@@ -119,12 +119,12 @@ impl<'a> Answers<'a> {
             Answer::Acknowledged => {
                 self.acknowledged += 1;
                 if self.is_verbose {
-                    output.bytes(&marked(SAID, node, b"acknowledged"))?;
+                    output.bytes(&marked(STATUS_PREFIX, node, b"acknowledged"))?;
                 }
             }
-            Answer::Output if !value.is_empty() => output.bytes(&marked(WRITTEN, node, &value))?,
+            Answer::Output if !value.is_empty() => output.bytes(&marked(OUTPUT_PREFIX, node, &value))?,
             Answer::Output if self.is_verbose => {
-                output.bytes(&marked(SAID, node, b"heartbeat received"))?;
+                output.bytes(&marked(STATUS_PREFIX, node, b"heartbeat received"))?;
             }
             Answer::Output => {}
             Answer::Ended => {
@@ -132,7 +132,7 @@ impl<'a> Answers<'a> {
                 let code = String::from_utf8_lossy(&value).into_owned();
                 self.has_failed |= code != "0";
                 let text = format!("finished with exit code {code}");
-                output.bytes(&marked(SAID, node, text.as_bytes()))?;
+                output.bytes(&marked(STATUS_PREFIX, node, text.as_bytes()))?;
             }
         }
         Ok(())
@@ -146,7 +146,7 @@ impl<'a> Answers<'a> {
     }
 }
 
-/// The lines of a text, each with the machine's name, as Consul prints them: blanks at the end are lost.
+/// Prefixes each line with the node name. As in Consul, trailing whitespace is dropped.
 fn marked(mark: &str, node: &str, text: &[u8]) -> Vec<u8> {
     let mut lines = Vec::new();
     for line in text.split(|byte| *byte == b'\n') {
@@ -162,14 +162,14 @@ fn marked(mark: &str, node: &str, text: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{SAID, WRITTEN, marked};
+    use super::{OUTPUT_PREFIX, STATUS_PREFIX, marked};
 
     #[test]
-    fn each_line_has_the_name_of_its_machine() {
+    fn each_line_is_prefixed_with_the_node_name() {
         for (mark, text, printed) in [
-            (WRITTEN, "a\nb\n", "    web: a\n    web: b\n    web:\n"),
-            (WRITTEN, "a\n\nb", "    web: a\n    web: \n    web: b\n"),
-            (SAID, "finished with exit code 0", "==> web: finished with exit code 0\n"),
+            (OUTPUT_PREFIX, "a\nb\n", "    web: a\n    web: b\n    web:\n"),
+            (OUTPUT_PREFIX, "a\n\nb", "    web: a\n    web: \n    web: b\n"),
+            (STATUS_PREFIX, "finished with exit code 0", "==> web: finished with exit code 0\n"),
         ] {
             assert_eq!(String::from_utf8(marked(mark, "web", text.as_bytes())).unwrap(), printed);
         }

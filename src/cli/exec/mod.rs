@@ -1,6 +1,7 @@
-//! `corediscover exec`: runs a command on all machines whose configuration allows it, and prints what they answer.
+//! `corediscover exec`: runs a command on all nodes that allow remote execution, and prints their output.
 //!
-//! The job, the event that announces it and the answers are Consul's ([`crate::model::remote_exec`]), and so are the texts.
+//! The job, its announcement event and the responses use Consul's formats ([`crate::model::remote_exec`]).
+//! The messages also match Consul's.
 
 mod answers;
 
@@ -10,11 +11,11 @@ use anyhow::bail;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
-use self::answers::Answers;
+use self::answers::Responses;
 use super::connection::{ConnectionArgs, explain};
 use super::event::Filters;
 use super::lock::{Keys, Session};
-use super::signals::Passed;
+use super::signals::ForwardedSignals;
 use super::{EXIT_FAILED, Output, block_on, source, usage_of};
 use crate::client::{ClientError, Reply};
 use crate::host::handler::GRACE;
@@ -31,27 +32,26 @@ pub(crate) struct Args {
     connection: ConnectionArgs,
     #[command(flatten)]
     filters: Filters,
-    /// First part of the keys through which the machines answer.
+    /// KV prefix under which the job and its results are stored.
     #[arg(long, default_value = PREFIX)]
     prefix: String,
-    /// Let a shell (`SHELL` of the agent) read the command; `-shell=false` starts the program itself.
+    /// Run the command in a shell (the agent's `SHELL`); `-shell=false` runs it directly.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     shell: Option<bool>,
-    /// End when no machine has answered for this time; those that work have twice as much.
+    /// Stop after this long without a response; doubled while a node is still running the command.
     #[arg(long, value_name = "TIME", default_value = "2s")]
     wait: String,
-    /// Time between writing the command and announcing it.
+    /// Time to wait for the job to replicate before announcing it.
     #[arg(long, value_name = "TIME", default_value = "200ms")]
     wait_repl: String,
-    /// Say what happens.
+    /// Print progress messages.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     verbose: Option<bool>,
-    /// The command; `-` reads a script from standard input.
+    /// Command to run; `-` reads a script from standard input.
     #[arg(value_name = "COMMAND")]
     words: Vec<String>,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let (job, pause) = match asked(&args) {
         Ok(asked) => asked,
@@ -61,13 +61,13 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let query = args.connection.query().into_iter().filter(|(name, _)| *name != "stale").collect();
     let keys = Keys { client, query, retries: 0 };
     block_on(async {
-        let mut signals = Passed::catch(&[Signal::INT, Signal::TERM])?;
+        let mut signals = ForwardedSignals::catch(&[Signal::INT, Signal::TERM])?;
         let agent = keys.client.agent_self().await;
-        // Its answer is not needed, so neither is the permission to read it.
+        // The response is not used, so a permission error does not matter.
         if !agent.as_ref().is_err_and(ClientError::is_forbidden) {
             explain(agent, "Error querying Consul agent")?;
         }
-        // The keys go with the session.
+        // The job's KV entries are deleted with the session.
         let session = explain(Session::create(&keys, SESSION, true).await, "Failed to create session")?;
         let announced = Announcement { prefix: args.prefix.clone(), session: session.id.clone() };
         let is_verbose = args.verbose == Some(true);
@@ -76,14 +76,14 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             if is_verbose {
                 output.data(&format!("Fired remote execution event in session {}\n", announced.session))?;
             }
-            Answers::new(&keys, &announced, job.silence(), is_verbose).print(output).await
+            Responses::new(&keys, &announced, job.silence(), is_verbose).print(output).await
         };
         let code = tokio::select! {
             code = working => code,
             _ = signals.next() => Ok(EXIT_FAILED),
             error = session.keep() => Err(error.context("Session renew failed")),
         };
-        // First the session: after that no machine writes any more.
+        // Destroy the session first, so that no node can write more entries.
         session.destroy().await;
         let folder = announced.folder();
         drop(timeout(GRACE, keys.client.kv_delete(&folder, &[("recurse", "")])).await);
@@ -91,7 +91,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     })
 }
 
-/// What the machines are to run, and the pause before they hear of it; or what is wrong, in Consul's words.
+/// Builds the job and the delay before it is announced. The error messages match Consul's.
 fn asked(args: &Args) -> Result<(Job, Duration), String> {
     let time = |flag: &str, text: &str| {
         duration::parse_positive(text)

@@ -1,4 +1,4 @@
-//! What Docker and the registrator of this machine add to an explanation, if the agent is on this machine.
+//! Adds facts from the local Docker and registrator to an explanation, if the agent runs on this machine.
 
 use std::ffi::OsString;
 use std::net::IpAddr;
@@ -16,12 +16,12 @@ use crate::model::explain::containers::{self, Machine};
 use crate::model::explain::{Explanation, Kind};
 use crate::registrator::{Consul, DockerEngine, RegistryUri, SOCKET_DEFAULT, Settings, survey, with_units};
 
-/// Timeout for all answers of Docker and the agent.
+/// Total timeout for all requests to Docker and the agent.
 const ANSWER_WAIT: Duration = Duration::from_secs(20);
-/// The engine's process.
+/// Process name of the Docker daemon.
 const ENGINE: &str = "dockerd";
 
-/// Adds the containers that the name concerns. The error says why they could not be looked at.
+/// Adds the containers that are relevant to the name. Fails if they cannot be inspected.
 pub(super) async fn add(
     explanation: &mut Explanation,
     client: &Client,
@@ -31,7 +31,7 @@ pub(super) async fn add(
     if explanation.kind == Kind::Everything || !(host.is_some() || is_running()?) {
         return Ok(());
     }
-    let own = client.agent_self().await.context("the agent does not say where it is")?;
+    let own = client.agent_self().await.context("cannot get the agent's node name and address")?;
     let (node, address) = (own["Config"]["NodeName"].as_str(), own["Member"]["Addr"].as_str());
     if !client.address().is_here() && !is_of_this_machine(address.unwrap_or_default())? {
         return Ok(());
@@ -45,7 +45,7 @@ pub(super) async fn add(
     };
     let survey = tokio::time::timeout(ANSWER_WAIT, looking)
         .await
-        .with_context(|| format!("Docker does not answer within {ANSWER_WAIT:?}"))??;
+        .with_context(|| format!("Docker did not respond within {ANSWER_WAIT:?}"))??;
     containers::add(
         explanation,
         &Machine { node: node.unwrap_or_default(), survey: &survey, has_registrator },
@@ -53,11 +53,11 @@ pub(super) async fn add(
     Ok(())
 }
 
-/// Whether an engine serves the usual socket. A connection would start Docker where systemd listens for it.
+/// Whether an engine serves the default socket. Does not connect, because socket activation would start Docker.
 fn is_running() -> anyhow::Result<bool> {
     let socket = docker_socket::file(SOCKET_DEFAULT)?;
     Ok(match socket {
-        // Podman's service runs only while it is asked something.
+        // Podman's service runs only while it handles requests.
         Some(socket) => socket.podman || sockets::runs(ENGINE)?,
         None => false,
     })
@@ -68,8 +68,8 @@ fn is_of_this_machine(address: &str) -> anyhow::Result<bool> {
     Ok(address.parse::<IpAddr>().is_ok_and(|address| own.iter().any(|(_, own)| *own == address)))
 }
 
-/// The settings of the registrator that runs for the agent at this address. One for the usual address counts too: the same agent
-/// may listen at several.
+/// Returns the settings of the running registrator that uses this agent. Falls back to a registrator that
+/// uses the default address, because an agent may listen on several.
 fn of_agent(agent: &Address) -> anyhow::Result<Option<Settings>> {
     let running = sockets::command_lines()?.into_iter().filter_map(registrator);
     let mut running: Vec<(Address, Settings)> = running.collect();
@@ -79,7 +79,7 @@ fn of_agent(agent: &Address) -> anyhow::Result<Option<Settings>> {
     Ok(found.map(|position| running.swap_remove(position).1))
 }
 
-/// The agent and the settings of a registrator, if this is the command line of one.
+/// Parses a registrator's command line into its agent address and settings. Returns `None` for other commands.
 fn registrator(words: Vec<String>) -> Option<(Address, Settings)> {
     let program = Path::new(words.first()?).file_name()?;
     if program != "registrator" && words.get(1)? != "registrator" {
@@ -102,7 +102,7 @@ mod tests {
     use super::registrator;
 
     #[test]
-    fn a_registrator_is_known_by_its_command_line() {
+    fn recognises_a_registrator_by_its_command_line() {
         let read = |line: &str| registrator(line.split(' ').map(str::to_owned).collect());
         let (address, settings) =
             read("/opt/bin/corediscover registrator -explicit -ip 10.0.0.1 consul://10.0.0.1:8500").unwrap();

@@ -1,4 +1,4 @@
-//! `corediscover explain`: why a name resolves, or does not.
+//! `corediscover explain`: shows why a name does or does not resolve.
 
 mod containers;
 mod text;
@@ -9,33 +9,34 @@ use crate::client::{Client, ClientError, Reply, escape};
 use crate::hint::{advise, causes};
 use crate::model::explain::{Chain, Explanation, Kind};
 
-/// The path of the API; the name follows.
+/// API path, to which the name is appended.
 const PATH: &str = "/v1/agent/explain/";
 
-/// For a name that nobody has registered.
+/// Hint for a name that is not registered.
 const ELSEWHERE: &str =
-    "hint: a container that is not registered is known to its machine alone: run this there, as root";
+    "hint: an unregistered container is visible only on its own machine: run this command there as root";
 
-/// For a name that the token may not read.
-const HIDDEN: &str = "hint: ACLs hide names, as if they did not exist: name a file with a token that may read them, with -token-file or \
-     CONSUL_HTTP_TOKEN_FILE";
+/// Hint for a name that ACLs may be hiding.
+const HIDDEN: &str = "hint: ACLs may be hiding this name: pass a token that can read it with -token-file or \
+                      CONSUL_HTTP_TOKEN_FILE";
 
 /// Arguments of `explain`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// URL of Docker, whose containers are looked at if the agent is on this machine [default: the usual socket].
+    /// Docker URL, used to inspect containers if the agent is on this machine [default: the standard socket].
     #[arg(long, value_name = "URL", env = "DOCKER_HOST")]
     docker_host: Option<String>,
     /// Print JSON.
     #[arg(long)]
     json: bool,
-    /// A service, machine, query or container, or a whole name as in `web.service.consul` [default: all that is not in DNS].
+    /// Service, node, prepared query, container, or full DNS name such as `web.service.consul` [default:
+    /// everything that is missing from DNS].
     name: Option<String>,
 }
 
-/// Runs the command; exit code 1 when something is missing.
+/// Prints the explanation. Exits with status 1 if anything is missing from DNS.
 pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
     let name = args.name.as_deref().unwrap_or_default();
@@ -53,7 +54,7 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     if explanation.kind == Kind::Nothing && may_be_hidden {
         output.note(HIDDEN);
     } else if let Some(why) = unseen {
-        output.note(&format!("not looked at: the containers of this machine: {}", causes(&why)));
+        output.note(&format!("could not inspect this machine's containers: {}", causes(&why)));
     } else if explanation.kind == Kind::Nothing
         && !explanation.subject.is_empty()
         && explanation.suggestions.is_empty()
@@ -63,7 +64,7 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     Ok(EXIT_FAILED)
 }
 
-/// The agent's explanation, and whether ACLs may hide something from it.
+/// Fetches the agent's explanation, and whether ACLs may have filtered it.
 async fn ask(client: &Client, name: &str, args: &ConnectionArgs) -> anyhow::Result<(Explanation, bool)> {
     let path = format!("{PATH}{}", escape(name.trim()));
     let answer = client.get(&path, &args.query()).await.and_then(Reply::accepted).and_then(|reply| {
@@ -73,14 +74,15 @@ async fn ask(client: &Client, name: &str, args: &ConnectionArgs) -> anyhow::Resu
     let is_old = matches!(&answer, Err(ClientError::Status { code: 404, .. }));
     connection::explain(answer, "cannot explain the name").map_err(|error| {
         if is_old {
-            advise(error, "the agent is of an earlier release: update it, or ask another one")
+            advise(error, "the agent is too old for `explain`: upgrade it, or query another agent")
         } else {
             error
         }
     })
 }
 
-/// Instances that are not in DNS, for `status`, and how many more there are. An agent of an earlier release cannot tell.
+/// Returns the instances that are missing from DNS and the number omitted, for `status`. Returns none if the
+/// agent is too old to report them.
 pub(super) async fn hidden(client: &Client) -> Result<(Vec<Chain>, usize), ClientError> {
     match client.get_json::<Explanation>(PATH, &[("stale", "")]).await {
         Err(ClientError::Status { .. }) => Ok((Vec::new(), 0)),
@@ -88,7 +90,7 @@ pub(super) async fn hidden(client: &Client) -> Result<(Vec<Chain>, usize), Clien
     }
 }
 
-/// The missing link of an instance in one line.
+/// Summarises in one line why an instance is missing from DNS.
 pub(super) fn in_short(chain: &Chain) -> String {
     let why = chain.missing().map_or("", |link| &link.text);
     super::table::visible(&format!("{}: {why}", text::title(chain)))

@@ -1,12 +1,13 @@
-//! The explanation for the terminal. Names and the output of checks come from users, so nothing in them may act on it.
+//! Renders an explanation for the terminal. Names and check output are untrusted, so control characters are
+//! escaped.
 
 use crate::cli::table::visible;
 use crate::model::explain::{Chain, Explanation, Link, State};
 
-/// Most lines of a check's output.
+/// Maximum number of lines shown of a check's output.
 const OUTPUT_LINES_MAX: usize = 5;
 
-/// A line for the result, one for each instance that is whole, and a block for each that is not.
+/// Renders a summary line, one line for each healthy instance, and a block for each instance with a problem.
 pub(super) fn text(explanation: &Explanation) -> String {
     let mut lines = vec![explanation.summary.clone()];
     if let Some(dns) = &explanation.dns {
@@ -35,7 +36,7 @@ pub(super) fn text(explanation: &Explanation) -> String {
     lines.iter().map(|line| visible(line) + "\n").collect()
 }
 
-/// `web-1 on m1, 10.0.0.1:80`.
+/// Formats an instance's heading, such as `web-1 on m1, 10.0.0.1:80`.
 pub(super) fn title(chain: &Chain) -> String {
     let what = [&chain.id, &chain.container].into_iter().find(|text| !text.is_empty());
     let what = what.map_or_else(|| chain.node.clone(), |what| format!("{what} on {}", chain.node));
@@ -68,7 +69,7 @@ mod tests {
     use crate::model::explain::{Chain, Explanation, Kind, Link, Lookup, Step, Suggestion};
 
     #[test]
-    fn what_is_whole_has_one_line_and_users_text_cannot_act_on_the_terminal() {
+    fn healthy_instances_take_one_line_and_control_characters_are_escaped() {
         let whole = Chain {
             id: "web-1".to_owned(),
             node: "m1".to_owned(),

@@ -1,11 +1,11 @@
-//! `fleet apply`: changes settings of machines that are set up, one machine after the other.
+//! `fleet apply`: changes the settings of running machines, one machine at a time.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use super::machines::{MachineArgs, time};
-use super::{Fleet, tell_failure};
+use super::{Fleet, report_failure};
 use crate::cli::spec_args::read_spec_file;
 use crate::cli::{EXIT_FINE, Output, Usage};
 use crate::fleet::on_all;
@@ -24,35 +24,34 @@ const HTTP_PORT: u16 = 8500;
 /// Arguments of `apply`.
 #[derive(clap::Args)]
 pub(super) struct Args {
-    /// The machines as [user@]host[:port]. Or use --machines or --vagrant.
+    /// Machines as [user@]host[:port]; an alternative to --machines or --vagrant.
     #[arg(value_name = "HOST")]
     hosts: Vec<String>,
-    /// A spec file with the settings. Those that it does not have stay as they are.
+    /// Spec file with the new settings. Settings that it omits are left unchanged.
     #[arg(long, short = 'f', value_name = "FILE")]
     spec_file: Option<PathBuf>,
-    /// One setting: `domain`, `dns-port` or `client`; may be repeated, and overrides the file.
+    /// Set `domain`, `dns-port` or `client`, overriding the spec file; may be repeated.
     #[arg(long, value_name = "NAME=VALUE")]
     set: Vec<String>,
     /// Only show what would change.
     #[arg(long)]
     dry_run: bool,
-    /// How long to wait for each machine until it is back in the cluster.
+    /// How long to wait for each machine to rejoin the cluster.
     #[arg(long, value_name = "DURATION", default_value = "2m")]
     wait: String,
 }
 
-/// A machine's agent, and what becomes of its settings.
+/// A machine's agent, with its current and new settings.
 struct Agent {
-    /// Its name in the cluster.
+    /// Node name.
     name: String,
-    /// Where its HTTP API listens.
+    /// Address of its HTTP API.
     api: String,
     state: State,
-    /// Its new settings; `None` if they are those that it has.
+    /// The new settings; `None` if nothing changes.
     new: Option<InForce>,
 }
 
-/// Runs the command.
 pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     let wait = time("--wait", &args.wait, "invalid value of --wait")?;
     let given = given(args, output)?;
@@ -72,7 +71,7 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     );
     if !fleet.failed.is_empty() {
         return Err(fault(
-            format!("nothing was changed: {} cannot take new settings", fleet.failed.join(", ")),
+            format!("nothing was changed: the new settings cannot be applied to {}", fleet.failed.join(", ")),
             "fix the errors above or leave these machines out, then run the command again",
         ));
     }
@@ -83,7 +82,7 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
         }
     }
     if agents.iter().all(|agent| agent.new.is_none()) {
-        output.note("nothing to change: all machines have these settings");
+        output.note("nothing to change: all machines already have these settings");
     }
     if args.dry_run {
         return Ok(EXIT_FINE);
@@ -93,7 +92,7 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     Ok(fleet.code())
 }
 
-/// The settings from the file and the flags.
+/// Merges the settings from the spec file and `--set`.
 fn given(args: &Args, output: &mut Output) -> anyhow::Result<Draft> {
     const USAGE: Usage = Usage("no settings to apply");
     let mut flags = Draft::default();
@@ -105,11 +104,11 @@ fn given(args: &Args, output: &mut Output) -> anyhow::Result<Draft> {
             .map_err(|error| error.context(Usage("invalid value of --set")))?;
         if let Some(name) = only_at_setup(&one).first() {
             let advice = match *name {
-                "servers" => "`corediscover operator servers set N`, on one of the machines, changes it",
-                "datacenter" => "another datacenter needs its own cluster with other machines",
-                _ => "it only counts while a machine is set up: change it in the user-data of new machines",
+                "servers" => "run `corediscover operator servers set N` on one of the machines instead",
+                "datacenter" => "a different datacenter needs a separate cluster on other machines",
+                _ => "it only applies at provisioning time: change it in the user-data of new machines",
             };
-            let error = fault(format!("`{name}` is no setting that running machines can change"), advice);
+            let error = fault(format!("`{name}` cannot be changed on running machines"), advice);
             return Err(error.context(Usage("invalid value of --set")));
         }
         flags = one.over(flags);
@@ -118,14 +117,14 @@ fn given(args: &Args, output: &mut Output) -> anyhow::Result<Draft> {
     let unused = only_at_setup(&file);
     if !unused.is_empty() {
         output.note(&format!(
-            "note: these settings only count while a machine is set up, and are not changed: {}",
+            "note: these settings only apply at provisioning time and were skipped: {}",
             unused.join(", ")
         ));
     }
     let given = flags.over(file);
     if given.domain.is_none() && given.dns_port.is_none() && given.client.is_empty() {
         let advice =
-            "name a spec file that has `domain`, `dns_port` or `client` with -f, or use --set dns-port=53";
+            "pass a spec file that sets `domain`, `dns_port` or `client` with -f, or use --set dns-port=53";
         return Err(fault("there is nothing to apply", advice).context(USAGE));
     }
     Ok(given)
@@ -135,19 +134,20 @@ fn api(settings: &InForce) -> String {
     SocketAddr::new(settings.spec().agent_address(), HTTP_PORT).to_string()
 }
 
-/// Writes the settings file of machines whose settings stay, but are in their units so far. They need no restart.
+/// Writes the settings file on machines whose settings are unchanged but so far exist only in their units.
+/// This needs no restart.
 fn take_over(fleet: &mut Fleet, agents: &[Agent], output: &mut Output) {
     let is_old = |number: &usize| agents[*number].new.is_none() && !agents[*number].state.has_file;
     let old: Vec<usize> = (0..agents.len()).filter(is_old).collect();
     fleet.on(
         &old,
         |number, machine| machine.put_settings(&agents[number].state.now),
-        |_| Some(format!("its settings are in {FILE} now")),
+        |_| Some(format!("saved its settings in {FILE}")),
         output,
     );
 }
 
-/// Changes one machine after the other, each when all others are in the cluster, so that it keeps its quorum.
+/// Updates one machine at a time, and only while all others are in the cluster, so that quorum is kept.
 fn roll_out(
     fleet: &mut Fleet,
     agents: &mut [Agent],
@@ -159,7 +159,7 @@ fn roll_out(
     if order.is_empty() {
         return Ok(());
     }
-    // An agent that is down comes first: its restart costs nothing, and the change may be what repairs it.
+    // Update agents that are down first: restarting them costs nothing, and the change may fix them.
     let down = outside(fleet, agents, &all, Duration::ZERO);
     order.sort_by_key(|number| !down.contains(number));
     for (at, number) in order.iter().copied().enumerate() {
@@ -172,11 +172,11 @@ fn roll_out(
         if !missing.is_empty() {
             return Err(fault(
                 format!(
-                    "not in one cluster with the others: {}. These machines keep their settings: {}",
+                    "not in the same cluster as the others: {}. Machines that were not updated: {}",
                     names(&missing),
                     names(&order[at..])
                 ),
-                "`corediscover status` and `corediscover doctor` there say more; run this command again afterwards",
+                "check them with `corediscover status` and `corediscover doctor`, then run this command again",
             ));
         }
         let (name, rest) = (names(&[number]), names(&order[at + 1..]));
@@ -193,25 +193,26 @@ fn roll_out(
             let journal = fleet.machines[number].journal(AGENT, JOURNAL_LINES);
             let journal = journal.unwrap_or_else(|error| format!("{error:#}"));
             let error = fault(
-                format!("it is not back in the cluster; its agent says:\n{}", journal.trim_end()),
+                format!("the agent did not rejoin the cluster; its log ends with:\n{}", journal.trim_end()),
                 format!(
-                    "to restore its settings: `corediscover fleet apply {} {name}`, with the same flags for the login",
+                    "to restore its settings, run `corediscover fleet apply {} {name}` with the same login flags",
                     agents[number].state.way_back(&new)
                 ),
             );
-            tell_failure(&name, &error, output);
+            report_failure(&name, &error, output);
             let rest = if rest.is_empty() { "none".to_owned() } else { rest };
             return Err(fault(
-                format!("stopped at {name}; machines that keep their settings: {rest}"),
-                "fix the errors above and run the command again: it continues from there",
+                format!("stopped at {name}; machines that were not updated: {rest}"),
+                "fix the errors above and run the command again: it resumes where it stopped",
             ));
         }
-        output.note(&format!("{name}: is back with its new settings"));
+        output.note(&format!("{name}: rejoined with the new settings"));
     }
     Ok(())
 }
 
-/// Those of the machines that are not in one cluster with a leader after `wait` at the latest.
+/// Waits up to `wait` for the `awaited` machines to be in one cluster with a leader, and returns those that
+/// are not.
 fn outside(fleet: &Fleet, agents: &[Agent], awaited: &[usize], wait: Duration) -> Vec<usize> {
     let end = Instant::now() + wait;
     let expected: Vec<Expected<'_>> =

@@ -1,4 +1,4 @@
-//! `fleet down`: takes machines out of their cluster, one after the other, and everything away that is installed on them.
+//! `fleet down`: removes machines from their cluster one at a time and uninstalls corediscover from them.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::machines::MachineArgs;
 use super::up::read_binary;
-use super::{Fleet, last_copy, tell_failure};
+use super::{Fleet, last_copy, report_failure};
 use crate::cli::{EXIT_FAILED, Output};
 use crate::fleet::Machine;
 use crate::hint::fault;
@@ -16,10 +16,11 @@ use crate::model::fleet::survey::Desired;
 /// Arguments of `down`.
 #[derive(clap::Args)]
 pub(super) struct Args {
-    /// The machines to take away, as [user@]host[:port], or as they are called in --machines or --vagrant.
+    /// Machines to remove, as [user@]host[:port] or by their names in --machines or --vagrant.
     #[arg(required = true, value_name = "HOST")]
     hosts: Vec<String>,
-    /// Delete their data and configuration too. Without it these stay, and the machines can join a cluster as new ones.
+    /// Also delete their data and configuration. By default these are kept, and the machines can join a
+    /// cluster as new members.
     #[arg(long)]
     purge: bool,
     /// Where --purge saves a snapshot before it deletes the last servers of a cluster.
@@ -28,12 +29,11 @@ pub(super) struct Args {
     /// Let --purge delete the last copy of a cluster's data without saving a snapshot.
     #[arg(long, requires = "purge")]
     no_snapshot: bool,
-    /// Go on if an agent does not answer, or if the other servers have no majority without these.
+    /// Continue even if an agent does not respond or the remaining servers would lose quorum.
     #[arg(long)]
     force: bool,
 }
 
-/// Runs the command.
 pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     let chosen = machines.named(&args.hosts)?;
     let program = read_binary(None)?;
@@ -41,7 +41,7 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let look = |_, machine: &Machine| -> anyhow::Result<Value> {
         machine.check_root()?;
-        // An agent that hangs says nothing; `uninstall` decides whether that matters.
+        // A hung agent reports no status; `uninstall` decides whether that matters.
         Ok(machine.cluster_status().unwrap_or_default())
     };
     let statuses: Vec<Value> =
@@ -49,11 +49,11 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     if !fleet.failed.is_empty() {
         return Err(fault(
             format!("nothing was changed: {} cannot be used", fleet.failed.join(", ")),
-            "fix the errors above or leave these machines out. One that is gone for good only has to be forgotten: \
-             `corediscover force-leave NAME` on a member",
+            "fix the errors above or leave these machines out. If a machine is gone for good, run \
+             `corediscover force-leave NAME` on a member instead",
         ));
     }
-    // A configuration file can set another name than the unit suggests. Agents of release 0.2 do not report theirs.
+    // A configuration file can override the name in the unit. Agents of release 0.2 do not report their name.
     let name = |(machine, status): (&Machine, &Value)| {
         status["node"].as_str().map_or_else(|| machine.survey.node_name(), str::to_owned)
     };
@@ -73,15 +73,15 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
             Ok(said) => {
                 said.lines().for_each(|line| output.note(&format!("{name}: {line}")));
                 tell_units(machine, output);
-                output.data(&format!("Took {name} away\n"))?;
+                output.data(&format!("Removed {name}\n"))?;
             }
             Err(error) => {
-                tell_failure(name, &error, output);
+                report_failure(name, &error, output);
                 let others =
                     order[at + 1..].iter().map(|(number, _)| fleet.machines[*number].target.name.as_str());
                 let others: Vec<&str> = others.collect();
                 if !others.is_empty() {
-                    output.note(&format!("not touched: {}", others.join(", ")));
+                    output.note(&format!("left unchanged: {}", others.join(", ")));
                 }
                 return Ok(EXIT_FAILED);
             }
@@ -90,13 +90,13 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     Ok(fleet.code())
 }
 
-/// Names the units that fleet has started there: they are the user's own, and go on running.
+/// Lists the user's units that fleet started on the machine, which keep running.
 fn tell_units(machine: &Machine, output: &mut Output) {
     let units = machine.survey.units.iter().filter(|unit| unit.desired > Desired::Inactive);
     let names: Vec<&str> = units.map(|unit| unit.name.as_str()).collect();
     if !names.is_empty() {
         output.note(&format!(
-            "{}: {} stay, as units of your own; `corediscover fleet destroy` removes them",
+            "{}: your units were kept: {}; remove them with `corediscover fleet destroy`",
             machine.target.name,
             names.join(", ")
         ));

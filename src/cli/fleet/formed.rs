@@ -1,10 +1,10 @@
-//! The end of `fleet up`: waits until the machines have formed one cluster and their units run, and shows the members.
+//! The last phase of `fleet up`: waits for the cluster to form and the units to run, then prints the members.
 
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::{Fleet, tell_failure};
+use super::{Fleet, report_failure};
 use crate::cli::Output;
 use crate::fleet::up::{JOURNAL_LINES, LOOK_INTERVAL};
 use crate::fleet::{Machine, on_all};
@@ -15,8 +15,8 @@ use crate::model::provision::units::AGENT;
 /// How long units may take to start after the cluster has formed. Some restart systemd-resolved first.
 const UNITS_WAIT: Duration = Duration::from_secs(20);
 
-/// Waits until all agents know one leader and see each other alive. After the timeout, reports the agents that do
-/// not.
+/// Waits until all agents agree on a leader and see each other as alive. On timeout, reports the agents that
+/// do not.
 pub(super) fn until_formed(
     fleet: &Fleet,
     expected: &[Expected<'_>],
@@ -41,18 +41,18 @@ pub(super) fn until_formed(
         let journal = machine.journal(AGENT, JOURNAL_LINES).unwrap_or_else(|error| format!("{error:#}"));
         let error = fault(
             format!(
-                "it has not joined a cluster with a leader within {wait:?}; its agent says:\n{}",
+                "the agent did not join a cluster with a leader within {wait:?}; its log ends with:\n{}",
                 journal.trim_end()
             ),
             "check firewalls: the machines must reach each other on ports 8300 (TCP) and 8301 (TCP and UDP). \
              Then run the command again",
         );
-        tell_failure(&machine.target.name, &error, output);
+        report_failure(&machine.target.name, &error, output);
     }
     outside.is_empty()
 }
 
-/// Waits until our units run on all machines. A machine where one does not counts as failed.
+/// Waits until our units are running on all machines. A machine with a unit that is down is marked as failed.
 pub(super) fn until_units_run(fleet: &mut Fleet, architecture: &str, output: &mut Output) {
     let end = Instant::now() + UNITS_WAIT;
     let has_failed = |number: &usize| fleet.failed.contains(&fleet.machines[*number].target.name);
@@ -68,8 +68,8 @@ pub(super) fn until_units_run(fleet: &mut Fleet, architecture: &str, output: &mu
         let Some(unit) = down.first() else { return Ok(facts) };
         let journal = machine.journal(unit, JOURNAL_LINES)?;
         Err(fault(
-            format!("{} does not run; it says:\n{}", down.join(" and "), journal.trim_end()),
-            "`corediscover doctor` on that machine looks for the cause; then run the command again",
+            format!("{} is not running; its log ends with:\n{}", down.join(" and "), journal.trim_end()),
+            "run `corediscover doctor` on that machine to find the cause, then run this command again",
         ))
     };
     for (number, Facts { starting: units, .. }) in fleet.on(&awaited, work, |_| None, output) {
@@ -80,7 +80,7 @@ pub(super) fn until_units_run(fleet: &mut Fleet, architecture: &str, output: &mu
     }
 }
 
-/// Shows the members as one of the machines sees them, and what can be done next.
+/// Prints the member list from one of the machines, followed by next steps.
 pub(super) fn tell_members(fleet: &Fleet, output: &mut Output) -> anyhow::Result<()> {
     for machine in &fleet.machines {
         if let Some(table) = machine.ask_agent(&["members"])? {
@@ -90,17 +90,17 @@ pub(super) fn tell_members(fleet: &Fleet, output: &mut Output) -> anyhow::Result
             }
             let program = machine.program_name()?;
             output.note(&format!(
-                "next, on any of these machines: `{program} status` shows the cluster, and `{program} catalog services` what \
-                 runs in it; from here, `corediscover fleet status` shows both.\n\
-                 `corediscover fleet up` with one more machine at the end of the list adds that machine."
+                "next: on any of these machines, `{program} status` shows the cluster and \
+                 `{program} catalog services` its services; from here, `corediscover fleet status` shows both.\n\
+                 To add a machine, append it to the list and run `corediscover fleet up` again."
             ));
             return Ok(());
         }
     }
-    Err(fault("no agent answers with the list of members", "run `corediscover fleet up` again"))
+    Err(fault("no agent returned the member list", "run `corediscover fleet up` again"))
 }
 
-/// What `status` on a machine warns of, and what it says about a cluster of two machines.
+/// Extracts the warnings and the advice for two-machine clusters from a machine's `status` output.
 fn risks(status: &Value) -> Vec<String> {
     let lines = |field: &str| status[field].as_array().into_iter().flatten().filter_map(Value::as_str);
     let warnings = lines("warnings").map(|line| format!("warning: {line}"));

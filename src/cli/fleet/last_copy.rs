@@ -36,7 +36,7 @@ pub(super) fn save(
         let path = write(directory, &snapshot)
             .with_context(|| format!("cannot save a snapshot in {}", directory.display()))
             .context(failed)
-            .hint(format!("name a writable directory with --snapshot-dir; {WITHOUT}"))?;
+            .hint(format!("choose a writable directory with --snapshot-dir; {WITHOUT}"))?;
         let path = path.display().to_string();
         output.note(&format!(
             "{name}: saved and verified a snapshot of its cluster in {path}; it contains all KV entries and ACL tokens, \
@@ -55,10 +55,10 @@ fn fetch(machine: &Machine, leaving: &Leaving<'_>) -> anyhow::Result<Vec<u8>> {
         ));
     }
     let remedy = if leaving.status.is_null() {
-        "start its agent with `systemctl start corediscover-agent` there, if it is still installed; with ACLs, name a file \
-         with a management token with --token-file"
+        "if its agent is still installed, start it there with `systemctl start corediscover-agent`; with ACLs, \
+         pass a management token with --token-file"
     } else {
-        "with ACLs, name a file with a management token with --token-file"
+        "with ACLs, pass a management token with --token-file"
     };
     machine.snapshot().context("no snapshot can be taken").hint(format!("{remedy}; {WITHOUT}"))
 }
@@ -99,7 +99,7 @@ mod tests {
     use super::{create, write};
 
     #[test]
-    fn an_existing_file_is_never_reused_and_a_damaged_snapshot_is_not_saved() {
+    fn never_overwrites_a_file_or_saves_a_damaged_snapshot() {
         let directory = tempfile::tempdir().unwrap();
         write(directory.path(), b"not a snapshot").unwrap_err();
         assert_eq!(directory.path().read_dir().unwrap().count(), 0);

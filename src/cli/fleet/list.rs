@@ -11,10 +11,10 @@ use crate::model::fleet::tables::{self, MachineRow, NoColumn, UnitFileRow, UnitR
 /// Arguments of the list commands.
 #[derive(clap::Args)]
 pub(super) struct Args {
-    /// Print ids and hashes in full.
+    /// Print IDs and hashes in full.
     #[arg(long, short = 'l')]
     full: bool,
-    /// Leave out the line with the column titles.
+    /// Omit the column headers.
     #[arg(long)]
     no_legend: bool,
     /// Print only these columns.
@@ -55,7 +55,7 @@ pub(super) fn machines(machines: &MachineArgs, args: Args, output: &mut Output) 
     Ok(fleet.code())
 }
 
-/// The units that `of` finds on all machines, with their machines, sorted by unit name.
+/// Collects the units that `of` returns for each machine, paired with that machine and sorted by unit name.
 fn sorted<'a, Units: Iterator<Item = &'a UnitRecord>>(
     fleet: &'a Fleet,
     of: impl Fn(&'a Machine) -> Units,

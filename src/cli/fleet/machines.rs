@@ -18,7 +18,7 @@ use crate::model::fleet::shell::command_line;
 /// OpenSSH's default private keys, tried in this order when no key is named.
 const USUAL_KEYS: [&str; 3] = ["id_ed25519", "id_ecdsa", "id_rsa"];
 
-/// The machine's users. A static binary cannot ask other sources.
+/// The local user database. A static binary cannot use other NSS sources.
 const USERS: &str = "/etc/passwd";
 
 /// Environment variable that stands in for `--machines`.
@@ -30,31 +30,32 @@ const TOKEN_VARIABLE: &str = "CONSUL_HTTP_TOKEN_FILE";
 /// Which machines to use, and how to log in.
 #[derive(Clone, clap::Args)]
 pub(super) struct MachineArgs {
-    /// Machines as [user@]host[:port], separated by commas; a host may be one of your SSH configuration. Or a file with
-    /// one machine on each line, optionally followed by metadata such as `role=web,disk=ssd` for `MachineMetadata=`.
+    /// Comma-separated machines as [user@]host[:port], where a host may be an alias from your SSH
+    /// configuration. Alternatively, a file with one machine per line, optionally followed by metadata for
+    /// `MachineMetadata=`, such as `role=web,disk=ssd`.
     #[arg(long, value_name = "HOSTS|FILE", global = true, env = MACHINES_VARIABLE)]
     machines: Option<String>,
-    /// Use the machines of the Vagrantfile in this folder.
+    /// Use the machines of the Vagrantfile in the current directory.
     #[arg(long, global = true)]
     vagrant: bool,
-    /// User to log in as, unless the machine's entry names one [default: that of your SSH configuration, or your user name
-    /// here].
+    /// User to log in as, unless the machine's entry names one [default: from your SSH configuration, or your
+    /// local user name].
     #[arg(long, value_name = "USER", global = true)]
     user: Option<String>,
-    /// A private key; may be repeated [default: the keys of the SSH agent, then those of your SSH configuration or in
-    /// ~/.ssh].
+    /// Private key file; may be repeated [default: the SSH agent's keys, then those from your SSH
+    /// configuration or ~/.ssh].
     #[arg(long, short, value_name = "FILE", global = true)]
     identity: Vec<PathBuf>,
-    /// The file with the keys of known hosts, besides the system's [default: `~/.ssh/known_hosts`].
+    /// Known hosts file to use in addition to the system-wide one [default: `~/.ssh/known_hosts`].
     #[arg(long, value_name = "FILE", global = true)]
     known_hosts: Option<PathBuf>,
-    /// Add the keys of unknown hosts to the `known_hosts` file; a changed key is still refused.
+    /// Add the keys of unknown hosts to the `known_hosts` file; a changed key is still rejected.
     #[arg(long, global = true)]
     accept_new: bool,
-    /// Timeout for connecting, for the handshake and for the login, each.
+    /// Timeout for each of connection, handshake and login.
     #[arg(long, value_name = "DURATION", global = true, default_value = "10s")]
     timeout: String,
-    /// File with the ACL token for the machines' agents; `CONSUL_HTTP_TOKEN` may have the token itself.
+    /// File that contains the ACL token for the machines' agents; alternatively, set `CONSUL_HTTP_TOKEN`.
     #[arg(long, value_name = "FILE", global = true, env = TOKEN_VARIABLE, value_parser = path_or_nothing())]
     token_file: Option<PathBuf>,
 }
@@ -71,21 +72,23 @@ impl MachineArgs {
     /// The machines that the flags select.
     pub(super) fn targets(&self) -> anyhow::Result<Chosen> {
         if self.vagrant && self.listed() {
-            let error = fault("--machines and --vagrant both name machines", "give one of the two");
-            return Err(error.context(Usage("no single list of machines")));
+            let error = fault("--machines and --vagrant cannot be combined", "use only one of them");
+            return Err(error.context(Usage("conflicting lists of machines")));
         }
         if self.vagrant {
             return vagrant();
         }
         let Some(text) = self.list() else {
             let advice =
-                "give --machines host-1,host-2 or a file with one machine on each line, or --vagrant";
-            return Err(fault("no machine is named", advice).context(Usage("fleet needs a list of machines")));
+                "use --machines with host-1,host-2 or a file with one machine per line, or use --vagrant";
+            return Err(
+                fault("no machines were given", advice).context(Usage("fleet needs a list of machines"))
+            );
         };
         Ok(Chosen { targets: Self::read(text)?, failed: Vec::new() })
     }
 
-    /// The line for the shell here that runs another command of `fleet` with the same flags.
+    /// Builds a shell command line that runs another `fleet` command with the same flags.
     pub(super) fn command(&self, words: &[&str]) -> String {
         let mut line = vec!["corediscover".to_owned(), "fleet".to_owned()];
         let mut add = |flag: &str, value: &str| line.extend([flag.to_owned(), value.to_owned()]);
@@ -112,28 +115,30 @@ impl MachineArgs {
         command_line(&line)
     }
 
-    /// The line that runs `fleet up` with this machine alone and the same login; `None` for one that only Vagrant knows.
+    /// Builds the command line that runs `fleet up` on this machine alone, with the same login flags. Returns
+    /// `None` for Vagrant machines.
     pub(super) fn up_alone(&self, target: &Target) -> Option<String> {
         let login = Self { machines: None, ..self.clone() };
         (!self.vagrant).then(|| login.command(&["up", &target.spoken()]))
     }
 
-    /// The machines that are named after a command, or those that the flags select.
+    /// Returns the machines given as positional arguments, or else those that the flags select.
     pub(super) fn or_hosts(&self, command: &str, hosts: &[String]) -> anyhow::Result<Chosen> {
         if hosts.is_empty() {
             return self.targets();
         }
         if self.are_named() {
-            let advice = format!("name them after `{command}`, or with --machines or --vagrant");
+            let advice = format!("list them either after `{command}` or with --machines or --vagrant");
             let error = fault("two lists of machines were given", advice);
-            return Err(error.context(Usage("no single list of machines")));
+            return Err(error.context(Usage("conflicting lists of machines")));
         }
         let parsed = parse_list(&hosts.join(",")).map_err(anyhow::Error::from);
         let targets = parsed.map_err(|error| error.context(Usage("invalid list of machines")))?;
         Ok(Chosen { targets, failed: Vec::new() })
     }
 
-    /// The machines with these names: from the list that the flags select if they are in it, otherwise as they are written.
+    /// Looks up each name among the machines that the flags select. A name that is not found is parsed as a
+    /// host.
     pub(super) fn named(&self, hosts: &[String]) -> anyhow::Result<Chosen> {
         let parsed = parse_list(&hosts.join(",")).map_err(anyhow::Error::from);
         let written = parsed.map_err(|error| error.context(Usage("invalid list of machines")))?;
@@ -168,7 +173,7 @@ impl MachineArgs {
         self.machines.as_deref().filter(|text| !text.is_empty())
     }
 
-    /// Whether `--machines` was typed.
+    /// Whether `--machines` was given on the command line rather than by the environment variable.
     fn listed(&self) -> bool {
         self.list().is_some() && self.machines != std::env::var(MACHINES_VARIABLE).ok()
     }
@@ -181,15 +186,15 @@ impl MachineArgs {
             let content = read_text(path)
                 .with_context(|| format!("cannot read the machines in {text}"))
                 .hint("--machines takes a file, or hosts separated by commas")?;
-            return parse_file(&content)
-                .with_context(|| format!("{text} is not a list of machines"))
-                .hint("each line has a machine as [user@]host[:port], then metadata if it has any; `#` begins a comment");
+            return parse_file(&content).with_context(|| format!("{text} is not a list of machines")).hint(
+                "each line must be [user@]host[:port], optionally followed by metadata; `#` starts a comment",
+            );
         }
         let parsed = parse_list(text).map_err(anyhow::Error::from);
         parsed.map_err(|error| error.context(Usage("invalid value of --machines")))
     }
 
-    /// How to log in.
+    /// Builds the SSH login settings.
     pub(super) fn settings(&self) -> anyhow::Result<Settings> {
         let home = std::env::var_os("HOME").map(PathBuf::from);
         let usual = |home: &PathBuf| USUAL_KEYS.map(|name| home.join(".ssh").join(name)).to_vec();
@@ -208,8 +213,8 @@ impl MachineArgs {
     }
 }
 
-/// The user here, who is also the one to log in as if nobody else is named. Empty if the environment and the machine's
-/// own list of users do not know, and `--user` does not say it: then each machine needs a user of its own.
+/// Returns the local user name, which is the default login. Returns an empty string if neither the
+/// environment, the user database nor `--user` provides one; each machine must then specify its own user.
 fn local_user(said: Option<&str>) -> String {
     let id = rustix::process::getuid();
     let listed = || {
@@ -233,13 +238,13 @@ pub(super) fn time(flag: &str, text: &str, usage: &'static str) -> anyhow::Resul
         Ok(time) => return Ok(time),
         Err(error) => error.to_string(),
     };
-    Err(fault(format!("{flag}: {why}"), "write it as in 10s or 1m30s").context(Usage(usage)))
+    Err(fault(format!("{flag}: {why}"), "use a duration such as 10s or 1m30s").context(Usage(usage)))
 }
 
-/// Reads the SSH settings of Vagrant's machines. `vagrant ssh-config` stops at the first machine that is off, so each
-/// is asked for by name.
+/// Reads the SSH settings of Vagrant's machines. Each is queried by name, because `vagrant ssh-config` stops
+/// at the first machine that is powered off.
 fn vagrant() -> anyhow::Result<Chosen> {
-    const ADVICE: &str = "run this in the folder of the Vagrantfile, after `vagrant up`";
+    const ADVICE: &str = "run this in the directory of the Vagrantfile, after `vagrant up`";
     let status = ask_vagrant(&["status", "--machine-readable"]).hint(ADVICE)?;
     let mut chosen = Chosen { targets: Vec::new(), failed: Vec::new() };
     for name in vagrant_names(&status) {
@@ -283,10 +288,10 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_list_of_machines_is_none() {
+    fn empty_machines_flag_counts_as_unset() {
         let machines = Line::try_parse_from(["fleet", "--machines="]).unwrap().machines;
         assert_eq!(machines.named(&["db".to_owned()]).unwrap().targets[0].host, "db");
         let error = format!("{:#}", machines.targets().err().unwrap());
-        assert!(error.contains("no machine is named"), "{error}");
+        assert!(error.contains("no machines were given"), "{error}");
     }
 }

@@ -31,11 +31,11 @@ pub(crate) struct Args {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Turn plain machines with sshd and systemd into one cluster; run it again to add machines.
+    /// Build a cluster from machines with sshd and systemd; rerun to add machines.
     Up(up::Args),
-    /// Take machines out of their cluster, and everything away that `up` installed.
+    /// Remove machines from their cluster and uninstall what `up` installed.
     Down(down::Args),
-    /// Change settings of machines that are set up, one machine after the other: `--set dns-port=53`.
+    /// Change settings on running machines, one at a time: `--set dns-port=53`.
     Apply(apply::Args),
     /// List the machines.
     ListMachines(list::Args),
@@ -45,31 +45,31 @@ enum Command {
     ListUnitFiles(list::Args),
     /// Copy units to the machines without starting them.
     Submit(units::SubmitArgs),
-    /// Start units: files, units that were submitted, or instances of templates.
+    /// Start units from files, submitted units or template instances.
     Start(units::StartArgs),
     /// Stop units now and keep them from starting at boot.
     Stop(units::NamesArgs),
-    /// Stop and start units.
+    /// Restart units.
     Restart(units::NamesArgs),
     /// Stop units and delete them from the machines.
     Destroy(units::DestroyArgs),
-    /// Show the cluster and which service runs where, or systemd's status of units.
+    /// Show the cluster and its services, or the systemd status of units.
     Status(read::StatusArgs),
-    /// Look for common problems on all machines and say how to fix them; exit code 1 if there is an error.
+    /// Check all machines for common problems; exits with status 1 on errors.
     Doctor(whole::DoctorArgs),
     /// Print a unit's file.
     Cat(read::CatArgs),
     /// Print a unit's log.
     Journal(read::JournalArgs),
-    /// Run a command on a machine, or a shell.
+    /// Run a command or open a shell on a machine.
     ///
-    /// The exit code is the command's; 128 plus the signal's number if a signal ended it; 255 if it is unknown
-    /// because the machine was not reached or the connection ended first. `reboot` usually ends its own connection:
-    /// 255, or 0 if the command returned before that. A command gets no standard input.
+    /// Exits with the command's status, or 128 plus the signal number if a signal killed it. Exits with 255
+    /// if the status is unknown because the machine was unreachable or the connection closed first. `reboot`
+    /// usually closes its own connection, so it gives 255, or 0 if it returns before that. Standard input is
+    /// not forwarded to a command.
     Ssh(ssh::Args),
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let machines = args.machines;
     match args.command {
@@ -92,14 +92,14 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     }
 }
 
-/// The machines that answered, and the names of those that did not answer or failed later.
+/// The connected machines, and the names of those that were unreachable or failed later.
 struct Fleet {
     machines: Vec<Machine>,
     failed: Vec<String>,
 }
 
 impl Fleet {
-    /// Connects to all machines at once and reports each as it answers.
+    /// Connects to all machines in parallel and reports each result as it arrives.
     fn reach(args: &MachineArgs, output: &mut Output) -> anyhow::Result<Self> {
         Self::reach_these(&args.targets()?, args, output)
     }
@@ -108,17 +108,17 @@ impl Fleet {
     fn reach_these(chosen: &Chosen, args: &MachineArgs, output: &mut Output) -> anyhow::Result<Self> {
         let Chosen { targets, failed } = chosen;
         for (name, error) in failed {
-            tell_failure(name, error, output);
+            report_failure(name, error, output);
         }
         let settings = args.settings()?;
-        // Only now: vagrant, which ran before this, handles signals itself.
+        // Install the signal handlers only now, because vagrant, which ran earlier, handles signals itself.
         restore_at_signals()?;
         let results = on_all(
             targets,
             |target| Machine::reach(target, &settings),
             |number, result| match result {
                 Ok(_) => output.note(&format!("{}: connected", targets[number].name)),
-                Err(error) => tell_failure(&targets[number].name, error, output),
+                Err(error) => report_failure(&targets[number].name, error, output),
             },
         );
         let failed = failed.iter().map(|(name, _)| name.clone()).collect();
@@ -132,13 +132,13 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Runs `work` on the machines with these numbers at once. `told` makes the line that reports a success. Returns
-    /// number and result of each machine that succeeded.
+    /// Runs `work` in parallel on the machines with these indexes. `describe` formats the line that reports a
+    /// success. Returns the index and result of each machine that succeeded.
     fn on<Out: Send>(
         &mut self,
         numbers: &[usize],
         work: impl Fn(usize, &Machine) -> anyhow::Result<Out> + Sync,
-        told: impl Fn(&Out) -> Option<String>,
+        describe: impl Fn(&Out) -> Option<String>,
         output: &mut Output,
     ) -> Vec<(usize, Out)> {
         let machines = &self.machines;
@@ -149,11 +149,11 @@ impl Fleet {
                 let name = &machines[numbers[at]].target.name;
                 match result {
                     Ok(out) => {
-                        if let Some(line) = told(out) {
+                        if let Some(line) = describe(out) {
                             output.note(&format!("{name}: {line}"));
                         }
                     }
-                    Err(error) => tell_failure(name, error, output),
+                    Err(error) => report_failure(name, error, output),
                 }
             },
         );
@@ -167,7 +167,7 @@ impl Fleet {
         worked
     }
 
-    /// What the placement of units needs to know about the machines.
+    /// Returns the machine facts that the scheduler needs.
     fn known(&self) -> Vec<Known<'_>> {
         let known = self.machines.iter();
         known
@@ -185,12 +185,12 @@ impl Fleet {
     }
 }
 
-fn tell_failure(name: &str, error: &anyhow::Error, output: &mut Output) {
+fn report_failure(name: &str, error: &anyhow::Error, output: &mut Output) {
     let mut report = hint::report(error);
     if !report.contains(&format!("\n{}", hint::HINT_PREFIX)) {
         report.push('\n');
         report.push_str(hint::HINT_PREFIX);
-        report.push_str("run the same command again, or log in there by hand to see more");
+        report.push_str("run the same command again, or log in to the machine to investigate");
     }
     output.note(&report.replacen("error: ", &format!("error: {name}: "), 1));
 }

@@ -1,9 +1,10 @@
-//! `fleet status`, `cat` and `journal`: the state, file and log of units. Without a unit, `status` is about the whole cluster.
+//! `fleet status`, `cat` and `journal`: show a unit's state, file and log. Without a unit, `status` shows the
+//! whole cluster.
 
 use serde::Serialize;
 
 use super::machines::MachineArgs;
-use super::{Fleet, tell_failure, whole};
+use super::{Fleet, report_failure, whole};
 use crate::cli::{EXIT_FAILED, Output};
 use crate::fleet::Machine;
 use crate::hint::fault;
@@ -14,7 +15,7 @@ use crate::model::fleet::tables::{self, Place, View};
 /// Arguments of `status`.
 #[derive(clap::Args)]
 pub(super) struct StatusArgs {
-    /// Names of units [default: the whole cluster, and which service runs where].
+    /// Names of units [default: show the whole cluster and its services].
     #[arg(value_name = "UNIT")]
     units: Vec<String>,
     /// Print JSON.
@@ -83,7 +84,8 @@ pub(super) fn status(machines: &MachineArgs, args: StatusArgs, output: &mut Outp
     for (unit, number) in found {
         let ask = |_, machine: &Machine| {
             let words = ["systemctl", "status", "--full", "--no-pager", "--", &unit];
-            // systemctl's exit code tells the unit's state. Reading the journal's lines needs root.
+            // The exit code of systemctl only reflects the unit's state. Reading the journal lines requires
+            // root.
             let answer = match machine.check_root() {
                 Ok(()) => machine.run_as_root(&words, &[])?,
                 Err(_) => machine.connection.run(&words, &[])?,
@@ -98,8 +100,8 @@ pub(super) fn status(machines: &MachineArgs, args: StatusArgs, output: &mut Outp
     Ok(if fine { fleet.code() } else { EXIT_FAILED })
 }
 
-/// The machines that have the units, with the whole names of these. Reports units that no machine has, and then returns `false`
-/// as the second value.
+/// Finds the machines that have the units, as pairs of full unit name and machine index. If no machine has a
+/// unit, reports it and returns `false` as the second value.
 fn find(fleet: &Fleet, units: &[String], output: &mut Output) -> (Vec<(String, usize)>, bool) {
     let known = fleet.known();
     let mut found = Vec::new();
@@ -108,10 +110,10 @@ fn find(fleet: &Fleet, units: &[String], output: &mut Output) -> (Vec<(String, u
         let places = holders(&known, &unit);
         if places.is_empty() {
             let error = fault(
-                "no machine that answered has this unit",
-                "`corediscover fleet list-units` lists what runs, `list-unit-files` all of fleet's units",
+                "no reachable machine has this unit",
+                "`corediscover fleet list-units` lists loaded units, and `list-unit-files` all submitted units",
             );
-            tell_failure(&unit, &error, output);
+            report_failure(&unit, &error, output);
             fine = false;
         }
         found.extend(places.into_iter().map(|number| (unit.clone(), number)));
@@ -131,8 +133,7 @@ pub(super) fn cat(machines: &MachineArgs, args: CatArgs, output: &mut Output) ->
     Ok(if fine { fleet.code() } else { EXIT_FAILED })
 }
 
-/// Runs `journal`: the log of one machine as it is, those of several one after the other, each below its machine's
-/// name.
+/// Runs `journal`. If several machines have the unit, prints each log under the machine's name.
 pub(super) fn journal(machines: &MachineArgs, args: JournalArgs, output: &mut Output) -> anyhow::Result<u8> {
     let fleet = Fleet::reach(machines, output)?;
     let unit = whole_name(&args.unit);
@@ -140,7 +141,7 @@ pub(super) fn journal(machines: &MachineArgs, args: JournalArgs, output: &mut Ou
     if args.follow && found.len() > 1 {
         return Err(fault(
             format!("{unit} is on {} machines, and only one can be followed", found.len()),
-            "leave out -f, or name one machine with --machines",
+            "omit -f, or select one machine with --machines",
         ));
     }
     let lines = args.lines.to_string();
@@ -163,14 +164,14 @@ pub(super) fn journal(machines: &MachineArgs, args: JournalArgs, output: &mut Ou
             printed = output.bytes(bytes);
             printed.as_ref().map_err(|_| anyhow::anyhow!("standard output is closed")).copied()
         });
-        // Standard output is closed, so the other machines need not be asked.
+        // If standard output is closed, skip the remaining machines.
         printed?;
         let error = match code {
             Ok(0) => continue,
-            Ok(code) => fault(format!("journalctl ended with code {code}"), "its own message is above"),
+            Ok(code) => fault(format!("journalctl exited with status {code}"), "see its message above"),
             Err(error) => error,
         };
-        tell_failure(&machine.target.name, &error, output);
+        report_failure(&machine.target.name, &error, output);
         fine = false;
     }
     Ok(if fine { fleet.code() } else { EXIT_FAILED })

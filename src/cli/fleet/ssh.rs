@@ -1,7 +1,7 @@
-//! `fleet ssh`: a command or a shell on one machine.
+//! `fleet ssh`: runs a command or a shell on one machine.
 
 use super::machines::{Chosen, MachineArgs};
-use super::{Fleet, tell_failure};
+use super::{Fleet, report_failure};
 use crate::cli::{EXIT_FAILED, Output, Usage};
 use crate::fleet::{Lost, Machine, Stream};
 use crate::hint::fault;
@@ -14,16 +14,16 @@ pub(super) struct Args {
     /// Use the machine that runs this unit, instead of MACHINE.
     #[arg(long, value_name = "UNIT")]
     unit: Option<String>,
-    /// Name or address of a machine, or the first characters of its id.
+    /// Name or address of a machine, or a prefix of its ID.
     #[arg(value_name = "MACHINE")]
     machine: Option<String>,
-    /// The command to run there; without one, a shell. A single word, as in "ps | wc -l", is a line for the user's shell
-    /// there; of several words, the first is a program and the others are its arguments, unchanged.
+    /// Command to run [default: a shell]. A single argument, such as "ps | wc -l", is interpreted by the
+    /// remote shell. Several arguments are passed unchanged as a program and its arguments.
     #[arg(value_name = "COMMAND", trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }
 
-/// The exit code when that of the command is unknown, as in ssh(1).
+/// Exit code when the remote command's status is unknown, as in ssh(1).
 const EXIT_UNKNOWN: u8 = 255;
 
 /// Runs the command and returns the remote command's exit code.
@@ -70,7 +70,7 @@ pub(super) fn run(machines: &MachineArgs, args: Args, output: &mut Output) -> an
     match run_there(machine, &words, output) {
         Ok(code) => Ok(u8::try_from(code).unwrap_or(EXIT_FAILED)),
         Err(error) if error.is::<Lost>() => {
-            tell_failure(&machine.target.name, &error, output);
+            report_failure(&machine.target.name, &error, output);
             Ok(EXIT_UNKNOWN)
         }
         Err(error) => Err(error),
@@ -87,7 +87,7 @@ fn run_there(machine: &Machine, words: &[String], output: &mut Output) -> anyhow
         [line] => line.clone(),
         words => command_line(words),
     };
-    // Text of standard error after its last line break.
+    // Buffer for an incomplete line of standard error.
     let mut begun: Vec<u8> = Vec::new();
     let code = machine.connection.follow(&command, &mut |from, bytes| {
         if from == Stream::Stdout {
@@ -110,7 +110,7 @@ fn one<'a>(name: &str, machines: &[&'a Machine]) -> anyhow::Result<&'a Machine> 
     match machines {
         [machine] => Ok(machine),
         [] => Err(fault(
-            format!("no machine that answered is called `{name}` or runs it"),
+            format!("no reachable machine is called `{name}` or runs a unit of that name"),
             "`corediscover fleet list-machines` lists them",
         )),
         several => {

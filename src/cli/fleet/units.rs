@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Context as _;
 
 use super::machines::MachineArgs;
-use super::{Fleet, tell_failure};
+use super::{Fleet, report_failure};
 use crate::cli::{EXIT_FAILED, Output, Usage};
 use crate::fleet::units::Step;
 use crate::hint::{WithHint as _, fault};
@@ -19,7 +19,7 @@ use crate::model::fleet::survey::{Desired, UnitRecord};
 use crate::model::fleet::tables::{self, View};
 use crate::model::provision::lint::{Finding, Language, Rule, lint, unit_name_fault};
 
-/// Largest unit file in bytes; a larger file is surely not a unit.
+/// Maximum size of a unit file in bytes; anything larger is assumed not to be a unit.
 const UNIT_BYTES_MAX: u64 = 1 << 20;
 
 /// Arguments of `submit`.
@@ -42,7 +42,7 @@ pub(super) struct StartArgs {
     /// Replace a submitted unit if its file differs.
     #[arg(long)]
     replace: bool,
-    /// Do not wait until the units run.
+    /// Do not wait for the units to start.
     #[arg(long)]
     no_block: bool,
 }
@@ -67,9 +67,9 @@ pub(super) struct DestroyArgs {
 }
 
 /// A unit that the user named.
-struct Asked {
+struct RequestedUnit {
     name: String,
-    /// The file's text, if a file was named.
+    /// The file's content, if the argument was a file.
     file: Option<String>,
 }
 
@@ -107,15 +107,16 @@ pub(super) fn start(machines: &MachineArgs, args: StartArgs, output: &mut Output
     for unit in wanted.iter().filter(|unit| !unit.asks.replaces.is_empty()) {
         let (name, others) = (&unit.name, unit.asks.replaces.join(" "));
         output.note(&format!(
-            "WARNING: {name}: Replaces= has no effect, so {others} runs on. To end it: `corediscover fleet stop {others}`"
+            "WARNING: {name}: Replaces= has no effect, so {others} keeps running. To stop it, run \
+             `corediscover fleet stop {others}`"
         ));
     }
     for unit in &wanted {
         for (machine, why) in misfits(&fleet.known(), unit) {
             let name = &unit.name;
             output.note(&format!(
-                "WARNING: {name} stays on {machine}, which does not fit its new file: {why}. To move it: `corediscover fleet \
-                 destroy {name}`, then start its file again"
+                "WARNING: {name} stays on {machine}, which does not meet the requirements of its new file: {why}. \
+                 To move it, run `corediscover fleet destroy {name}` and start its file again"
             ));
         }
     }
@@ -154,8 +155,8 @@ pub(super) fn destroy(machines: &MachineArgs, args: DestroyArgs, output: &mut Ou
     change(machines, &args.units, output, Step::Destroy, "destroy", |unit, _| format!("Destroyed {unit}"))
 }
 
-/// Reads the unit file, if `unit` is a path. The type may be left out, unless there is a file without one.
-fn read(unit: &str, must_be_file: bool) -> anyhow::Result<Asked> {
+/// Reads the unit file, if `unit` is a path. A missing type suffix is added unless the path exists without it.
+fn read(unit: &str, must_be_file: bool) -> anyhow::Result<RequestedUnit> {
     let mut path = Path::new(unit).to_owned();
     if !path.exists()
         && let Some(name) = path.file_name().and_then(|name| name.to_str()).map(whole_name)
@@ -164,7 +165,7 @@ fn read(unit: &str, must_be_file: bool) -> anyhow::Result<Asked> {
     }
     if path.is_dir() {
         let error = fault(
-            format!("{unit} is a folder"),
+            format!("{unit} is a directory"),
             format!("name the unit files in it: {}/*.service", unit.trim_end_matches('/')),
         );
         return Err(error.context(Usage("a unit file is needed")));
@@ -173,38 +174,45 @@ fn read(unit: &str, must_be_file: bool) -> anyhow::Result<Asked> {
     if let Some(why) = unit_name_fault(&name) {
         let error = fault(
             format!("`{name}` is not a valid unit name: {why}"),
-            "name it as in `web.service` or `web@1.service`",
+            "use a name such as `web.service` or `web@1.service`",
         );
         return Err(error.context(Usage("a unit name is needed")));
     }
-    // For an instance, the template's file may lie in the same folder.
+    // For an instance, the template file may be in the same directory.
     let beside = template_of(&name).map(|template| path.with_file_name(template));
     let file = [Some(path.clone()), beside].into_iter().flatten().find(|path| path.is_file());
     let Some(file) = file else {
         if must_be_file || unit.contains('/') {
             return Err(fault(format!("there is no file {unit}"), "give the path of a unit file"));
         }
-        return Ok(Asked { name, file: None });
+        return Ok(RequestedUnit { name, file: None });
     };
     let read = || -> anyhow::Result<String> {
         if std::fs::metadata(&file)?.len() > UNIT_BYTES_MAX {
             return Err(fault(
-                format!("it has more than {UNIT_BYTES_MAX} bytes"),
+                format!("the file is larger than {UNIT_BYTES_MAX} bytes"),
                 "give the path of a unit file",
             ));
         }
         files::read_text(&file)
     };
-    let text =
-        read().with_context(|| format!("cannot read {}", file.display())).hint("a unit file is text")?;
-    Ok(Asked { name, file: Some(text) })
+    let text = read()
+        .with_context(|| format!("cannot read {}", file.display()))
+        .hint("a unit file must be a text file")?;
+    Ok(RequestedUnit { name, file: Some(text) })
 }
 
-/// The texts of the named units. Reports units without a usable text, and then returns `false` as the second value.
-fn wanted(known: &[Known<'_>], asked: Vec<Asked>, replace: bool, output: &mut Output) -> (Vec<Wanted>, bool) {
+/// Resolves the content of the named units. If a unit has no usable content, reports it and returns `false`
+/// as the second value.
+fn wanted(
+    known: &[Known<'_>],
+    asked: Vec<RequestedUnit>,
+    replace: bool,
+    output: &mut Output,
+) -> (Vec<Wanted>, bool) {
     let mut wanted = Vec::new();
     let mut fine = true;
-    for Asked { name, file } in asked {
+    for RequestedUnit { name, file } in asked {
         let mut there = text_of(known, &name);
         if let (Some(text), Some(file)) = (&there, &file)
             && text != file
@@ -219,12 +227,12 @@ fn wanted(known: &[Known<'_>], asked: Vec<Asked>, replace: bool, output: &mut Ou
         if there.is_none()
             && let Some(error) = file.as_deref().and_then(unreadable)
         {
-            tell_failure(&name, &error, output);
+            report_failure(&name, &error, output);
             fine = false;
             continue;
         }
         let Some(text) = there.or(file) else {
-            tell_failure(&name, &fault("no machine knows this unit", "give the path of its file"), output);
+            report_failure(&name, &fault("no machine has this unit", "give the path of its file"), output);
             fine = false;
             continue;
         };
@@ -240,7 +248,7 @@ fn wanted(known: &[Known<'_>], asked: Vec<Asked>, replace: bool, output: &mut Ou
             Err(error) => {
                 let error =
                     fault(error, "correct its [X-Fleet] section; `corediscover lint` explains the rules");
-                tell_failure(&name, &error, output);
+                report_failure(&name, &error, output);
                 fine = false;
             }
         }
@@ -248,7 +256,7 @@ fn wanted(known: &[Known<'_>], asked: Vec<Asked>, replace: bool, output: &mut Ou
     (wanted, fine)
 }
 
-/// The first line that fleet rejects. systemd itself only ignores such lines.
+/// Returns an error for the first line that fleet would reject. systemd merely ignores such lines.
 fn unreadable(text: &str) -> Option<anyhow::Error> {
     let breaks = |finding: &Finding| matches!(finding.rule, Rule::NotAnOption | Rule::OptionBeforeSection);
     let finding = lint(Language::Unit, text).into_iter().find(breaks)?;
@@ -277,7 +285,7 @@ fn place(
             }
             Err(why) => {
                 let advice = "`corediscover fleet list-machines` shows the metadata, `list-unit-files` shows where units are";
-                tell_failure(&unit.name, &fault(why, advice), output);
+                report_failure(&unit.name, &fault(why, advice), output);
                 fine = false;
             }
         }
@@ -285,7 +293,7 @@ fn place(
     fine
 }
 
-/// Does one step with units that the machines already have.
+/// Applies one step to units that the machines already have.
 fn change(
     machines: &MachineArgs,
     units: &[String],
@@ -304,16 +312,16 @@ fn change(
         if places.is_empty() {
             let error = if holders(&known, unit).is_empty() {
                 fault(
-                    "no machine that answered has this unit",
-                    "`corediscover fleet list-unit-files` lists all",
+                    "no reachable machine has this unit",
+                    "`corediscover fleet list-unit-files` lists all units",
                 )
             } else {
                 fault(
-                    "this unit is corediscover's own, which `fleet` only shows",
-                    "`corediscover fleet up` starts what is down, `corediscover fleet down` takes a machine out of the cluster",
+                    "this unit belongs to corediscover, so `fleet` can only show it",
+                    "`corediscover fleet up` starts stopped units, and `corediscover fleet down` removes a machine",
                 )
             };
-            tell_failure(unit, &error, output);
+            report_failure(unit, &error, output);
             fine = false;
         }
         let global = text_of(&known, unit)
@@ -334,7 +342,7 @@ fn change(
     finish(&mut fleet, &work, fine, output)
 }
 
-/// Does the work on all machines at once and reports the results.
+/// Runs the steps on all machines in parallel and reports the results.
 fn finish(fleet: &mut Fleet, work: &Work, fine: bool, output: &mut Output) -> anyhow::Result<u8> {
     let mut fine = fine;
     let numbers: Vec<usize> = work.keys().copied().collect();
@@ -342,7 +350,7 @@ fn finish(fleet: &mut Fleet, work: &Work, fine: bool, output: &mut Output) -> an
         &numbers,
         |number, machine| {
             machine.check_root()?;
-            // A unit that fails must not keep the machine's other units from their step.
+            // One unit's failure must not stop the steps for the machine's other units.
             Ok(work[&number].iter().map(|(unit, step, _)| machine.carry_out(unit, step)).collect::<Vec<_>>())
         },
         |results| match results.iter().filter(|result| result.is_ok()).count() {
@@ -358,7 +366,7 @@ fn finish(fleet: &mut Fleet, work: &Work, fine: bool, output: &mut Output) -> an
                 (Ok(()), Some(said)) => output.data(&format!("{said}\n"))?,
                 (Ok(()), None) => {}
                 (Err(error), _) => {
-                    tell_failure(&fleet.machines[number].target.name, &error, output);
+                    report_failure(&fleet.machines[number].target.name, &error, output);
                     fine = false;
                 }
             }

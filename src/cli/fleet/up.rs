@@ -1,5 +1,5 @@
-//! `fleet up`: makes a cluster of plain machines. The units name the servers, so neither etcd nor user-data is
-//! needed.
+//! `fleet up`: builds a cluster from plain machines. The units list the servers, so neither etcd nor
+//! user-data is needed.
 
 use std::path::{Path, PathBuf};
 
@@ -32,55 +32,55 @@ use crate::model::provision::units::{
 use crate::model::version::VERSION;
 use anyhow::{Context as _, ensure};
 
-/// A setting that programs have which know cluster keys.
+/// Name of a setting that only binaries with cluster key support contain.
 const KEY_SETTING: &str = "encrypt_file";
-/// The running program's own file.
+/// Path of the running binary.
 const OWN_BINARY: &str = "/proc/self/exe";
 
 /// Arguments of `up`.
 #[derive(clap::Args)]
 pub(super) struct Args {
-    /// The machines as [user@]host[:port]; the first ones become the servers. Or use --machines or --vagrant.
+    /// Machines as [user@]host[:port]; the first ones become servers. An alternative to --machines or
+    /// --vagrant.
     #[arg(value_name = "HOST")]
     hosts: Vec<String>,
     /// Number of servers that form the cluster [default: 3, or 1 if there are fewer than three machines].
     #[arg(long, value_name = "N")]
     servers: Option<Servers>,
-    /// The corediscover binary to install on the machines, also in place of the one that members have [default: this one;
-    /// members keep theirs while a machine is added, and when it is newer].
+    /// corediscover binary to install on all machines, including existing members [default: this binary,
+    /// except that members keep theirs if it is newer or a machine is being added].
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Name of the datacenter [default: that of the existing cluster, or dc1].
     #[arg(long, value_name = "NAME")]
     datacenter: Option<Datacenter>,
-    /// The domain that DNS serves [default: that of the existing cluster, or consul].
+    /// DNS domain to serve [default: that of the existing cluster, or consul].
     #[arg(long, value_name = "DOMAIN")]
     domain: Option<Domain>,
     /// DNS port of the new machines; use 53 if systemd is older than 246 [default: that of the existing cluster, or
     /// 8600].
     #[arg(long, value_name = "PORT")]
     dns_port: Option<DnsPort>,
-    /// Run HAProxy on the machines, so that `http://SERVICE.DOMAIN/` reaches the service on each.
+    /// Run HAProxy on every machine, so that `http://SERVICE.DOMAIN/` reaches the service from any of them.
     #[arg(long)]
     proxy: bool,
-    /// Make a key for a new cluster, with which its machines encrypt what they say to each other (the default). It is
-    /// copied through SSH.
+    /// Encrypt a new cluster's traffic with a generated key, which is copied over SSH (the default).
     #[arg(long, conflicts_with = "no_encrypt")]
     encrypt: bool,
-    /// Make no key for a new cluster: whoever reaches its ports can change everything.
+    /// Do not encrypt a new cluster: anyone who can reach its ports can change everything.
     #[arg(long)]
     no_encrypt: bool,
-    /// How long to wait until the machines have formed one cluster.
+    /// How long to wait for the cluster to form.
     #[arg(long, value_name = "DURATION", default_value = "2m")]
     wait: String,
 }
 
-/// Runs the command.
 pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let wait = time("--wait", &args.wait, "invalid value of --wait")?;
     let binary = read_binary(args.binary.as_deref())?;
-    let architecture = architecture_of(&binary)
-        .ok_or_else(|| fault("the binary is not a Linux program", "give a release's binary with --binary"))?;
+    let architecture = architecture_of(&binary).ok_or_else(|| {
+        fault("the binary is not a Linux executable", "pass a release binary with --binary")
+    })?;
     let targets = machines.or_hosts("up", &args.hosts)?;
     let mut fleet = Fleet::reach_these(&targets, &machines, output)?;
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
@@ -104,7 +104,7 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
     }
     for facts in facts.iter().filter(|facts| args.proxy && !facts.can_proxy()) {
         output.note(&format!(
-            "{}: HAProxy is missing, and so is Docker, which could run its image; install haproxy and run this again for a proxy",
+            "{}: skipping the proxy because neither HAProxy nor Docker is installed; install haproxy and run this again",
             facts.name
         ));
     }
@@ -115,10 +115,10 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
     if let Some(machine) = all.iter().copied().find(loses).map(|number| &facts[number]) {
         return Err(fault(
             format!(
-                "nothing was changed: this binary does not read the settings in {FILE} of {}",
+                "nothing was changed: this binary does not support the settings file {FILE} on {}",
                 machine.name
             ),
-            "bring a later release, or write these settings into the machine's units as flags and remove the file",
+            "use a newer release, or move these settings into the machine's units as flags and remove the file",
         ));
     }
     if let Some(warning) = token_warning(&facts, |number| !keeps(number)) {
@@ -133,7 +133,7 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
     let done = fleet.on(
         &all,
         |number, machine| machine.set_up(&binary, keeps(number), &units[number], &facts[number]),
-        |done| Some(told(done)),
+        |done| Some(summary(done)),
         output,
     );
     if done.is_empty() {
@@ -141,8 +141,8 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
     }
     if done.iter().any(|(_, done)| done.keeps) {
         output.note(&format!(
-            "members keep the program that they have; this one is corediscover {VERSION}, and `--binary {}` brings it to them \
-             too, one after the other",
+            "existing members keep their binary; to install this one (corediscover {VERSION}) on them, one at a \
+             time, add `--binary {}`",
             own_path()
         ));
     }
@@ -167,8 +167,8 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
             let left = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
             return Err(fault(
                 format!("the remaining restarts were cancelled; still running the old binary: {left}"),
-                "fix the errors above and run the command again: it continues from there. To go back, bring the old binary \
-                 with --binary",
+                "fix the errors above and run the command again: it resumes where it stopped. To roll back, pass \
+                 the old binary with --binary",
             ));
         }
     }
@@ -180,7 +180,7 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
     Ok(fleet.code())
 }
 
-/// The state of all machines, and the cluster keys that each has.
+/// Reads the state and the keyring of every machine.
 fn look(
     fleet: &mut Fleet,
     all: &[usize],
@@ -188,7 +188,8 @@ fn look(
     output: &mut Output,
 ) -> anyhow::Result<(Vec<Facts>, Vec<Option<KeyRing>>)> {
     let facts = fleet.on(all, |_, machine| machine.facts(architecture), |_| None, output);
-    // The units of every machine name all servers, so a machine that is missing now would be missing in all of them.
+    // Every machine's units list all servers, so a machine that is skipped now would be missing from all of
+    // them.
     if !fleet.failed.is_empty() {
         let error = fault(
             format!("nothing was changed: {} cannot be set up", fleet.failed.join(", ")),
@@ -199,7 +200,7 @@ fn look(
     let rings = fleet.on(all, |_, machine| machine.key_ring(), |_| None, output);
     ensure!(
         rings.len() == all.len(),
-        "nothing was changed: not every machine could say whether it has a cluster key"
+        "nothing was changed: some machines could not be checked for a cluster key"
     );
     let rings: Vec<Option<KeyRing>> = rings.into_iter().map(|(_, ring)| ring).collect();
     let facts = facts.into_iter().zip(&rings).map(|((_, facts), ring)| {
@@ -209,7 +210,7 @@ fn look(
     Ok((facts.collect(), rings))
 }
 
-/// The names and addresses by which the members have to see these machines.
+/// Returns the names and addresses under which these machines must appear in the member list.
 fn expected<'a>(plan: &Plan, facts: &'a [Facts]) -> Vec<Expected<'a>> {
     let address = |(facts, part): (&Facts, &Part)| match part.becomes {
         Some(_) => Some(part.address),
@@ -222,12 +223,13 @@ fn expected<'a>(plan: &Plan, facts: &'a [Facts]) -> Vec<Expected<'a>> {
         .collect()
 }
 
-/// The error for a refusal. It ends with the command that resets the machine, if one has to be.
+/// Converts a planning failure to an error. If a machine has to be reset, the hint ends with the command for
+/// that.
 fn refused(refusal: Refusal, machines: &MachineArgs, chosen: &Chosen) -> anyhow::Error {
     let target = refusal.to_reset().and_then(|name| chosen.targets.iter().find(|target| target.name == name));
     let reset = target.map(|target| {
         format!(
-            ". This takes {} out of its cluster and keeps its data aside: {}",
+            ". To remove {} from its cluster and set its data aside, run: {}",
             target.name,
             machines.command(&["down", &target.spoken()])
         )
@@ -236,15 +238,15 @@ fn refused(refusal: Refusal, machines: &MachineArgs, chosen: &Chosen) -> anyhow:
     advise(refusal.into(), format!("{advice}{}", reset.unwrap_or_default()))
 }
 
-/// Reads the program to bring to the machines: the running one, unless another is named.
+/// Reads the binary to install: the given file, or else the running binary.
 pub(super) fn read_binary(named: Option<&Path>) -> anyhow::Result<Vec<u8>> {
     let path = named.unwrap_or(Path::new(OWN_BINARY));
     std::fs::read(path)
         .with_context(|| format!("cannot read the binary {}", path.display()))
-        .hint("--binary names the file to bring to the machines")
+        .hint("use --binary to choose the file to install")
 }
 
-fn told(done: &Done) -> String {
+fn summary(done: &Done) -> String {
     let units = match done.units {
         0 => None,
         1 => Some("1 unit".to_owned()),
@@ -252,23 +254,23 @@ fn told(done: &Done) -> String {
     };
     let stays = done.is_member || units.is_none();
     let parts: Vec<String> = done.binary.then(|| "the binary".to_owned()).into_iter().chain(units).collect();
-    let brought = (!parts.is_empty()).then(|| format!("brought {}", parts.join(" and ")));
+    let brought = (!parts.is_empty()).then(|| format!("installed {}", parts.join(" and ")));
     let started = (done.started && stays)
-        .then(|| "its agent was down and is started again; its units and data stay".to_owned());
+        .then(|| "started its agent, which was down; its units and data were kept".to_owned());
     let revived = (!done.revived.is_empty())
-        .then(|| format!("started {}, which did not run", done.revived.join(" and ")));
+        .then(|| format!("started {}, which had stopped", done.revived.join(" and ")));
     let starting =
-        (!done.starting.is_empty()).then(|| format!("waits for {} to start", done.starting.join(" and ")));
-    let told: Vec<String> = brought.into_iter().chain(started).chain(revived).chain(starting).collect();
-    if told.is_empty() { "nothing to change".to_owned() } else { told.join("; ") }
+        (!done.starting.is_empty()).then(|| format!("waiting for {} to start", done.starting.join(" and ")));
+    let summary: Vec<String> = brought.into_iter().chain(started).chain(revived).chain(starting).collect();
+    if summary.is_empty() { "nothing to change".to_owned() } else { summary.join("; ") }
 }
 
-/// Whether the binary reads the settings file of its machine. Release 0.1 does not, and needs all settings in the units.
+/// Whether the binary supports the settings file. Release 0.1 does not, and needs all settings in the units.
 fn reads_file(binary: &[u8]) -> bool {
     binary.windows(VARIABLE.len()).any(|bytes| bytes == VARIABLE.as_bytes())
 }
 
-/// Brings a machine the key that it needs for the command which moves it to the other cluster.
+/// Copies the other cluster's key to the machine that has to move there, for use by the suggested command.
 fn bring_next_key(
     fleet: &mut Fleet,
     refusal: &Refusal,
@@ -288,15 +290,15 @@ fn bring_next_key(
     let brought = fleet.on(&[number], |_, machine| machine.put_next_key(key), |()| None, output);
     ensure!(
         !brought.is_empty(),
-        "{lone} did not get the key of the other cluster, which it needs to move there"
+        "cannot copy the other cluster's key to {lone}, which needs it to move there"
     );
     output.note(&format!(
-        "{lone}: the key of the other cluster is in {NEXT_KEY_FILE} for the command below, until the machine boots again"
+        "{lone}: copied the other cluster's key to {NEXT_KEY_FILE} for the command below; it is kept until the next reboot"
     ));
     Ok(())
 }
 
-/// Tells how to upgrade the machine that is to move to the other cluster, if its program does not know the command for that.
+/// Prints upgrade instructions if the machine that has to move to the other cluster lacks the command for that.
 fn upgrade_first(
     fleet: &mut Fleet,
     refusal: &Refusal,
@@ -316,13 +318,13 @@ fn upgrade_first(
     let target = chosen.targets.iter().find(|target| target.name == *lone);
     let line = target.and_then(|target| machines.up_alone(target)).map(|line| format!(": {line}"));
     output.note(&format!(
-        "{lone}: its program is of an earlier release, which lacks the command below; first upgrade it{}",
+        "{lone}: its binary is too old for the command below; upgrade it first{}",
         line.unwrap_or_default()
     ));
 }
 
-/// The key for new machines: that of the members, or a new one for a new cluster that is to have one. A cluster that runs
-/// without a key stays so, and so does one whose program does not know keys.
+/// Returns the key for new machines: the members' key, or a fresh one for a new cluster if `wants_key` is
+/// set. Returns `None` if the cluster is unencrypted or the binary does not support keys.
 fn cluster_key(
     plan: &Plan,
     rings: Vec<Option<KeyRing>>,
@@ -333,7 +335,7 @@ fn cluster_key(
         return Ok(None);
     }
     let is_new = plan.parts.iter().all(|part| part.becomes.is_some());
-    // A machine that comes from another cluster still has the key of that.
+    // Ignore the key of a machine that comes from another cluster.
     let counts = |number: usize| is_new || plan.parts[number].becomes.is_none();
     let rings =
         rings.into_iter().enumerate().filter(|(number, _)| counts(*number)).filter_map(|(_, ring)| ring);
@@ -346,8 +348,8 @@ fn cluster_key(
     })
 }
 
-/// The units to install on a machine. A member keeps the units that it has, and gets new ones for what was installed
-/// since, such as Docker, or what is asked for now.
+/// Returns the units to install on a machine. An existing member keeps its units, and gains those for newly
+/// installed software such as Docker and for newly requested features.
 fn units(
     plan: &Plan,
     number: usize,
@@ -371,7 +373,7 @@ fn units(
     let Some(role) = part.becomes else {
         let shared = facts.in_force();
         let settings = shared.clone().unwrap_or_default();
-        // What is in the settings file need not be in the units, unless they would be others.
+        // Values from the settings file can be left out of the units, unless they change what the units do.
         let is_in_file = facts.settings != Draft::default() && settings.needs_resolver_for_containers();
         let InForce { domain, dns_port, client } = if is_in_file { InForce::default() } else { settings };
         let files = unit_files(&Spec { domain, dns_port, client, ..spec }, Manager::Systemd)?;
@@ -382,8 +384,8 @@ fn units(
             Err(strange) if !lacking.is_empty() => {
                 let names: Vec<&str> = lacking.iter().map(|unit| unit.name).collect();
                 output.note(&format!(
-                    "{}: {AGENT} says `{strange}`, which `fleet up` cannot read, so it did not write {}; `corediscover units \
-                     --only UNIT` writes them",
+                    "{}: {AGENT} contains `{strange}`, which `fleet up` cannot parse, so it skipped {}; write them \
+                     with `corediscover units --only UNIT`",
                     facts.name,
                     names.join(", ")
                 ));

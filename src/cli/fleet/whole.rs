@@ -1,4 +1,4 @@
-//! `fleet status` without a unit, and `fleet doctor`: all machines on one screen.
+//! `fleet status` without a unit, and `fleet doctor`: overviews of all machines.
 
 use std::fmt::Write as _;
 
@@ -20,7 +20,7 @@ pub(super) struct DoctorArgs {
     json: bool,
 }
 
-/// Runs `status` without a unit. A machine whose agent does not answer counts as failed.
+/// Runs `status` without a unit. A machine whose agent does not respond counts as failed.
 pub(super) fn status(fleet: &mut Fleet, as_json: bool, output: &mut Output) -> anyhow::Result<u8> {
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let ask = |_, machine: &Machine| -> anyhow::Result<(Value, Vec<Instance>)> {
@@ -30,7 +30,7 @@ pub(super) fn status(fleet: &mut Fleet, as_json: bool, output: &mut Output) -> a
         fleet.on(&all, ask, |_| None, output).into_iter().map(|(_, answer)| answer).unzip();
     let mut instances = instances.concat();
     instances.sort();
-    // Whoever knows the leader knows the cluster best.
+    // Prefer the status from an agent that has a leader.
     let knows = |status: &&Value| status["leader"].as_str().is_some_and(|leader| !leader.is_empty());
     let cluster = statuses.iter().find(knows).or(statuses.first()).cloned().unwrap_or_default();
     if as_json {
@@ -45,7 +45,10 @@ pub(super) fn status(fleet: &mut Fleet, as_json: bool, output: &mut Output) -> a
             .filter(|name| !known.iter().any(|known| known == name))
             .collect();
         if !others.is_empty() {
-            output.note(&format!("not asked, because no flag names them: {}", others.join(", ")));
+            output.note(&format!(
+                "not queried, because they are not in the list of machines: {}",
+                others.join(", ")
+            ));
         }
     }
     Ok(if statuses.iter().any(|status| knows(&status)) { fleet.code() } else { EXIT_FAILED })
@@ -91,7 +94,7 @@ fn overview(cluster: &Value, instances: &[Instance]) -> Result<String, std::fmt:
     Ok(text)
 }
 
-/// Runs `doctor`; exit code 1 when there is an error or a machine was not examined.
+/// Runs `doctor`. Exits with status 1 if there is an error or a machine could not be checked.
 pub(super) fn doctor(machines: &MachineArgs, args: &DoctorArgs, output: &mut Output) -> anyhow::Result<u8> {
     let mut fleet = Fleet::reach(machines, output)?;
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
@@ -104,7 +107,7 @@ pub(super) fn doctor(machines: &MachineArgs, args: &DoctorArgs, output: &mut Out
         output.data(&(serde_json::to_string_pretty(&findings)? + "\n"))?;
     } else if findings.is_empty() && !reports.is_empty() {
         let names: Vec<&str> = reports.iter().map(|(name, _)| name.as_str()).collect();
-        output.data(&format!("nothing is wrong on {}\n", names.join(", ")))?;
+        output.data(&format!("no problems found on {}\n", names.join(", ")))?;
     } else {
         output.data(&text(&findings))?;
     }
@@ -118,7 +121,7 @@ mod tests {
     use super::{Instance, overview};
 
     #[test]
-    fn the_screen_shows_the_cluster_and_what_runs_where() {
+    fn overview_shows_members_and_service_instances() {
         let cluster = json!({
             "leader": "10.0.0.1:8300", "voters": ["10.0.0.1:8300"], "fault_tolerance": 0, "servers": ["One server."],
             "members": [{"name": "core-1", "address": "10.0.0.1", "role": "leader", "status": "alive"}],

@@ -1,4 +1,4 @@
-//! `kv import`: keys as `kv export` prints them, or as the API lists them (`GET /v1/kv/?recurse`).
+//! Parses the input of `kv import`: the output of `kv export` or of `GET /v1/kv/?recurse`.
 
 use anyhow::Context as _;
 use serde::{Deserialize, Deserializer};
@@ -7,10 +7,10 @@ use super::decode_base64;
 use crate::hint::WithHint as _;
 use crate::model::text;
 
-const SHAPE: &str = "the keys are JSON as `kv export` prints it: [{\"key\": \"conf/port\", \"flags\": 0, \"value\": \"ODA=\"}]; \
-                     a file is given as @FILE";
+const SHAPE: &str = "expected JSON as printed by `kv export`: [{\"key\": \"conf/port\", \"flags\": 0, \"value\": \"ODA=\"}]; \
+                     use @FILE to read a file";
 
-/// A key to write.
+/// A KV entry to write.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) key: String,
@@ -19,12 +19,13 @@ pub(super) struct Entry {
 }
 
 #[derive(Deserialize)]
-struct Written {
+struct RawEntry {
     #[serde(alias = "Key")]
     key: String,
     #[serde(alias = "Flags")]
     flags: Option<u64>,
-    /// `null` for an empty value, as the API writes it. Without the field another one probably has a wrong name.
+    /// The API writes `null` for an empty value. The field is required, because its absence probably means a
+    /// misspelled name.
     #[serde(alias = "Value", deserialize_with = "text_or_null")]
     value: Option<String>,
 }
@@ -33,25 +34,25 @@ fn text_or_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Str
     Option::deserialize(deserializer)
 }
 
-/// Reads all keys and decodes their values, so that nothing is written if one is wrong.
+/// Parses and decodes all entries up front, so that nothing is written if one is invalid.
 pub(super) fn read(bytes: &[u8]) -> anyhow::Result<Vec<Entry>> {
     const FAILED: &str = "Error! Cannot unmarshal data";
     let text = text::decode(bytes).context(FAILED)?;
-    let written: Vec<Written> = if text.trim_start().starts_with('{') {
+    let written: Vec<RawEntry> = if text.trim_start().starts_with('{') {
         vec![serde_json::from_str(&text).context(FAILED).hint(SHAPE)?]
     } else {
         serde_json::from_str(&text).context(FAILED).hint(SHAPE)?
     };
-    let decode = |Written { key, flags, value }| {
+    let decode = |RawEntry { key, flags, value }| {
         let value = decode_base64(value.unwrap_or_default().as_bytes())
             .with_context(|| format!("the value of {key} is not base64"))
-            .hint("values are written in base64: `printf %s VALUE | base64`")?;
+            .hint("values must be base64-encoded: `printf %s VALUE | base64`")?;
         Ok(Entry { key, flags: flags.unwrap_or(0), value })
     };
     written.into_iter().map(decode).collect()
 }
 
-/// The key below `prefix`, which is a folder with or without its slash.
+/// Joins `prefix` and `key` with a slash. The prefix may have a trailing slash or not.
 pub(super) fn below(prefix: &str, key: &str) -> String {
     match prefix.trim_matches('/') {
         "" => key.to_owned(),
@@ -64,7 +65,7 @@ mod tests {
     use super::{Entry, below, read};
 
     #[test]
-    fn keys_are_read_in_every_shape_that_people_have() {
+    fn reads_export_and_api_formats_in_several_encodings() {
         let entry =
             |key: &str, flags, value: &[u8]| Entry { key: key.to_owned(), flags, value: value.to_vec() };
         let exported = "[{\"key\":\"a\",\"flags\":3,\"value\":\"eA==\"}]";
@@ -88,20 +89,20 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_file_is_refused_with_the_place() {
+    fn invalid_input_is_rejected_with_its_position() {
         for (bytes, words) in [
             (&b"conf.json"[..], "expected value at line 1 column 1"),
             (b"[{\"key\":\"a\",\n\"val\":\"eA==\"}]", "missing field `value` at line 2"),
             (b"[{\"key\":\"a\",\"value\":\"80\"}]", "the value of a is not base64"),
             (b"{\"key\":\"gr\xf6\xdfe\"}", "line 1: the byte 0xF6 is not UTF-8"),
         ] {
-            let told = format!("{:#}", read(bytes).unwrap_err());
-            assert!(told.contains(words), "{told}");
+            let message = format!("{:#}", read(bytes).unwrap_err());
+            assert!(message.contains(words), "{message}");
         }
     }
 
     #[test]
-    fn a_prefix_is_a_folder() {
+    fn prefix_is_joined_with_one_slash() {
         for (prefix, key, want) in [
             ("", "conf/port", "conf/port"),
             ("app", "conf/port", "app/conf/port"),

@@ -1,4 +1,4 @@
-//! `corediscover kv`: reads, writes, deletes, exports and imports keys.
+//! `corediscover kv`: reads, writes, deletes, exports and imports KV entries.
 
 mod import;
 mod put;
@@ -19,18 +19,18 @@ const NOT_FOUND: u16 = 404;
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    what: What,
+    command: KvCommand,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
-    /// Print the value of a key, or the keys below a prefix.
+enum KvCommand {
+    /// Print the value of a key, or the keys under a prefix.
     Get(Get),
     /// Write a key.
     Put(put::Args),
-    /// Delete a key, or all keys below a prefix.
+    /// Delete a key, or all keys under a prefix.
     Delete(Delete),
-    /// Print the keys below a prefix as JSON.
+    /// Export the KV entries under a prefix as JSON.
     Export {
         #[command(flatten)]
         connection: ConnectionArgs,
@@ -38,14 +38,14 @@ enum What {
         #[arg(default_value = "")]
         prefix: String,
     },
-    /// Write keys that `kv export` or the API printed.
+    /// Import KV entries from the JSON output of `kv export` or the API.
     Import {
         #[command(flatten)]
         connection: ConnectionArgs,
-        /// Folder to write the keys to.
+        /// Prefix to import the entries under.
         #[arg(long, default_value = "")]
         prefix: String,
-        /// The keys: JSON text, `@file`, or `-` for standard input.
+        /// Entries to import: JSON text, `@file`, or `-` for standard input.
         #[arg(default_value = "")]
         data: String,
     },
@@ -58,7 +58,7 @@ struct Get {
     /// Print only the names of the keys.
     #[arg(long)]
     keys: bool,
-    /// Print all keys below the prefix.
+    /// Print all keys under the prefix.
     #[arg(long)]
     recurse: bool,
     /// Print the key's metadata too.
@@ -79,7 +79,7 @@ struct Get {
 struct Delete {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Delete all keys below the prefix.
+    /// Delete all keys under the prefix.
     #[arg(long)]
     recurse: bool,
     /// Delete only if the key's modify index equals -modify-index.
@@ -113,14 +113,13 @@ struct Exported {
     value: String,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    match args.what {
-        What::Get(get) => run_get(&get, output),
-        What::Put(args) => put::run(&args, output),
-        What::Delete(delete) => run_delete(&delete, output),
-        What::Export { connection, prefix } => export(&connection, &prefix, output),
-        What::Import { connection, prefix, data } => import(&connection, &prefix, &data, output),
+    match args.command {
+        KvCommand::Get(get) => run_get(&get, output),
+        KvCommand::Put(args) => put::run(&args, output),
+        KvCommand::Delete(delete) => run_delete(&delete, output),
+        KvCommand::Export { connection, prefix } => export(&connection, &prefix, output),
+        KvCommand::Import { connection, prefix, data } => import(&connection, &prefix, &data, output),
     }
 }
 
@@ -152,12 +151,12 @@ fn run_get(get: &Get, output: &mut Output) -> anyhow::Result<u8> {
     let reply = explain(reply.accepted(), "Error querying Consul agent")?;
     if get.keys {
         let keys: Vec<String> =
-            serde_json::from_slice(&reply.body).context("the agent's keys are not understood")?;
+            serde_json::from_slice(&reply.body).context("cannot parse the agent's key list")?;
         output.data(&keys.iter().map(|key| format!("{key}\n")).collect::<String>())?;
         return Ok(EXIT_FINE);
     }
     let entries: Vec<Entry> =
-        serde_json::from_slice(&reply.body).context("the agent's keys are not understood")?;
+        serde_json::from_slice(&reply.body).context("cannot parse the agent's KV entries")?;
     for (number, entry) in entries.iter().enumerate() {
         if get.detailed {
             if number > 0 {
@@ -228,7 +227,7 @@ fn run_delete(delete: &Delete, output: &mut Output) -> anyhow::Result<u8> {
     Ok(EXIT_FINE)
 }
 
-/// Prints one of Consul's sentences about the command line.
+/// Prints a usage error and returns the failure exit code.
 fn refuse(output: &mut Output, text: &str) -> u8 {
     output.note(text);
     EXIT_FAILED
@@ -239,7 +238,7 @@ fn argument(text: &str) -> anyhow::Result<Vec<u8>> {
     source::read(text).map_err(|error| anyhow::anyhow!("Error! {error}"))
 }
 
-/// Decodes base64 as tools write it: with line ends.
+/// Decodes base64, ignoring the line breaks that tools insert.
 fn decode_base64(text: &[u8]) -> Result<Vec<u8>, base64::DecodeError> {
     let letters: Vec<u8> = text.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
     BASE64.decode(letters)
@@ -267,7 +266,7 @@ fn import(connection: &ConnectionArgs, prefix: &str, data: &str, output: &mut Ou
     }
     let entries = read(&argument(data)?)?;
     let client = connection.client()?;
-    // All in one runtime, so that they share a connection.
+    // Use one runtime for all writes, so that they share a connection.
     block_on(async {
         for entry in entries {
             let key = below(prefix, &entry.key);

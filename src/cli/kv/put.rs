@@ -1,4 +1,4 @@
-//! `corediscover kv put`: writes a key, also under the conditions of `-cas`, `-acquire` and `-release`.
+//! `corediscover kv put`: writes a key, optionally with `-cas`, `-acquire` or `-release`.
 
 use anyhow::{Context as _, bail};
 
@@ -16,16 +16,16 @@ pub(super) struct Args {
     /// The modify index for -cas; 0, the default, means that the key must not exist.
     #[arg(long)]
     modify_index: Option<u64>,
-    /// Write only if the key can be locked for the session of -session.
+    /// Write only if the session given by -session can lock the key.
     #[arg(long)]
     acquire: bool,
-    /// Write only if the session of -session holds the key, and unlock it.
+    /// Write only if the session given by -session holds the lock, and release it.
     #[arg(long)]
     release: bool,
-    /// The session for -acquire and -release: an ID that `PUT /v1/session/create` answered.
+    /// Session ID for -acquire and -release, as returned by `PUT /v1/session/create`.
     #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
     session: String,
-    /// A number of your choice that is stored with the key.
+    /// Arbitrary number to store with the key.
     #[arg(long)]
     flags: Option<u64>,
     /// Decode the value from base64 before writing it.
@@ -39,7 +39,7 @@ pub(super) struct Args {
     value: String,
 }
 
-/// Under which condition the agent writes, and Consul's words for both outcomes.
+/// The condition of a write, with Consul's messages for success and failure.
 struct Condition {
     parameter: Option<(&'static str, String)>,
     done: &'static str,
@@ -47,7 +47,7 @@ struct Condition {
 }
 
 impl Condition {
-    /// If several conditions are given, the first of these counts, as in Consul.
+    /// As in Consul, `-cas` takes precedence over `-acquire`, and `-acquire` over `-release`.
     fn of(args: &Args, key: &str) -> Self {
         let index = args.modify_index.unwrap_or(0);
         if args.cas {

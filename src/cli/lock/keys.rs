@@ -1,4 +1,4 @@
-//! Reads and writes of keys for locks: always from the leader, and again when the servers are busy with choosing one.
+//! KV access for locks: consistent reads, and retries while the servers are electing a leader.
 
 use std::time::Duration;
 
@@ -8,19 +8,19 @@ use tokio::time::sleep;
 use crate::client::{Client, ClientError};
 use crate::model::watch::Question;
 
-/// Pause before the next attempt (Consul's).
+/// Delay between attempts, as in Consul.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The agent, and how to ask it.
+/// A KV client that retries transient failures.
 pub(in crate::cli) struct Keys<'a> {
     pub(in crate::cli) client: Client,
-    /// Parameters of all requests.
+    /// Query parameters of all requests.
     pub(in crate::cli) query: Vec<(&'a str, &'a str)>,
-    /// How often to ask again.
+    /// Maximum number of retries per request.
     pub(in crate::cli) retries: u32,
 }
 
-/// A key.
+/// A KV entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Entry {
@@ -28,27 +28,27 @@ pub(super) struct Entry {
     pub(super) flags: u64,
     /// In base64.
     pub(super) value: Option<String>,
-    /// The session that holds it; empty for none.
+    /// The session that holds the lock; empty if there is none.
     pub(super) session: String,
     pub(super) modify_index: u64,
 }
 
-/// What was read, and the index from which to wait for a change.
-pub(super) struct Found {
+/// The entries read, and the index for the next blocking query.
+pub(super) struct ReadResult {
     pub(super) entries: Vec<Entry>,
     pub(super) index: u64,
 }
 
 impl Keys<'_> {
-    /// Asks until there is an answer that is no fault of the servers.
-    pub(super) async fn patiently<T, F>(&self, mut ask: impl FnMut() -> F) -> Result<T, ClientError>
+    /// Runs a request, retrying connection failures and server errors up to `retries` times.
+    pub(super) async fn with_retries<T, F>(&self, mut ask: impl FnMut() -> F) -> Result<T, ClientError>
     where
         F: Future<Output = Result<T, ClientError>>,
     {
         let mut left = self.retries;
         loop {
             match ask().await {
-                Err(error) if left > 0 && may_pass(&error) => {
+                Err(error) if left > 0 && is_transient(&error) => {
                     left -= 1;
                     sleep(RETRY).await;
                 }
@@ -57,8 +57,9 @@ impl Keys<'_> {
         }
     }
 
-    /// The key, or with `recurse` those with this prefix. With an index other than 0 it waits for a change.
-    pub(super) async fn read(&self, key: &str, recurse: bool, index: u64) -> anyhow::Result<Found> {
+    /// Reads the key, or all keys with this prefix if `recurse` is set. A non-zero `index` makes it a
+    /// blocking query.
+    pub(super) async fn read(&self, key: &str, recurse: bool, index: u64) -> anyhow::Result<ReadResult> {
         let mut query = self.query.clone();
         query.push(("consistent", ""));
         if recurse {
@@ -69,17 +70,17 @@ impl Keys<'_> {
             let reply = if index == 0 {
                 self.client.kv_get(key, &query).await?
             } else {
-                // Only an agent that waits for a change may take minutes.
+                // Only blocking queries get a timeout of several minutes.
                 self.client.watch(&change, &query).await?
             };
             if reply.status == 404 { Ok(reply) } else { reply.accepted() }
         };
-        let reply = self.patiently(ask).await?;
+        let reply = self.with_retries(ask).await?;
         let entries = if reply.status == 404 { Vec::new() } else { serde_json::from_slice(&reply.body)? };
-        Ok(Found { entries, index: reply.index().unwrap_or(0) })
+        Ok(ReadResult { entries, index: reply.index().unwrap_or(0) })
     }
 
-    /// Writes a key under a condition, such as `("acquire", session)`; whether it was written.
+    /// Writes a key under a condition such as `("acquire", session)`. Returns whether it was written.
     pub(super) async fn write(
         &self,
         key: &str,
@@ -90,20 +91,20 @@ impl Keys<'_> {
         let flags = flags.to_string();
         let mut query = self.query.clone();
         query.extend([("flags", flags.as_str()), condition]);
-        self.patiently(|| self.client.kv_put(key, value.to_owned(), &query)).await
+        self.with_retries(|| self.client.kv_put(key, value.to_owned(), &query)).await
     }
 
-    /// Deletes a key if it is still the same; whether it was deleted.
+    /// Deletes a key if its modify index still matches. Returns whether it was deleted.
     pub(super) async fn delete(&self, key: &str, modify_index: u64) -> Result<bool, ClientError> {
         let index = modify_index.to_string();
         let mut query = self.query.clone();
         query.push(("cas", &index));
-        self.patiently(|| self.client.kv_delete(key, &query)).await
+        self.with_retries(|| self.client.kv_delete(key, &query)).await
     }
 }
 
-/// Whether the next attempt may succeed.
-fn may_pass(error: &ClientError) -> bool {
+/// Whether the error is transient.
+fn is_transient(error: &ClientError) -> bool {
     error.is_unreachable() || error.code().is_some_and(|code| code >= 500)
 }
 
@@ -119,7 +120,7 @@ mod tests {
     use crate::model::acl::Secret;
 
     #[tokio::test(start_paused = true)]
-    async fn an_agent_that_hangs_is_not_waited_for_as_for_a_change() {
+    async fn non_blocking_read_from_a_hung_agent_times_out_quickly() {
         let agent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address: Address = agent.local_addr().unwrap().to_string().parse().unwrap();
         let client = Client::new(address, Secret::default()).unwrap();

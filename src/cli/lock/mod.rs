@@ -1,6 +1,6 @@
-//! `corediscover lock`: runs a command while it holds a lock.
+//! `corediscover lock`: runs a command while holding a lock.
 //!
-//! The keys, flags and values are those of Consul's clients, so both kinds of holders respect each other.
+//! Keys, flags and values match those of Consul's clients, so both can contend for the same lock.
 
 mod keys;
 mod place;
@@ -19,10 +19,10 @@ use tokio::runtime::Builder;
 use tokio::time::{sleep, timeout};
 
 pub(super) use self::keys::Keys;
-use self::place::Place;
+use self::place::Contender;
 pub(super) use self::session::Session;
 use super::connection::{ConnectionArgs, explain};
-use super::signals::Passed;
+use super::signals::ForwardedSignals;
 use super::watch::line;
 use super::{EXIT_FAILED, EXIT_FINE, Output};
 use crate::hint::{causes, fault};
@@ -32,20 +32,21 @@ use crate::model::duration;
 
 /// Exit code for a failed command with `-child-exit-code`.
 const EXIT_CHILD_FAILED: u8 = 2;
-/// What the command finds in its environment, as under Consul.
+/// Environment variable that tells the command that the lock is held, as in Consul.
 const HELD_VARIABLE: &str = "CONSUL_LOCK_HELD";
-/// A number that is greater for each later holder. Storage that refuses smaller ones is safe from a holder that was frozen.
+/// Environment variable with the fencing token, which increases with each holder. Storage that rejects lower
+/// tokens is safe from a former holder that was suspended.
 const TOKEN_VARIABLE: &str = "COREDISCOVER_FENCING_TOKEN";
-/// Signals for the command.
+/// Signals that are caught and passed on to the command.
 const PASSED: [Signal; 6] =
     [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
-/// Those that ask both of them to end.
+/// Signals that stop both the command and `lock`.
 const STOPPING: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::QUIT];
 /// Signals that are only forwarded to the command.
 const FORWARDED: [Signal; 3] = [Signal::HUP, Signal::USR1, Signal::USR2];
-/// Those that do not end the wait for the lock: they have a meaning for the command alone.
+/// Signals that are meant only for the command, and so do not interrupt the wait for the lock.
 const UNRELATED: [Signal; 2] = [Signal::USR1, Signal::USR2];
-/// This program, also after its file was replaced.
+/// Path of the running binary, valid even after the file has been replaced.
 const OWN_PROGRAM: &str = "/proc/self/exe";
 /// The guard's name in `ps`. It differs from ours, so that killing `lock` by name does not kill the guard too.
 const GUARD_NAME: &str = "command-guard";
@@ -55,52 +56,51 @@ const GUARD_NAME: &str = "command-guard";
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// How many may hold the lock at the same time.
+    /// Maximum number of concurrent lock holders.
     #[arg(long = "n", value_name = "NUMBER", default_value_t = 1)]
     limit: u32,
-    /// Give up when the lock is not free within this time, such as 10s; 0 waits for ever.
+    /// Give up if the lock is not acquired within this time, such as 10s; 0 waits forever.
     #[arg(long = "try", alias = "timeout", value_name = "TIME")]
     time_max: Option<String>,
-    /// End with 2 if the command fails, instead of 0.
+    /// Exit with status 2 instead of 0 if the command fails.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     child_exit_code: Option<bool>,
-    /// How often to ask again, once a second, when the servers do not answer.
+    /// Number of retries, one second apart, when the servers do not respond.
     #[arg(long, value_name = "NUMBER", default_value_t = 3)]
     monitor_retry: u32,
     /// Name of the session.
     #[arg(long)]
     name: Option<String>,
-    /// Let the command read from standard input.
+    /// Pass standard input to the command.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pass_stdin: Option<bool>,
-    /// Let a shell (`SHELL`) read the command; `-shell=false` starts the program itself.
+    /// Run the command in a shell (`SHELL`); `-shell=false` runs it directly.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     shell: Option<bool>,
-    /// Say what happens.
+    /// Print progress messages.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     verbose: Option<bool>,
-    /// Become the command, which then ends with the parent process.
+    /// Replace this process with the command, which then exits with the parent process.
     #[arg(long, hide = true)]
     end_with_parent: bool,
     /// Stop the command of the parent `lock` when that process dies.
     #[arg(long, hide = true)]
     guard: bool,
-    /// The lock's key prefix, and the command.
+    /// KV prefix of the lock, followed by the command to run.
     #[arg(value_name = "PREFIX COMMAND")]
     words: Vec<String>,
 }
 
-/// Why the command no longer runs.
+/// Why the command stopped running.
 enum End {
-    /// It ended, or could not be started.
+    /// It exited or could not be started; holds the error message, if any.
     Itself(Option<String>),
-    /// A signal ended it.
+    /// A signal stopped it.
     Stopped,
-    /// It had to be ended, because another one may hold the lock soon.
+    /// It was terminated because another process may acquire the lock soon.
     Lost(anyhow::Error),
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if args.end_with_parent {
         return become_command(&args.words);
@@ -125,7 +125,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     }
     let time_max = match args.time_max.as_deref().map(duration::parse).transpose() {
         Ok(Some(..0)) => return refuse("Timeout must be positive"),
-        // As in Consul, 0 waits without an end.
+        // As in Consul, 0 means no timeout.
         Ok(nanoseconds) => nanoseconds.and_then(|time| u64::try_from(time).ok()).filter(|time| *time > 0),
         Err(error) => return Err(fault(format!("-try: {error}"), "for example `-try 10s`")),
     };
@@ -138,7 +138,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     // abort their shutdown at a second SIGTERM. So the thread that resolves the agent's name must not linger either.
     let runtime = Builder::new_current_thread().thread_keep_alive(Duration::ZERO).enable_all().build();
     runtime.context("cannot start the runtime")?.block_on(async {
-        let signals = Passed::catch(&PASSED)?;
+        let signals = ForwardedSignals::catch(&PASSED)?;
         let session = match Session::create(&keys, &name, args.limit > 1).await {
             Err(error) if !error.is_unreachable() => {
                 let error = anyhow::Error::new(error).context("failed to create session");
@@ -146,28 +146,28 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             }
             created => explain(created, "Error querying Consul agent")?,
         };
-        let place = Place::new(&keys, prefix, args.limit, &session.id);
-        let told = Told { verbose: args.verbose == Some(true), output };
-        let holding = Holding { args: &args, place: &place, session: &session, signals, told };
+        let place = Contender::new(&keys, prefix, args.limit, &session.id);
+        let reporter = Reporter { verbose: args.verbose == Some(true), output };
+        let holding = Holding { args: &args, place: &place, session: &session, signals, reporter };
         let code = holding.run(&line(words, args.shell), time_max.map(Duration::from_nanos)).await;
         session.destroy().await;
         code
     })
 }
 
-/// Says in one line what went wrong, as Consul does.
+/// Prints the error on one line, as Consul does.
 fn failed(output: &mut Output, what: &str, error: &anyhow::Error) -> u8 {
     output.note(&format!("{what}: {}", causes(error)));
     EXIT_FAILED
 }
 
-/// Messages for the user.
-struct Told<'a> {
+/// Prints messages for the user; details only with `-verbose`.
+struct Reporter<'a> {
     verbose: bool,
     output: &'a mut Output,
 }
 
-impl Told<'_> {
+impl Reporter<'_> {
     fn detail(&mut self, text: &str) {
         if self.verbose {
             self.output.note(text);
@@ -175,20 +175,20 @@ impl Told<'_> {
     }
 }
 
-/// A lock on its way: wait for it, run the command, give it back.
+/// One use of a lock: acquire it, run the command, release it.
 struct Holding<'a> {
     args: &'a Args,
-    place: &'a Place<'a>,
+    place: &'a Contender<'a>,
     session: &'a Session<'a>,
-    signals: Passed,
-    told: Told<'a>,
+    signals: ForwardedSignals,
+    reporter: Reporter<'a>,
 }
 
 impl Holding<'_> {
     async fn run(mut self, line: &Line, time_max: Option<Duration>) -> anyhow::Result<u8> {
         let (place, session) = (self.place, self.session);
         let mut keeping = pin!(session.keep());
-        self.told.detail("Attempting lock acquisition");
+        self.reporter.detail("Attempting lock acquisition");
         let waited = async {
             match time_max {
                 Some(time) => sleep(time).await,
@@ -204,17 +204,17 @@ impl Holding<'_> {
         let token = match acquired {
             Ok(Some(token)) => token,
             other => {
-                // The request that takes the lock may have succeeded all the same.
+                // The acquire request may have succeeded anyway.
                 drop(timeout(GRACE, place.release()).await);
                 if let Err(error) = other {
-                    return Ok(failed(self.told.output, "Lock acquisition failed", &error));
+                    return Ok(failed(self.reporter.output, "Lock acquisition failed", &error));
                 }
-                self.told.output.note("Shutdown triggered or timeout during lock acquisition");
+                self.reporter.output.note("Shutdown triggered or timeout during lock acquisition");
                 return Ok(EXIT_FAILED);
             }
         };
         if token.is_none() {
-            self.told.detail(&format!("No {TOKEN_VARIABLE}: the ACL token lacks operator:read"));
+            self.reporter.detail(&format!("No {TOKEN_VARIABLE}: the ACL token lacks operator:read"));
         }
         let lost = async {
             tokio::select! {
@@ -222,15 +222,15 @@ impl Holding<'_> {
                 error = place.lost() => error,
             }
         };
-        let end = hold(self.args, line, token, lost, &mut self.signals, &mut self.told).await;
+        let end = hold(self.args, line, token, lost, &mut self.signals, &mut self.reporter).await;
         self.give_back(end).await
     }
 
     async fn give_back(mut self, end: End) -> anyhow::Result<u8> {
-        let told = &mut self.told;
+        let reporter = &mut self.reporter;
         let failure = match end {
             End::Lost(error) => {
-                told.output.note(&format!("Lock lost, the command was ended: {}", causes(&error)));
+                reporter.output.note(&format!("Lock lost, the command was terminated: {}", causes(&error)));
                 drop(timeout(GRACE, self.place.release()).await);
                 return Ok(EXIT_FAILED);
             }
@@ -238,32 +238,32 @@ impl Holding<'_> {
             End::Stopped => None,
         };
         if let Some(failure) = &failure {
-            told.output.note(failure);
+            reporter.output.note(failure);
         }
-        told.detail("Releasing the lock");
+        reporter.detail("Releasing the lock");
         if let Err(error) = self.place.release().await {
-            return Ok(failed(told.output, "Lock release failed", &error));
+            return Ok(failed(reporter.output, "Lock release failed", &error));
         }
         match self.place.clean_up().await {
-            Ok(true) => told.detail("Cleanup succeeded"),
-            Ok(false) => told.detail("Cleanup aborted, lock in use"),
-            Err(error) => return Ok(failed(told.output, "Lock cleanup failed", &error)),
+            Ok(true) => reporter.detail("Cleanup succeeded"),
+            Ok(false) => reporter.detail("Cleanup aborted, lock in use"),
+            Err(error) => return Ok(failed(reporter.output, "Lock cleanup failed", &error)),
         }
         let propagates = self.args.child_exit_code == Some(true);
         Ok(if failure.is_some() && propagates { EXIT_CHILD_FAILED } else { EXIT_FINE })
     }
 }
 
-/// Runs the command until it ends, a signal stops it, or `lost` says that the lock is gone.
+/// Runs the command until it exits, a signal stops it, or `lost` completes.
 async fn hold(
     args: &Args,
     line: &Line,
     token: Option<u64>,
     lost: impl Future<Output = anyhow::Error>,
-    signals: &mut Passed,
-    told: &mut Told<'_>,
+    signals: &mut ForwardedSignals,
+    reporter: &mut Reporter<'_>,
 ) -> End {
-    told.detail("Starting handler");
+    reporter.detail("Starting handler");
     let mut child = match start(line, token, args.pass_stdin == Some(true)) {
         Ok(child) => child,
         Err(error) => return End::Itself(Some(format!("Error starting handler: {line}: {error}"))),
@@ -273,23 +273,23 @@ async fn hold(
         tokio::select! {
             biased;
             error = &mut lost => {
-                told.detail("Lock lost, killing child");
+                reporter.detail("Lock lost, killing child");
                 child.end(Signal::TERM, GRACE).await;
                 return End::Lost(error);
             }
             // Ctrl-C reaches the command too, and its exit is then no failure.
             signal = signals.next() => {
                 if STOPPING.contains(&signal) {
-                    told.detail("Shutdown triggered, killing child");
+                    reporter.detail("Shutdown triggered, killing child");
                     child.end(signal, GRACE).await;
                     return End::Stopped;
                 }
                 child.signal_group(signal);
             }
             ended = child.wait() => {
-                // If a signal has killed a shell, its programs must not outlive the lock.
+                // If a signal killed the shell, its child processes must not outlive the lock.
                 child.end(Signal::TERM, GRACE).await;
-                told.detail("Child terminated, releasing lock");
+                reporter.detail("Child terminated, releasing lock");
                 let failure = match ended {
                     Ok(status) => handler::failure(status),
                     Err(error) => Some(error.to_string()),
@@ -300,18 +300,19 @@ async fn hold(
     }
 }
 
-/// Completes when a signal asks to stop; others concern only a command that runs.
-async fn stopped(signals: &mut Passed) {
+/// Completes on a signal that requests a stop; ignores signals that are meant only for the command.
+async fn stopped(signals: &mut ForwardedSignals) {
     while UNRELATED.contains(&signals.next().await) {}
 }
 
-/// What to put before a command so that the kernel ends it should this process be killed; nothing where that is not possible.
+/// Returns a command prefix that makes the kernel terminate the command if this process is killed. Returns an
+/// empty prefix if `/proc` is unavailable.
 pub(super) fn ending_with_us() -> Vec<String> {
     let words = [OWN_PROGRAM, "lock", "--end-with-parent", "--"];
     if Path::new(OWN_PROGRAM).exists() { words.map(str::to_owned).to_vec() } else { Vec::new() }
 }
 
-/// Starts the command, which ends with this process, because nobody would renew the session then.
+/// Starts the command. It exits with this process, because the session would no longer be renewed.
 fn start(line: &Line, token: Option<u64>, passes_stdin: bool) -> std::io::Result<Handler> {
     let signals = Signals { stopping: &STOPPING, others: &FORWARDED };
     let direct = line.command_with(std::env::var_os("PATH").as_deref(), signals);
@@ -326,7 +327,7 @@ fn start(line: &Line, token: Option<u64>, passes_stdin: bool) -> std::io::Result
     command.env(HELD_VARIABLE, "true");
     match token {
         Some(token) => command.env(TOKEN_VARIABLE, token.to_string()),
-        // The environment may have that of another lock.
+        // Do not pass on a token inherited from another lock.
         None => command.env_remove(TOKEN_VARIABLE),
     };
     if !passes_stdin {
@@ -342,7 +343,7 @@ fn start(line: &Line, token: Option<u64>, passes_stdin: bool) -> std::io::Result
     Handler::start_guarded(command, guard, at_terminal)
 }
 
-/// Replaces this process by the command.
+/// Replaces this process with the command.
 fn become_command(words: &[String]) -> anyhow::Result<u8> {
     crate::host::end_with_parent()?;
     let mut command = Line::Program(words.to_vec()).command();

@@ -1,5 +1,7 @@
-//! Who holds a lock. With one holder it is the session of the key `PREFIX/.lock`. With several, that key lists them, and each has
-//! a key `PREFIX/SESSION`, which loses its session when its owner dies.
+//! Consul's lock and semaphore protocols.
+//!
+//! A lock is held by the session of the key `PREFIX/.lock`. For a semaphore, that key lists the holders, and
+//! each contender has a key `PREFIX/SESSION` that loses its session when the contender dies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,22 +12,22 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::keys::{Found, Keys};
+use super::keys::{Keys, ReadResult};
 use crate::client::ClientError;
 
-/// By these flags Consul's clients tell keys of locks from others.
+/// KV flags with which Consul's clients mark the keys of locks and semaphores.
 const FLAGS_ONE: u64 = 0x2ddc_cbc0_58a5_0c18;
 const FLAGS_SEVERAL: u64 = 0xe0f6_9a2b_aa41_4de0;
-/// Pause before the next attempt when nobody holds the lock but it is still refused: the lock delay after its holder
-/// died.
+/// Retry interval when the lock is free but cannot be acquired, which happens during the lock delay after a
+/// holder dies.
 const DELAY_RETRY: Duration = Duration::from_secs(1);
-/// The value of a holder's own key among several. Those who wait have an empty one.
+/// Value of a semaphore holder's contender key. The keys of waiting contenders are empty.
 const HOLDS: &str = "holds";
-/// The fencing token is a log index in this many low bits. Above them is the number of recoveries, because the indexes
-/// of the log begin again after `operator recover`.
+/// Number of low bits of the fencing token that hold a log index. The high bits hold the number of
+/// recoveries, because log indexes restart after `operator recover`.
 const INDEX_BITS: u32 = 40;
 
-/// The value of `PREFIX/.lock` with several holders.
+/// The value of a semaphore's `PREFIX/.lock` key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Holders {
@@ -40,8 +42,8 @@ struct State {
     list: Holders,
 }
 
-/// This session's place in the lock.
-pub(super) struct Place<'a> {
+/// This session's claim on a lock or semaphore.
+pub(super) struct Contender<'a> {
     keys: &'a Keys<'a>,
     folder: String,
     lock: String,
@@ -50,22 +52,22 @@ pub(super) struct Place<'a> {
     session: &'a str,
 }
 
-impl<'a> Place<'a> {
+impl<'a> Contender<'a> {
     pub(super) fn new(keys: &'a Keys<'a>, prefix: &str, limit: u32, session: &'a str) -> Self {
         let folder = format!("{prefix}/");
         let (lock, own) = (format!("{folder}.lock"), format!("{folder}{session}"));
         Self { keys, folder, lock, own, limit, session }
     }
 
-    /// Waits for the lock; returns the fencing token. There is none if ACLs hide the number of recoveries: a number without that
-    /// could be smaller than an earlier holder's.
+    /// Waits for the lock and returns the fencing token. Returns `None` if ACLs hide the number of
+    /// recoveries, because a token without it could be lower than an earlier holder's.
     pub(super) async fn acquire(&self) -> anyhow::Result<Option<u64>> {
         let index = if self.limit == 1 { self.acquire_alone().await? } else { self.acquire_among().await? };
-        let asking = self.keys.patiently(|| self.keys.client.recoveries());
+        let asking = self.keys.with_retries(|| self.keys.client.recoveries());
         match asking.await {
             Ok(epoch) => Ok(Some((epoch << INDEX_BITS) + index)),
             Err(error) if error.is_forbidden() => Ok(None),
-            Err(error) => Err(error).context("cannot make the fencing token"),
+            Err(error) => Err(error).context("cannot compute the fencing token"),
         }
     }
 
@@ -114,14 +116,16 @@ impl<'a> Place<'a> {
                 continue;
             }
             state.list.holders.insert(self.session.to_owned(), true);
-            // If somebody else was faster, the next look tells.
+            // If another contender won the race, the next read shows it.
             self.store(&state).await.context("failed to update lock")?;
         }
     }
 
-    /// A number for this holder among several. The index of the list will not do: two may enter it before either of them reads
-    /// it. So each changes its own key once more. That succeeds only while its session lives, and so before anybody else gets
-    /// its place.
+    /// Returns a unique index for this semaphore holder.
+    ///
+    /// The index of the holder list is not unique, because two holders may be added before either reads it.
+    /// So each holder writes its own key again. That write succeeds only while its session is alive, and
+    /// therefore before another contender takes over its slot.
     async fn number(&self) -> anyhow::Result<u64> {
         let marking = self.keys.write(&self.own, HOLDS, FLAGS_SEVERAL, ("acquire", self.session));
         let marked = marking.await.context("failed to update contender entry")?;
@@ -132,7 +136,7 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// Completes when this session no longer has the lock, or nobody can tell.
+    /// Completes when this session has lost the lock, or the lock's state cannot be read.
     pub(super) async fn lost(&self) -> anyhow::Error {
         let mut index = 0;
         loop {
@@ -149,14 +153,14 @@ impl<'a> Place<'a> {
         }
     }
 
-    fn is_held(&self, found: &Found) -> anyhow::Result<bool> {
+    fn is_held(&self, found: &ReadResult) -> anyhow::Result<bool> {
         if self.limit == 1 {
             return Ok(found.entries.first().is_some_and(|entry| entry.session == self.session));
         }
         Ok(self.state(found)?.list.holders.contains_key(self.session))
     }
 
-    /// Gives the lock back; does nothing if it is not held.
+    /// Releases the lock; does nothing if it is not held.
     pub(super) async fn release(&self) -> anyhow::Result<()> {
         if self.limit == 1 {
             self.keys.write(&self.lock, "", FLAGS_ONE, ("release", self.session)).await?;
@@ -165,13 +169,13 @@ impl<'a> Place<'a> {
         loop {
             let mut state = self.state(&self.keys.read(&self.folder, true, 0).await?)?;
             if state.list.holders.remove(self.session).is_none() || self.store(&state).await? {
-                // The session's end removes its own key.
+                // The contender key is deleted with the session.
                 return Ok(());
             }
         }
     }
 
-    /// Removes the key of a lock that nobody holds; `false` if somebody does.
+    /// Deletes the lock's key if it has no holders. Returns `false` if it is in use.
     pub(super) async fn clean_up(&self) -> anyhow::Result<bool> {
         let index = if self.limit == 1 {
             let found = self.keys.read(&self.lock, false, 0).await?;
@@ -190,8 +194,8 @@ impl<'a> Place<'a> {
         Ok(index == 0 || self.keys.delete(&self.lock, index).await?)
     }
 
-    /// The holders that live.
-    fn state(&self, found: &Found) -> anyhow::Result<State> {
+    /// Decodes the holder list, dropping holders whose session has ended.
+    fn state(&self, found: &ReadResult) -> anyhow::Result<State> {
         let none = || Holders { limit: self.limit, holders: BTreeMap::new() };
         let lock = found.entries.iter().find(|entry| entry.key == self.lock);
         if lock.is_some_and(|entry| entry.flags != FLAGS_SEVERAL) {
@@ -199,7 +203,8 @@ impl<'a> Place<'a> {
         }
         let value = lock.and_then(|entry| entry.value.as_deref()).filter(|value| !value.is_empty());
         let mut list = match value {
-            Some(value) => decode(value).with_context(|| format!("{} lists no holders", self.lock))?,
+            Some(value) => decode(value)
+                .with_context(|| format!("{} does not contain a valid holder list", self.lock))?,
             None => none(),
         };
         let alive: BTreeSet<&str> = found.entries.iter().map(|entry| entry.session.as_str()).collect();
@@ -207,7 +212,7 @@ impl<'a> Place<'a> {
         Ok(State { index: lock.map_or(0, |entry| entry.modify_index), list })
     }
 
-    /// Writes the list if nobody has changed it meanwhile.
+    /// Writes the holder list with check-and-set.
     async fn store(&self, state: &State) -> Result<bool, ClientError> {
         let text = serde_json::to_string(&state.list).unwrap_or_default();
         let index = state.index.to_string();

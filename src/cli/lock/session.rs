@@ -1,4 +1,4 @@
-//! The session to which a lock belongs: as long as it is renewed, nobody else gets the lock.
+//! The session behind a lock. The lock stays held as long as the session is renewed.
 
 use std::time::Duration;
 
@@ -10,26 +10,27 @@ use super::keys::Keys;
 use crate::client::ClientError;
 use crate::host::handler::GRACE;
 
-/// How long the servers keep a session that is not renewed, at least (Consul's).
+/// Minimum time for which the servers keep a session without renewal, as in Consul.
 const TTL: Duration = Duration::from_secs(15);
-/// Time between two renewals.
+/// Interval between renewals.
 const RENEW_EVERY: Duration = Duration::from_secs(3);
-/// Pause after a renewal that failed.
+/// Delay after a failed renewal.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// A session.
 pub(in crate::cli) struct Session<'a> {
     pub(in crate::cli) id: String,
     keys: &'a Keys<'a>,
     created: Instant,
-    /// How long after a renewal the command may go on.
+    /// How long the command may keep running after the last successful renewal.
     safe: Duration,
 }
 
 impl<'a> Session<'a> {
-    /// Creates a session. Its lock is not given to others right after its end (the lock delay), so the command has that time to
-    /// end, and to be killed if it does not. A place among several is free at once: there, the command must have ended before. So
-    /// such a session ends by time alone, and not when others take this machine for dead, which may only be cut off from them.
+    /// Creates a session.
+    ///
+    /// After a lock's session ends, the lock delay gives the command time to exit or be killed. A semaphore
+    /// slot is freed immediately, so the command must have exited by then. A semaphore's session therefore
+    /// ends only by TTL, and not when the node is marked as failed, since the node may merely be partitioned.
     pub(in crate::cli) async fn create(
         keys: &'a Keys<'a>,
         name: &str,
@@ -39,7 +40,7 @@ impl<'a> Session<'a> {
         let seconds = |time: Duration| format!("{}s", time.as_secs());
         let mut wanted = json!({ "Name": name, "TTL": seconds(TTL) });
         if among_several {
-            // The key of a place among several has no use without its session.
+            // A semaphore's contender key is useless without its session.
             wanted["Behavior"] = "delete".into();
             wanted["LockDelay"] = "0s".into();
             wanted["NodeChecks"] = json!([]);
@@ -51,14 +52,15 @@ impl<'a> Session<'a> {
         Ok(Self { id, keys, created, safe })
     }
 
-    /// Renews the session until it has ended, or may end soon because no server answers; says which.
+    /// Renews the session until it has ended, or is about to expire because no server responds. Returns the
+    /// reason.
     pub(in crate::cli) async fn keep(&self) -> anyhow::Error {
         let mut renewed = self.created;
         loop {
             sleep(RENEW_EVERY).await;
             let last_moment = renewed + self.safe;
             loop {
-                // The time of the answer would be too late: the servers count from an earlier moment.
+                // Measure from the request, because the servers restart the TTL before the response arrives.
                 let asked = Instant::now();
                 let renewing = self.keys.client.session_renew(&self.id, &self.keys.query);
                 match timeout_at(last_moment, renewing).await {
@@ -77,11 +79,11 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Ends the session. Without an answer it ends by itself.
+    /// Destroys the session. If the request fails, the session expires through its TTL.
     pub(in crate::cli) async fn destroy(&self) {
         let destroying = self.keys.client.session_destroy(&self.id, &self.keys.query);
         if let Ok(Err(error)) = timeout(GRACE, destroying).await {
-            tracing::debug!("the session {} ends by itself: {error}", self.id);
+            tracing::debug!("cannot destroy session {}, leaving it to expire: {error}", self.id);
         }
     }
 }

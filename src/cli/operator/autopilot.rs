@@ -1,4 +1,4 @@
-//! `operator autopilot`: those of Consul's autopilot settings that have a meaning here.
+//! `operator autopilot`: shows and changes the autopilot settings, and shows the servers' health.
 
 use std::fmt::Write as _;
 
@@ -15,11 +15,11 @@ const PATH: &str = "/v1/operator/autopilot/configuration";
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    what: What,
+    command: AutopilotCommand,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
+enum AutopilotCommand {
     /// Print the settings.
     GetConfig {
         #[command(flatten)]
@@ -32,10 +32,10 @@ enum What {
         /// Replace dead servers automatically; with `false`, replacements are only proposed.
         #[arg(long)]
         cleanup_dead_servers: Option<bool>,
-        /// Log entries by which a healthy server may trail the leader.
+        /// Maximum number of log entries by which a healthy server may trail the leader.
         #[arg(long)]
         max_trailing_logs: Option<u64>,
-        /// Longest time since the leader last heard from a healthy server.
+        /// Maximum time since the leader's last contact with a healthy server.
         #[arg(long)]
         last_contact_threshold: Option<String>,
         /// Never reduce the number of servers below this.
@@ -54,7 +54,7 @@ enum What {
         #[arg(long)]
         upgrade_version_tag: Option<String>,
     },
-    /// Print autopilot's judgement of the servers.
+    /// Print autopilot's view of the servers' health.
     State {
         #[command(flatten)]
         connection: ConnectionArgs,
@@ -64,14 +64,13 @@ enum What {
     },
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    match args.what {
-        What::GetConfig { connection } => {
+    match args.command {
+        AutopilotCommand::GetConfig { connection } => {
             let config = get(&connection.client()?, PATH, "Error querying Autopilot configuration")?;
             output.data(&settings(&config)?)?;
         }
-        What::SetConfig {
+        AutopilotCommand::SetConfig {
             connection,
             cleanup_dead_servers,
             max_trailing_logs,
@@ -110,7 +109,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             }
             output.data("Configuration updated!\n")?;
         }
-        What::State { connection, format } => {
+        AutopilotCommand::State { connection, format } => {
             if !["pretty", "json"].contains(&format.as_str()) {
                 output.note(&format!("Unknown format: {format}"));
                 return Ok(EXIT_FAILED);

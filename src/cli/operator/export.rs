@@ -1,4 +1,4 @@
-//! `operator export`: writes all keys and services to one file, to import them into another cluster.
+//! `operator export`: writes all KV entries and services to one file, for import into another cluster.
 
 use std::path::PathBuf;
 
@@ -23,14 +23,14 @@ pub(super) const FORMAT: Format = Format::new(1);
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// File to create; it must not exist. Only its owner may read it, because it holds all values.
+    /// File to create; it must not exist. It is readable only by its owner, because it contains all KV values.
     file: PathBuf,
 }
 
-/// What the file holds.
+/// The content of an export file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Exported {
-    /// In the format of `kv export`.
+    /// KV entries in the format of `kv export`.
     pub(super) keys: Vec<Value>,
     pub(super) nodes: Vec<Node>,
 }
@@ -39,12 +39,11 @@ pub(super) struct Exported {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Node {
     pub(super) name: String,
-    /// The node has an agent, which registers the services itself.
+    /// Whether the node has an agent, which registers its services itself.
     pub(super) has_agent: bool,
     pub(super) registrations: Vec<Value>,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if args.file.exists() {
         return Err(fault(
@@ -67,10 +66,10 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let services: usize = exported.nodes.iter().map(|node| node.registrations.len().saturating_sub(1)).sum();
     let path = args.file.canonicalize().context("the file has disappeared")?;
     let (keys, services) = (counted(exported.keys.len(), "key"), counted(services, "service"));
-    output.data(&format!("{keys} and {services} are in {}\n", path.display()))?;
+    output.data(&format!("Exported {keys} and {services} to {}\n", path.display()))?;
     if !is_whole {
         output.note(&format!(
-            "the cluster may have more: these are only those that the ACL token may read\n{HINT_PREFIX}{TOKEN_ADVICE}"
+            "the export may be incomplete: it contains only what the ACL token can read\n{HINT_PREFIX}{TOKEN_ADVICE}"
         ));
     }
     Ok(EXIT_FINE)
@@ -98,7 +97,7 @@ fn exported_node(name: &str, node: &Value, services: &Value, checks: &[Value]) -
         let own = checks.iter().filter(|check| {
             check["ServiceID"].as_str().unwrap_or_default() == service && check["CheckID"] != SERF_HEALTH
         });
-        // By its definition an external monitor, such as consul-esm, knows what to check.
+        // An external monitor such as consul-esm needs the definition to run the check.
         let fields = ["CheckID", "Name", "Status", "Notes", "Output", "ServiceID", "Type", "Definition"];
         own.map(|check| only(check, &fields)).collect()
     };

@@ -1,4 +1,4 @@
-//! `operator import`: adds the keys and services of an exported cluster to this one.
+//! `operator import`: adds the KV entries and services of an exported cluster to this one.
 
 use std::path::PathBuf;
 
@@ -22,7 +22,6 @@ pub(crate) struct Args {
     file: PathBuf,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let path = &args.file;
     let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -33,7 +32,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let keys = exported.keys.iter().map(key).collect::<anyhow::Result<Vec<_>>>()?;
     let client = args.connection.client()?;
     let options = args.connection.query();
-    // All in one runtime, so that they share a connection.
+    // Use one runtime for all writes, so that they share a connection.
     block_on(async {
         let (mut written, mut kept) = (0, 0);
         for (key, flags, value) in keys {
@@ -43,7 +42,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
                 written += 1;
             } else {
                 kept += 1;
-                output.note(&format!("{key} exists already and was not changed"));
+                output.note(&format!("{key} already exists and was not changed"));
             }
         }
         let mut registered = 0;
@@ -64,7 +63,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     })
 }
 
-/// Key, flags, value.
+/// Decodes an exported entry into key, flags and value.
 fn key(entry: &Value) -> anyhow::Result<(&str, String, Vec<u8>)> {
     let key = entry["key"].as_str().context("an entry of the file has no key")?;
     let value = BASE64.decode(entry["value"].as_str().unwrap_or_default());

@@ -1,4 +1,5 @@
-//! `corediscover operator`: manages the servers: Consul's raft and autopilot commands, and commands of our own.
+//! `corediscover operator`: manages the servers, with Consul's `raft` and `autopilot` commands and some of
+//! our own.
 
 mod autopilot;
 mod export;
@@ -16,36 +17,35 @@ pub(super) use servers::lines as server_lines;
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    what: What,
+    command: OperatorCommand,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
-    /// Show and change the servers of the raft configuration.
+enum OperatorCommand {
+    /// Show and change the servers in the Raft configuration.
     Raft(raft::Args),
-    /// Show and change Consul's autopilot settings, and show its judgement of the servers.
+    /// Show and change the autopilot settings, and show server health.
     Autopilot(autopilot::Args),
     /// Show and set the number of servers, and replace a server.
     Servers(servers::Args),
-    /// Found a new cluster from one server after a majority of the servers was lost for good.
+    /// Form a new cluster from one server after permanently losing quorum.
     Recover(recover::Args),
-    /// Write all keys and services to a file.
+    /// Export all KV entries and services to a file.
     Export(export::Args),
-    /// Add the keys and services that `operator export` wrote; existing keys are not changed.
+    /// Import a file from `operator export`; existing keys are kept.
     Import(import::Args),
-    /// Make a stopped agent start as a new machine; its old data is kept in a folder beside.
+    /// Reset a stopped agent to a new machine, setting its old data aside.
     Reset(reset::Args),
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    match args.what {
-        What::Raft(args) => raft::run(args, output),
-        What::Autopilot(args) => autopilot::run(args, output),
-        What::Servers(args) => servers::run(args, output),
-        What::Recover(args) => recover::run(args, output),
-        What::Export(args) => export::run(args, output),
-        What::Import(args) => import::run(args, output),
-        What::Reset(args) => reset::run(args, output),
+    match args.command {
+        OperatorCommand::Raft(args) => raft::run(args, output),
+        OperatorCommand::Autopilot(args) => autopilot::run(args, output),
+        OperatorCommand::Servers(args) => servers::run(args, output),
+        OperatorCommand::Recover(args) => recover::run(args, output),
+        OperatorCommand::Export(args) => export::run(args, output),
+        OperatorCommand::Import(args) => import::run(args, output),
+        OperatorCommand::Reset(args) => reset::run(args, output),
     }
 }

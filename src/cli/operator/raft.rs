@@ -1,4 +1,4 @@
-//! `operator raft`: the raft servers, printed as Consul prints them.
+//! `operator raft`: lists and changes the Raft peers, with Consul's output format.
 
 use serde_json::Value;
 
@@ -15,11 +15,11 @@ pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
     #[command(subcommand)]
-    what: Option<What>,
+    command: Option<RaftCommand>,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
+enum RaftCommand {
     /// List the servers.
     ListPeers {
         #[command(flatten)]
@@ -35,23 +35,22 @@ enum What {
         /// Address of the server's RPC port, as `ip:port`.
         #[arg(long)]
         address: Option<String>,
-        /// Id of the server.
+        /// ID of the server.
         #[arg(long)]
         id: Option<String>,
     },
-    /// Move the leadership to another server.
+    /// Transfer leadership to another server.
     TransferLeader {
         #[command(flatten)]
         connection: ConnectionArgs,
-        /// Id of the new leader [default: the server with the longest log].
+        /// ID of the new leader [default: the server with the longest log].
         #[arg(long)]
         id: Option<String>,
     },
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    match args.what {
+    match args.command {
         None => {
             let client = args.connection.client()?;
             output.data(&peers(&client, &args.connection)?)?;
@@ -59,7 +58,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             let report = servers::read(&client)?;
             output.data(&(servers::lines(&report).join("\n") + "\n"))?;
         }
-        Some(What::ListPeers { connection, json }) => {
+        Some(RaftCommand::ListPeers { connection, json }) => {
             let client = connection.client()?;
             if json {
                 let configuration = configuration(&client, &connection)?;
@@ -68,7 +67,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
                 output.data(&peers(&client, &connection)?)?;
             }
         }
-        Some(What::RemovePeer { connection, address, id }) => {
+        Some(RaftCommand::RemovePeer { connection, address, id }) => {
             let (key, value) = match (&address, &id) {
                 (Some(address), None) => ("address", address),
                 (None, Some(id)) => ("id", id),
@@ -90,7 +89,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             explain(removed, "Error removing peer")?;
             output.data(&format!("Removed peer with {key} \"{value}\"\n"))?;
         }
-        Some(What::TransferLeader { connection, id }) => {
+        Some(RaftCommand::TransferLeader { connection, id }) => {
             let client = connection.client()?;
             let query: Vec<(&str, &str)> = id.iter().map(|id| ("id", id.as_str())).collect();
             let moved = block_on(async {
@@ -115,7 +114,7 @@ fn peers(client: &Client, connection: &ConnectionArgs) -> anyhow::Result<String>
     Ok(rows(&configuration(client, connection)?))
 }
 
-/// Consul's table.
+/// Formats the peers as Consul's table.
 fn rows(configuration: &Value) -> String {
     let none = Vec::new();
     let servers = configuration["Servers"].as_array().unwrap_or(&none);

@@ -1,4 +1,5 @@
-//! `operator recover`: after a majority of the servers is lost for good, one remaining machine founds a new cluster.
+//! `operator recover`: forms a new cluster from one surviving machine after a majority of the servers is
+//! permanently lost.
 
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::{EXIT_FINE, Output, Usage, block_on};
@@ -11,16 +12,15 @@ use crate::model::membership::{ROLE_SERVER, TAG_ROLE};
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Id of the cluster that lost its quorum, as `members -detailed` shows it; confirms that you mean this cluster.
+    /// ID of the cluster that lost quorum, as shown by `members -detailed`; required as confirmation.
     #[arg(long, value_name = "CLUSTER ID")]
     cluster: Option<String>,
-    /// Continue even if another server that could recover the cluster does not answer, or has been allowed to recover
-    /// it. On a client: go on without the keys, because no server is left.
+    /// Continue even if another server that could recover the cluster is unreachable or has been allowed to
+    /// recover it. On a client, recover without the KV entries because no server is left.
     #[arg(long)]
     force: bool,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
     let own = explain(block_on(async { Ok(client.agent_self().await) })?, "Error querying agent")?;
@@ -43,28 +43,28 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         "The cluster continues as {successor} with this server; clients become servers as needed\n"
     ))?;
     if !has_keys {
-        output.data("It has no keys: `corediscover operator import FILE` adds those of a backup\n")?;
+        output.data("Its KV store is empty: restore a backup with `corediscover operator import FILE`\n")?;
     }
     Ok(EXIT_FINE)
 }
 
-/// The consequences, and the command with the cluster's id.
+/// Builds the error that explains the consequences of recovery and gives the command with the cluster ID.
 fn what_it_does(has_keys: bool, cluster: &str) -> anyhow::Error {
     let command = format!("corediscover operator recover -cluster {cluster}");
     if has_keys {
         return fault(
-            "recovering founds a new cluster with what this server has: writes that only the lost servers have are lost",
+            "recovery forms a new cluster from this server's data: writes that reached only the lost servers are lost",
             format!(
-                "if a majority of the servers is gone for good, run `{command}` at the server with the most recent data; \
-                 the lost ones can then only join as clients"
+                "if a majority of the servers is gone for good, run `{command}` on the server with the most recent \
+                 data; the lost servers can then rejoin only as clients"
             ),
         );
     }
     fault(
-        "this machine is a client: it has the cluster's nodes, services and checks, but no keys",
+        "this machine is a client: it has the cluster's nodes, services and checks, but no KV entries",
         format!(
-            "if one server is left, run this there. If all are gone for good, run `{command} -force` here, then \
-             `corediscover operator import FILE` with the last backup (`operator export`) for the keys"
+            "if a server is left, run this there. If all are gone for good, run `{command} -force` here, then restore \
+             the KV entries from the last `operator export` with `corediscover operator import FILE`"
         ),
     )
 }

@@ -1,5 +1,5 @@
-//! `operator reset`: makes a stopped agent start as a new machine, because its disk is a copy or it shall join
-//! another cluster.
+//! `operator reset`: makes a stopped agent start as a new machine, for when its disk is a clone or it has to
+//! join another cluster.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -21,11 +21,11 @@ pub(crate) struct Args {
     /// repeated.
     #[arg(long, value_name = "ADDR[:PORT]", value_parser = address)]
     join: Vec<SocketAddr>,
-    /// Keep the services and checks that were registered at this agent and take them into the next cluster.
+    /// Keep the services and checks registered with this agent, and carry them over to the next cluster.
     #[arg(long)]
     keep_services: bool,
-    /// The key of the cluster to join, instead of that in the configuration: `@FILE`, `-` for standard input, the id of a key
-    /// that this machine has, or `none`.
+    /// Key of the cluster to join, overriding the configuration: `@FILE`, `-` for standard input, the ID of a
+    /// key that this machine has, or `none`.
     #[arg(long, value_name = "KEY")]
     encrypt: Option<String>,
 }
@@ -33,7 +33,7 @@ pub(crate) struct Args {
 fn address(text: &str) -> Result<SocketAddr, String> {
     let ip = text.trim_matches(['[', ']']).parse::<IpAddr>();
     let address = ip.map(|ip| SocketAddr::new(ip, PORT)).or_else(|_| text.parse());
-    address.map_err(|_| "an address is expected, such as 10.0.0.1 or 10.0.0.1:8301".to_owned())
+    address.map_err(|_| "expected an address such as 10.0.0.1 or 10.0.0.1:8301".to_owned())
 }
 
 fn next_key(text: &str) -> anyhow::Result<NextKey> {
@@ -44,18 +44,18 @@ fn next_key(text: &str) -> anyhow::Result<NextKey> {
         return Ok(NextKey::Known(id));
     }
     let advice =
-        "`corediscover keyring -print` on a machine of the cluster to join prints its key, for a file";
+        "run `corediscover keyring -print` on a member of the cluster to join, and save the key in a file";
     let key = source::read(text).map_err(|error| fault(error, advice))?;
     let key = String::from_utf8_lossy(&key).trim().parse::<ClusterKey>();
-    key.map(NextKey::Given).map_err(|wrong| fault(format!("--encrypt names no cluster key: {wrong}"), advice))
+    key.map(NextKey::Given)
+        .map_err(|wrong| fault(format!("--encrypt is not a valid cluster key: {wrong}"), advice))
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let next = args.encrypt.as_deref().map(next_key).transpose()?;
     let aside = reset_data(&args.data_dir, args.keep_services, &args.join, next.as_ref())?;
     output.data(&format!(
-        "The agent will start as a new machine. Its old data is in {}; remove that folder when you no longer need it\n",
+        "The agent will start as a new machine. Its old data is in {}; remove that directory when you no longer need it\n",
         aside.display()
     ))?;
     Ok(EXIT_FINE)

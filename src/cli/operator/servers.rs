@@ -1,4 +1,4 @@
-//! `operator servers`: the number of servers, and the replacement of dead ones.
+//! `operator servers`: shows and sets the number of servers, and replaces dead ones.
 
 use serde_json::Value;
 
@@ -16,53 +16,52 @@ pub(crate) struct Args {
     #[arg(long)]
     json: bool,
     #[command(subcommand)]
-    what: Option<What>,
+    command: Option<ServersCommand>,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
-    /// Set the number of servers. Clients become servers, or servers become clients, one at a time.
+enum ServersCommand {
+    /// Set the number of servers. Machines are promoted or demoted one at a time.
     Set {
         #[command(flatten)]
         connection: ConnectionArgs,
         /// Number of servers: 3 tolerate the loss of one, 5 the loss of two.
         count: u32,
     },
-    /// Replace a server by a client now: those of the current proposal, or those named here.
+    /// Replace a server with a client now, as currently proposed or as given by -old and -new.
     Replace {
         #[command(flatten)]
         connection: ConnectionArgs,
         /// The server to remove [default: the dead one].
         #[arg(long)]
         old: Option<String>,
-        /// The client that becomes a server [default: the best candidate].
+        /// The client to promote [default: the best candidate].
         #[arg(long)]
         new: Option<String>,
     },
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    match args.what {
+    match args.command {
         None => {
             let report = read(&args.connection.client()?)?;
             let text =
                 if args.json { serde_json::to_string_pretty(&report)? } else { lines(&report).join("\n") };
             output.data(&(text + "\n"))?;
         }
-        Some(What::Set { connection, count }) => {
+        Some(ServersCommand::Set { connection, count }) => {
             let client = connection.client()?;
             let text = count.to_string();
             put(&client, "/v1/operator/servers", &[("count", &text)], "Error setting the number of servers")?;
             output.data(&format!("The number of servers is set to {count}\n"))?;
         }
-        Some(What::Replace { connection, old, new }) => {
+        Some(ServersCommand::Replace { connection, old, new }) => {
             let client = connection.client()?;
             let query = [("old", old.as_deref()), ("new", new.as_deref())];
             let query: Vec<(&str, &str)> =
                 query.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
             put(&client, "/v1/operator/servers/replace", &query, "Error replacing a server")?;
-            output.data("The replacement has begun; `operator servers` shows its progress\n")?;
+            output.data("The replacement has started; `operator servers` shows its progress\n")?;
         }
     }
     Ok(EXIT_FINE)
@@ -73,16 +72,16 @@ fn put(client: &Client, path: &str, query: &[(&str, &str)], what: &str) -> anyho
     explain(answer, what).map(drop)
 }
 
-/// The leader's report on the servers.
+/// Fetches the leader's report on the servers.
 pub(super) fn read(client: &Client) -> anyhow::Result<Value> {
-    explain(block_on(async { Ok(fetch(client).await) })?, "Error getting the report about the servers")
+    explain(block_on(async { Ok(fetch(client).await) })?, "Error getting the server report")
 }
 
 async fn fetch(client: &Client) -> Result<Value, ClientError> {
     client.get_json("/v1/operator/servers", &[]).await
 }
 
-/// The report as sentences.
+/// Formats the report as human-readable lines.
 pub(in crate::cli) fn lines(report: &Value) -> Vec<String> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let none = Vec::new();
@@ -92,9 +91,9 @@ pub(in crate::cli) fn lines(report: &Value) -> Vec<String> {
     let mode = match report["Mode"].as_str() {
         Some("auto") => format!("dead servers are replaced after {}", text(&report["ReplaceAfter"])),
         Some("propose") => "replacements are only proposed".to_owned(),
-        _ => "replacement is switched off".to_owned(),
+        _ => "replacement is disabled".to_owned(),
     };
-    let mut lines = vec![format!("Servers: {voters} vote, {} wanted{said}; {mode}", report["Wanted"])];
+    let mut lines = vec![format!("Servers: {voters} voting, {} wanted{said}; {mode}", report["Wanted"])];
     if let Some(pending) = report["Pending"].as_object() {
         lines.push(format!(
             "Pending: {} becomes a server, {}",
@@ -104,10 +103,10 @@ pub(in crate::cli) fn lines(report: &Value) -> Vec<String> {
     }
     if let Some(proposal) = report["Proposal"].as_object() {
         let what = match proposal["Old"].as_str() {
-            Some(old) => format!("{} in the place of {old}", text(&proposal["New"])),
-            None => format!("{} as one more server", text(&proposal["New"])),
+            Some(old) => format!("{} to replace {old}", text(&proposal["New"])),
+            None => format!("{} as an additional server", text(&proposal["New"])),
         };
-        lines.push(format!("Proposal: {what}; `operator servers replace` carries it out"));
+        lines.push(format!("Proposal: {what}; apply it with `operator servers replace`"));
     }
     if let Some(last) = report["Last"].as_object() {
         lines.push(format!(
@@ -130,7 +129,7 @@ mod tests {
     use super::lines;
 
     #[test]
-    fn the_report_shows_pending_and_last_change_and_the_reason_for_waiting() {
+    fn report_shows_pending_change_last_change_and_reason() {
         let report = json!({
             "Mode": "auto", "ReplaceAfter": "30s", "Wanted": 3, "WantedByOperator": false,
             "Servers": [{"Voter": true}, {"Voter": true}, {"Voter": false}],
@@ -141,7 +140,7 @@ mod tests {
         assert_eq!(
             lines(&report),
             [
-                "Servers: 2 vote, 3 wanted; dead servers are replaced after 30s",
+                "Servers: 2 voting, 3 wanted; dead servers are replaced after 30s",
                 "Pending: c becomes a server, in the place of b: it is dead",
                 "Last change: a at 2026-01-01T00:00:00Z, one more server",
                 "No change under way: b is dead, and there is no client that could become a server",

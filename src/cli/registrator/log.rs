@@ -1,4 +1,4 @@
-//! The registrator's log, in the form of the original's.
+//! Formats the registrator's log like that of gliderlabs/registrator.
 
 use std::fmt;
 
@@ -33,11 +33,11 @@ pub(super) fn to_stderr() -> anyhow::Result<()> {
     let filter = tracing_subscriber::EnvFilter::builder()
         .with_default_directive(tracing::level_filters::LevelFilter::INFO.into())
         .from_env()
-        .context("RUST_LOG is not understood")?;
+        .context("cannot parse RUST_LOG")?;
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
-        // It would tell on stderr that stderr cannot be written, which ends the process.
+        // Otherwise a failed write to stderr is itself reported on stderr, which crashes the process.
         .log_internal_errors(false)
         .event_format(GoLines)
         .finish();

@@ -1,4 +1,4 @@
-//! `corediscover registrator`: has the flags of gliderlabs/registrator, with the same meaning.
+//! `corediscover registrator`: registers containers as services, with the flags of gliderlabs/registrator.
 //!
 //! As in the original, options come before the URI, and times are whole seconds unless the flag says otherwise.
 
@@ -39,7 +39,7 @@ pub(crate) struct Args {
     /// Only register containers that set `SERVICE_NAME`
     #[arg(long, value_parser = go_bool, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false", hide_default_value = true, value_name = "true|false")]
     explicit: bool,
-    /// Stop when the parent process ends.
+    /// Exit when the parent process exits.
     #[arg(long, hide = true)]
     end_with_parent: bool,
     /// Take the address from this label of the container
@@ -48,51 +48,51 @@ pub(crate) struct Args {
     /// Tags for every service, separated by commas
     #[arg(long, value_name = "TAGS", default_value = "", hide_default_value = true)]
     tags: String,
-    /// Lifetime of a service in seconds, in etcd; elsewhere services do not expire
+    /// TTL of services in etcd, in seconds; in other registries services do not expire
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     ttl: u64,
-    /// How often the lifetime is renewed, in seconds
+    /// Interval between TTL refreshes, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     ttl_refresh: u64,
-    /// Read all containers again this often, in seconds, even if Docker reports no change [default: 60]
+    /// Interval between full resyncs with Docker, in seconds [default: 60]
     #[arg(long, value_name = "SECONDS", default_value_t = 0, hide_default_value = true)]
     resync: u64,
-    /// When the services of an ended container go: `always`, or only `on-success`
+    /// When to deregister the services of an exited container: `always`, or only `on-success`
     #[arg(long, value_name = "WHEN", default_value = "always")]
     deregister: String,
-    /// When a container is told to stop, first `deregister` its services, or put them into `maintenance`
+    /// What to do with a container's services as soon as it is told to stop: `deregister` or `maintenance`
     #[arg(long, value_name = "HOW", default_value = "", hide_default_value = true)]
     drain: String,
     /// Also remove services that gliderlabs/registrator has left behind
     #[arg(long, value_parser = go_bool, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false", hide_default_value = true, value_name = "true|false")]
     cleanup: bool,
-    /// How often to try again when the registry cannot be reached at the start [default: -1, for ever]
+    /// Number of retries if the registry is unreachable at startup [default: -1, unlimited]
     #[arg(long, value_name = "N", default_value_t = -1, hide_default_value = true, allow_negative_numbers = true)]
     retry_attempts: i64,
-    /// Pause between those attempts, in milliseconds
+    /// Interval between retries, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 2000, allow_negative_numbers = true)]
     retry_interval: i64,
-    /// First part of every service id [default: Docker's name of this machine]
+    /// Prefix of every service ID [default: the hostname that Docker reports]
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     hostname: String,
-    /// Follow gliderlabs/registrator where we differ: `tags-reversed`, `network-address` (comma-separated)
+    /// Comma-separated gliderlabs/registrator behaviours to restore: `tags-reversed`, `network-address`
     #[arg(long, value_name = "WHAT", default_value = "", hide_default_value = true)]
     compat: String,
     #[command(flatten)]
     etcd: EtcdFlags,
-    /// File with the settings of this machine, which say where its agent listens.
+    /// This machine's settings file, which provides the agent's address.
     #[arg(long, hide = true, value_name = "FILE", env = VARIABLE, value_parser = path_or_nothing())]
     settings: Option<PathBuf>,
     /// Print the version
     #[arg(long)]
     version: bool,
-    /// `consul://[host:port]`, `consul:` (this machine), `consul-unix:///path/to/socket` or `consul-tls://host:port` for an agent;
-    /// `consulkv://host:port/prefix`, `etcd://host:port/prefix` or `skydns2://host:port/domain` for keys
+    /// For an agent: `consul://[host:port]`, `consul:` (this machine), `consul-unix:///path/to/socket` or
+    /// `consul-tls://host:port`. For a KV store: `consulkv://host:port/prefix`, `etcd://host:port/prefix` or
+    /// `skydns2://host:port/domain`
     #[arg(value_name = "registry URI", trailing_var_arg = true)]
     uri: Vec<String>,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     if args.version {
         output.data(&format!("v{}\n", env!("CARGO_PKG_VERSION")))?;
@@ -137,7 +137,7 @@ pub(super) fn registry_uri(args: &Args) -> anyhow::Result<RegistryUri> {
     uri.parse::<RegistryUri>().hint("use consul://host:port")
 }
 
-/// Checks combinations of flags. The error texts are those of gliderlabs/registrator.
+/// Validates the flags and builds the settings. The error messages match those of gliderlabs/registrator.
 pub(super) fn settings(args: &Args) -> anyhow::Result<Settings> {
     anyhow::ensure!(
         (args.ttl == 0) == (args.ttl_refresh == 0),
@@ -160,8 +160,8 @@ pub(super) fn settings(args: &Args) -> anyhow::Result<Settings> {
     anyhow::ensure!(!args.tags.contains("{{"), "templates in -tags are not supported; give plain tags");
     let ip = bare_address(&args.ip);
     if ip.contains(char::is_whitespace) {
-        return Err(anyhow::anyhow!("-ip {}: this is more than one address", args.ip.trim()))
-            .hint("give the one at which the other machines reach this one");
+        return Err(anyhow::anyhow!("-ip {}: expected a single address", args.ip.trim()))
+            .hint("give the address at which the other machines reach this one");
     }
     let is_unusable = ip.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_unspecified());
     if is_unusable {

@@ -16,17 +16,17 @@ use crate::hint::fault;
 use crate::model::registration::Layout;
 use crate::registrator::{Consul, ConsulKeys, KeyRegistry, KeyStore, Registry, RegistryUri};
 
-/// How the flags for an encrypted etcd belong together.
+/// Hint for an invalid combination of etcd TLS flags.
 const TLS_ADVICE: &str = "give -etcd-ca, and -etcd-cert and -etcd-key together or not at all";
 
-/// How etcd is used, for registries that are there.
+/// Connection flags for registries in etcd.
 #[derive(clap::Args)]
 #[expect(clippy::struct_field_names, reason = "the flags are named after the fields")]
 pub(super) struct EtcdFlags {
-    /// Version of etcd's API; `auto` takes v3, or v2 where etcd is older than 3.0
+    /// Version of the etcd API; `auto` uses v3, or v2 if etcd is older than 3.0
     #[arg(long, value_name = "v2|v3|auto", value_enum, default_value = "auto", hide_possible_values = true)]
     etcd_api: EtcdApi,
-    /// CA certificate that signed etcd's certificate (PEM); with it, etcd is asked over HTTPS
+    /// CA certificate that signed etcd's certificate (PEM); enables HTTPS
     #[arg(long, value_name = "FILE")]
     etcd_ca: Option<PathBuf>,
     /// Client certificate for etcd (PEM)
@@ -35,7 +35,7 @@ pub(super) struct EtcdFlags {
     /// Private key of the client certificate (PEM)
     #[arg(long, value_name = "FILE")]
     etcd_key: Option<PathBuf>,
-    /// File with `USER:PASSWORD`, for an etcd with users
+    /// File that contains `USER:PASSWORD` for etcd authentication
     #[arg(long, value_name = "FILE")]
     etcd_user_file: Option<PathBuf>,
 }
@@ -43,11 +43,11 @@ pub(super) struct EtcdFlags {
 /// An open registry.
 pub(super) struct Opened {
     pub(super) registry: Arc<dyn Registry>,
-    /// What it is, for the log.
+    /// Description for the log.
     pub(super) adapter: String,
 }
 
-/// The URI with the address at which the agent listens now. Host names and sockets stay.
+/// Replaces the URI's IP address with the agent's current one. Hostnames and sockets are left unchanged.
 pub(super) fn at_agent(uri: RegistryUri, address: Option<IpAddr>) -> RegistryUri {
     if let RegistryUri::Consul(given) = &uri
         && let (Ok(given), Some(address)) = (given.parse::<SocketAddr>(), address)
@@ -57,7 +57,7 @@ pub(super) fn at_agent(uri: RegistryUri, address: Option<IpAddr>) -> RegistryUri
     uri
 }
 
-/// Opens the registry, which connects when it is first used. `lifetime` is that of services in etcd.
+/// Opens the registry, which connects on first use. `lifetime` is the TTL of services in etcd.
 pub(super) fn open(uri: RegistryUri, etcd: &EtcdFlags, lifetime: Option<Duration>) -> anyhow::Result<Opened> {
     match uri {
         RegistryUri::Consul(address) => Ok(agent("consul", client(&address, false)?)),
@@ -81,7 +81,8 @@ fn agent(scheme: &str, client: Client) -> Opened {
     Opened { registry: Arc::new(Consul::new(client)), adapter }
 }
 
-/// The agent at this address. If it is empty: `CONSUL_HTTP_ADDR`, else the agent of this machine.
+/// Builds a client for this address. An empty address falls back to `CONSUL_HTTP_ADDR`, then to the local
+/// agent.
 fn client(address: &str, is_encrypted: bool) -> anyhow::Result<Client> {
     let usual = || std::env::var("CONSUL_HTTP_ADDR").unwrap_or_default();
     let address = if address.is_empty() { usual() } else { address.to_owned() };
@@ -107,7 +108,7 @@ impl EtcdStore {
         let url = |endpoint: &String| format!("{scheme}://{endpoint}").parse::<EtcdUrl>();
         let urls: Result<Vec<EtcdUrl>, String> = endpoints.iter().map(url).collect();
         let args = EtcdArgs {
-            etcd: urls.map_err(|error| fault(error, "write the URI like etcd://10.0.0.1:2379/services"))?,
+            etcd: urls.map_err(|error| fault(error, "use a URI such as etcd://10.0.0.1:2379/services"))?,
             etcd_api: flags.etcd_api,
             etcd_ca: flags.etcd_ca.clone(),
             etcd_cert: flags.etcd_cert.clone(),
@@ -127,7 +128,7 @@ impl EtcdStore {
 impl KeyStore for EtcdStore {
     async fn ping(&self) -> anyhow::Result<String> {
         let space = self.keys.space().await?;
-        Ok(format!("etcd: {} answers, API {space}", self.endpoints))
+        Ok(format!("etcd: {} is reachable, API {space}", self.endpoints))
     }
 
     async fn below(&self, root: &str) -> anyhow::Result<Vec<(String, String)>> {

@@ -1,4 +1,4 @@
-//! `snapshot inspect`: the description of a snapshot, and how much of what it holds.
+//! `snapshot inspect`: prints a snapshot's metadata and a size breakdown of its content.
 
 use std::collections::BTreeMap;
 
@@ -9,29 +9,29 @@ use crate::cli::{EXIT_FAILED, EXIT_FINE, Output};
 use crate::model::catalog::{Catalog, KvQuery, KvRows, ServerQuery};
 use crate::model::snapshot_file::{self, Meta, SnapshotFile};
 
-/// Columns of the tables.
+/// Widths of the name and count columns.
 const WIDTHS: [usize; 2] = [26, 11];
 
 /// Arguments of `snapshot inspect`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Also count the keys by the first parts of their names.
+    /// Also break down the KV entries by key prefix.
     #[arg(long)]
     kvdetails: bool,
-    /// With -kvdetails: how many parts, separated by slashes.
+    /// With -kvdetails: number of slash-separated key segments to group by.
     #[arg(long, default_value_t = 2)]
     kvdepth: usize,
     /// With -kvdetails: only keys that begin with this prefix.
     #[arg(long, default_value = "", hide_default_value = true)]
     kvfilter: String,
-    /// `pretty` or `json`.
+    /// Output format: `pretty` or `json`.
     #[arg(long, default_value = "pretty")]
     format: String,
-    /// The file.
+    /// Snapshot file.
     file: Vec<String>,
 }
 
-/// Rows of one kind and their size in bytes.
+/// Number of rows of one kind, and their total size in bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Stat {
@@ -52,7 +52,6 @@ struct Inspected<'a> {
     offset_keys: usize,
 }
 
-/// Runs the command.
 pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     let read = only(&args.file).and_then(open).and_then(|bytes| {
         snapshot_file::read(&bytes).map_err(|error| format!("Error reading snapshot: {error}"))
@@ -101,7 +100,7 @@ fn keys(catalog: &Catalog, prefix: &str) -> Vec<(String, usize)> {
     }
 }
 
-/// What there is, the largest first. `Register` is Consul's name for nodes, services and checks.
+/// Returns the statistics by kind, largest first. `Register` is Consul's name for nodes, services and checks.
 fn stats(catalog: &Catalog, total: usize) -> Vec<Stat> {
     let mut registered = Stat { name: "Register".to_owned(), sum: 0, count: 0 };
     for row in catalog.nodes() {
@@ -161,7 +160,7 @@ fn table(title: &str, stats: &[Stat], total: usize) -> String {
     format!("\n{}{rule}{rows}{rule}{}", line(title, "Count", "Size"), line("Total", "", &bytes(total)))
 }
 
-/// A size as Consul writes it: `512B`, `1.5KB`, `3MB`.
+/// Formats a size as Consul does: `512B`, `1.5KB`, `3MB`.
 fn bytes(size: usize) -> String {
     let units = [(30, "GB"), (20, "MB"), (10, "KB")];
     let Some((shift, unit)) = units.into_iter().find(|(shift, _)| size >> shift > 0) else {
@@ -180,7 +179,7 @@ mod tests {
     use super::{Stat, bytes, table};
 
     #[test]
-    fn sizes_and_tables_look_as_consuls() {
+    fn sizes_and_tables_match_consul_format() {
         let sizes = [0, 1023, 1024, 1536, 10 << 20, (3 << 30) + (1 << 29)].map(bytes);
         assert_eq!(sizes, ["0B", "1023B", "1KB", "1.5KB", "10MB", "3.5GB"]);
         let stat = Stat { name: "KVS".to_owned(), sum: 2048, count: 3 };

@@ -1,5 +1,5 @@
-//! `corediscover snapshot`: saves the whole catalog to a file, restores it, and shows what a file holds. Texts and exit
-//! codes are Consul's.
+//! `corediscover snapshot`: saves, restores and inspects snapshots of the whole catalog. Messages and exit
+//! codes match Consul's.
 
 mod inspect;
 
@@ -16,35 +16,34 @@ use crate::model::snapshot_file;
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    what: What,
+    command: SnapshotCommand,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
-    /// Save keys, nodes, services and all other tables to a file that only you can read.
+enum SnapshotCommand {
+    /// Save KV entries, nodes, services and all other state to a file that only you can read.
     Save {
         #[command(flatten)]
         connection: ConnectionArgs,
-        /// The file; one that exists is replaced.
+        /// File to write; an existing one is replaced.
         file: Vec<String>,
     },
-    /// Replace everything in the cluster by what a file holds.
+    /// Replace the cluster's entire state with a snapshot.
     Restore {
         #[command(flatten)]
         connection: ConnectionArgs,
-        /// The file.
+        /// Snapshot file to restore.
         file: Vec<String>,
     },
-    /// Show what a file holds.
+    /// Show a snapshot's metadata and size breakdown.
     Inspect(inspect::Args),
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let done = match args.what {
-        What::Save { connection, file } => save(&connection, &file, output),
-        What::Restore { connection, file } => restore(&connection, &file, output),
-        What::Inspect(args) => inspect::run(&args, output).map(Ok),
+    let done = match args.command {
+        SnapshotCommand::Save { connection, file } => save(&connection, &file, output),
+        SnapshotCommand::Restore { connection, file } => restore(&connection, &file, output),
+        SnapshotCommand::Inspect(args) => inspect::run(&args, output).map(Ok),
     };
     match done? {
         Ok(code) => Ok(code),
@@ -55,10 +54,10 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     }
 }
 
-/// A refusal that is printed as it is.
-type Told = Result<u8, String>;
+/// An exit code, or an error message to print verbatim.
+type Outcome = Result<u8, String>;
 
-fn save(connection: &ConnectionArgs, files: &[String], output: &mut Output) -> anyhow::Result<Told> {
+fn save(connection: &ConnectionArgs, files: &[String], output: &mut Output) -> anyhow::Result<Outcome> {
     let path = match only(files) {
         Ok(path) => path,
         Err(text) => return Ok(Err(text)),
@@ -67,7 +66,7 @@ fn save(connection: &ConnectionArgs, files: &[String], output: &mut Output) -> a
     let query = connection.query();
     let answer = block_on(async { Ok(client.snapshot(&query).await) })?;
     let Some(reply) = accepted(answer, "Error saving snapshot", output)? else { return Ok(Ok(EXIT_FAILED)) };
-    // Checked before it replaces an older file.
+    // Verify the snapshot before it replaces an older file.
     let saved = match snapshot_file::read(&reply.body) {
         Ok(saved) => saved,
         Err(error) => return Ok(Err(format!("Error verifying snapshot file: {error}"))),
@@ -78,7 +77,7 @@ fn save(connection: &ConnectionArgs, files: &[String], output: &mut Output) -> a
     Ok(Ok(EXIT_FINE))
 }
 
-fn restore(connection: &ConnectionArgs, files: &[String], output: &mut Output) -> anyhow::Result<Told> {
+fn restore(connection: &ConnectionArgs, files: &[String], output: &mut Output) -> anyhow::Result<Outcome> {
     let bytes = match only(files).and_then(open) {
         Ok(bytes) => bytes,
         Err(text) => return Ok(Err(text)),
@@ -93,7 +92,7 @@ fn restore(connection: &ConnectionArgs, files: &[String], output: &mut Output) -
     Ok(Ok(EXIT_FINE))
 }
 
-/// The one file that each of the commands needs.
+/// Returns the single file argument that each subcommand requires.
 fn only(files: &[String]) -> Result<&str, String> {
     match files {
         [] => Err("Missing FILE argument".to_owned()),

@@ -1,4 +1,4 @@
-//! Which agent is asked, and how.
+//! The `consul` block of the template configuration: how to connect to the agent.
 
 use std::path::PathBuf;
 
@@ -8,26 +8,26 @@ use crate::client::{Address, Client};
 use crate::hint::{WithHint as _, fault};
 use crate::model::configuration::item::{Converted, Item};
 
-/// What is said about the agent; empty texts were not given.
+/// Connection settings. Empty strings mean "not set".
 #[derive(Default)]
 pub(super) struct AgentDraft {
     address: String,
     token: String,
     token_file: Option<PathBuf>,
     login: Option<(String, String)>,
-    /// Whether HTTPS is spoken; a certificate asks for it too.
+    /// Whether to use HTTPS. If unset, configuring a certificate enables it.
     is_encrypted: Option<bool>,
     verifies: Option<bool>,
     tls: TlsArgs,
 }
 
 impl AgentDraft {
-    /// Takes a key of `consul`.
+    /// Applies a key of the `consul` block.
     pub(super) fn set(&mut self, key: &str, item: Item<'_>) -> Converted<()> {
         let path = || item.text().map(PathBuf::from);
         match key {
             "address" => self.address = item.text()?,
-            // What is said last counts, in either form.
+            // Of `token` and `token_file`, the one that is set last applies.
             "token" => (self.token, self.token_file) = (item.text()?, None),
             "token_file" => self.token_file = Some(path()?),
             "auth" => self.login = login(item)?,
@@ -38,31 +38,31 @@ impl AgentDraft {
             "ssl.cert" => self.tls.client_cert = Some(path()?),
             "ssl.key" => self.tls.client_key = Some(path()?),
             "ssl.server_name" => self.tls.tls_server_name = Some(item.text()?),
-            other => return Err(format!("`{other}` is not known")),
+            other => return Err(format!("unknown key `{other}`")),
         }
         Ok(())
     }
 
-    /// The client.
+    /// Builds the API client.
     pub(super) fn client(&self) -> anyhow::Result<Client> {
         let address = if self.address.is_empty() { Address::default() } else { self.address.parse()? };
         let address = if self.is_encrypted() { address.with_tls() } else { address };
         let token = token::read(self.token_file.as_deref(), Some(&self.token))?;
         let mut tls = self.tls.clone();
         if tls.client_cert.is_none() && tls.client_key.is_some() {
-            return Err(fault("there is a private key without its certificate", "give -consul-ssl-cert too"));
+            return Err(fault("a client key was given without its certificate", "add -consul-ssl-cert"));
         }
-        // A file may hold both.
+        // The certificate file may also contain the key.
         tls.client_key = tls.client_key.or_else(|| tls.client_cert.clone());
         let client = tls.client_at(address, token, self.verifies.unwrap_or(true));
-        let client = client.hint("-consul-addr and -consul-ssl-… say how the agent is reached")?;
+        let client = client.hint("check -consul-addr and the -consul-ssl-* flags")?;
         Ok(match &self.login {
             Some((name, password)) => client.with_login(name, password),
             None => client,
         })
     }
 
-    /// What commands find in their environment, so that they reach the same agent with the same rights.
+    /// Returns environment variables that let commands reach the same agent with the same credentials.
     pub(super) fn variables(&self) -> Vec<(String, String)> {
         let login = self.login.as_ref().map(|(name, password)| format!("{name}:{password}"));
         let token_file = self.token_file.as_ref().map(|path| path.display().to_string());
@@ -88,7 +88,7 @@ impl AgentDraft {
     }
 }
 
-/// `NAME:PASSWORD`, or a block with both.
+/// Parses `NAME:PASSWORD`, or a block with both.
 fn login(item: Item<'_>) -> Converted<Option<(String, String)>> {
     if !item.single().value.is_object() {
         let text = item.text()?;
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_tells_how_the_agent_is_reached() {
+    fn address_and_ssl_settings_select_the_scheme() {
         for (keys, address) in [
             (vec![], "http://127.0.0.1:8500"),
             (vec![("address", json!("10.0.0.1:80"))], "http://10.0.0.1:80"),
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_is_a_text_or_a_block() {
+    fn auth_is_a_string_or_a_block() {
         let login = |value| draft(&[("auth", value)]).login;
         let both = Some(("a".to_owned(), "b:c".to_owned()));
         assert_eq!(login(json!("a:b:c")), both);

@@ -1,4 +1,4 @@
-//! A template as it is described: by a `template` block, or by `-template IN:OUT:COMMAND`.
+//! The settings of one template, from a `template` block or from `-template IN:OUT:COMMAND`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,12 +11,12 @@ use crate::model::configuration::item::{Converted, Item};
 use crate::model::template::{Language, Options};
 use crate::render::{Command, Environment, FileSettings, PATH_PLACE, Source, TemplateSettings, Wait};
 
-/// How long a command may take (consul-template's).
+/// Default timeout of a command, as in consul-template.
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(30);
-/// Files with this ending are templates of tera.
+/// File extension of Tera templates.
 const TERA_ENDING: &str = "tera";
 
-/// What all templates have in common, unless they say otherwise.
+/// Defaults for all templates.
 #[derive(Debug, Clone)]
 pub(super) struct Common {
     pub(super) left_delimiter: String,
@@ -25,7 +25,7 @@ pub(super) struct Common {
     pub(super) error_is_fatal: bool,
 }
 
-/// One template. Empty texts were not given.
+/// One template. Empty strings mean "not set".
 #[derive(Debug, Clone, Default)]
 pub(super) struct Block {
     source: String,
@@ -39,18 +39,19 @@ pub(super) struct Block {
     command_time_max: Option<Duration>,
     exec: Process,
     wait: Option<Wait>,
-    /// Otherwise that of all templates counts.
+    /// Whether `wait` overrides the global setting.
     has_own_wait: bool,
     error_is_fatal: Option<bool>,
 }
 
 impl Block {
-    /// Reads `IN:OUT:COMMAND`. As in consul-template, a single letter before a colon belongs to the path behind it.
+    /// Parses `IN:OUT:COMMAND`. As in consul-template, a single letter before a colon is a drive letter and
+    /// belongs to the path.
     pub(super) fn of_flag(text: &str) -> Converted<Self> {
         let (source, rest) = path(text);
         let (destination, command) = path(rest);
         if source.trim().is_empty() {
-            return Err("a template is expected, as in IN:OUT or IN:OUT:COMMAND".to_owned());
+            return Err("expected IN:OUT or IN:OUT:COMMAND".to_owned());
         }
         Ok(Self {
             source: source.to_owned(),
@@ -60,7 +61,7 @@ impl Block {
         })
     }
 
-    /// Takes a key of a `template` block.
+    /// Applies a key of a `template` block.
     pub(super) fn set(&mut self, key: &str, item: Item<'_>) -> Converted<()> {
         if let Some(key) = key.strip_prefix("exec.") {
             return self.exec.set(key, item);
@@ -88,29 +89,29 @@ impl Block {
                 self.options.function_denylist.extend(item.texts()?);
             }
             "sandbox_path" => self.options.sandbox_path = item.text()?,
-            other => return Err(format!("`{other}` is not known")),
+            other => return Err(format!("unknown key `{other}`")),
         }
         Ok(())
     }
 
-    /// The checked settings. There has to be a file, except for a preview.
+    /// Validates the block and returns its settings. A destination is required unless `is_preview` is set.
     pub(super) fn settings(self, common: &Common, is_preview: bool) -> anyhow::Result<TemplateSettings> {
         let source = match (self.source.is_empty(), self.contents.is_empty()) {
             (false, true) => Source::File(PathBuf::from(&self.source)),
             (true, false) => Source::Text(self.contents),
             (true, true) => {
-                return Err(fault("a template has neither `source` nor `contents`", "give one of them"));
+                return Err(fault("a template has neither `source` nor `contents`", "set one of them"));
             }
             (false, false) => {
-                let text = format!("the template {} has `source` and `contents`", self.source);
-                return Err(fault(text, "give one of them"));
+                let text = format!("the template {} has both `source` and `contents`", self.source);
+                return Err(fault(text, "set only one of them"));
             }
         };
         let destination = Some(PathBuf::from(self.destination)).filter(|path| !path.as_os_str().is_empty());
         if destination.is_none() && !is_preview {
             return Err(fault(
                 format!("{source}: missing destination"),
-                "-template IN:OUT, or -dry to print",
+                "use -template IN:OUT, or -dry to print the result",
             ));
         }
         let is_tera = Path::new(&self.source).extension().is_some_and(|ending| ending == TERA_ENDING);
@@ -145,7 +146,7 @@ impl Block {
     }
 }
 
-/// The path before the next colon, and what follows that.
+/// Splits off the path before the next colon, allowing for a drive letter.
 fn path(text: &str) -> (&str, &str) {
     let mut letters = text.chars();
     let has_drive = letters.next().is_some_and(|letter| letter.is_ascii_alphabetic())
@@ -161,7 +162,7 @@ fn path(text: &str) -> (&str, &str) {
 fn check(item: Item<'_>) -> Converted<Option<Line>> {
     let line = values::line(item)?;
     if line.as_ref().is_some_and(|line| !line.to_string().contains(PATH_PLACE)) {
-        return Err(format!("the command needs `{PATH_PLACE}` where the path of the new file belongs"));
+        return Err(format!("the command needs `{PATH_PLACE}` as a placeholder for the new file's path"));
     }
     Ok(line)
 }
@@ -170,7 +171,7 @@ fn language(item: Item<'_>) -> Converted<Language> {
     match item.text()?.trim().to_ascii_lowercase().as_str() {
         "go" => Ok(Language::Go),
         "tera" => Ok(Language::Tera),
-        other => Err(format!("`{other}` is no language of templates; use go or tera")),
+        other => Err(format!("`{other}` is not a template language; use go or tera")),
     }
 }
 
@@ -187,7 +188,7 @@ mod tests {
     };
 
     #[test]
-    fn a_flag_has_template_file_and_command() {
+    fn template_flag_splits_into_source_destination_and_command() {
         for (text, source, destination, command) in [
             ("in.ctmpl:/out", "in.ctmpl", "/out", None),
             ("in:out:nginx -s reload", "in", "out", Some("nginx -s reload")),

@@ -1,4 +1,4 @@
-//! The program that runs beside the templates, and is told when their files have changed.
+//! The child process of exec mode, which is signalled or restarted when rendered files change.
 
 use std::io::IsTerminal as _;
 use std::os::unix::process::ExitStatusExt as _;
@@ -9,15 +9,15 @@ use anyhow::Context as _;
 use rustix::process::Signal;
 
 use super::process::Process;
-use crate::cli::signals::Passed;
+use crate::cli::signals::ForwardedSignals;
 use crate::host::handler::{Handler, Signals};
 
-/// What shells add to the number of a signal that has ended a program.
+/// Shells report a process killed by a signal as this plus the signal number.
 const SIGNAL_BASE: i32 = 128;
-/// The exit code for a status that fits into none.
+/// Exit code for a status that cannot be represented.
 const EXIT_UNKNOWN: u8 = 255;
 
-/// The program, if it runs.
+/// The child process, if one is running.
 #[derive(Default)]
 pub(super) struct Child {
     handler: Option<Handler>,
@@ -30,7 +30,7 @@ impl Child {
         self.handler.is_some()
     }
 
-    /// Starts it, if there is one.
+    /// Starts the child process, if a command is configured.
     pub(super) fn start(&mut self, process: &Process, variables: &[(String, String)]) -> anyhow::Result<()> {
         let Some(line) = process.enabled_line() else { return Ok(()) };
         let stopping = [Signal::INT, Signal::TERM, process.kill_signal];
@@ -42,22 +42,22 @@ impl Child {
             line.command_with(path.as_deref(), Signals { stopping: &stopping, others: &others });
         self.has_shell = line.keeps_shell(path.as_deref());
         process.environment.give(&mut command, variables);
-        // Only in the group of this process may it read from a terminal.
+        // The child can read from the terminal only if it is in our process group.
         let start = if std::io::stdin().is_terminal() { Handler::start_at_terminal } else { Handler::start };
         let handler = start(command).with_context(|| format!("cannot start `{line}`"))?;
         self.handler = Some(handler);
         Ok(())
     }
 
-    /// Completes when it ends by itself, with its exit code. Without a program, it never does. Call [`Child::end`]
-    /// afterwards, for the processes that remain when a signal has killed the first one.
+    /// Waits for the child to exit and returns its exit code. Never completes if there is no child. Call
+    /// [`Child::end`] afterwards to stop any processes left behind when a signal killed the first one.
     pub(super) async fn ended(&mut self) -> anyhow::Result<u8> {
         let Some(handler) = &mut self.handler else { return std::future::pending().await };
-        let status = handler.wait().await.context("the program's end was not seen")?;
+        let status = handler.wait().await.context("cannot wait for the child process")?;
         Ok(exit_code(status))
     }
 
-    /// Hands a signal on.
+    /// Forwards a signal to the child.
     pub(super) fn signal(&self, signal: Signal) {
         match &self.handler {
             Some(handler) if self.has_shell || signal == Signal::TERM => handler.signal(signal),
@@ -66,12 +66,13 @@ impl Child {
         }
     }
 
-    /// Ends it, if it runs, and starts it anew. Signals that come meanwhile are put back, and after one to stop it stays ended.
+    /// Stops the child if it is running, and starts it again. Signals that arrive meanwhile are requeued; if
+    /// one of them is a stop signal, the child is not restarted.
     pub(super) async fn restart(
         &mut self,
         process: &Process,
         variables: &[(String, String)],
-        signals: &mut Passed,
+        signals: &mut ForwardedSignals,
         stop: Option<Signal>,
     ) -> anyhow::Result<()> {
         let mut missed: Vec<Signal> = Vec::new();
@@ -95,8 +96,13 @@ impl Child {
         if is_stopped { Ok(()) } else { self.start(process, variables) }
     }
 
-    /// Ends it. Whoever asks for that a second time does not want to wait.
-    pub(super) async fn end(&mut self, process: &Process, signals: &mut Passed, impatient: Option<Signal>) {
+    /// Stops the child. Stops waiting for it if the `impatient` signal arrives.
+    pub(super) async fn end(
+        &mut self,
+        process: &Process,
+        signals: &mut ForwardedSignals,
+        impatient: Option<Signal>,
+    ) {
         let Some(mut handler) = self.handler.take() else { return };
         let asked_again = async { while Some(signals.next().await) != impatient {} };
         tokio::select! {
@@ -119,7 +125,7 @@ mod tests {
     use super::exit_code;
 
     #[test]
-    fn exit_codes_are_those_of_a_shell() {
+    fn exit_codes_follow_shell_conventions() {
         assert_eq!(exit_code(ExitStatus::from_raw(7 << 8)), 7);
         assert_eq!(exit_code(ExitStatus::from_raw(15)), 143);
     }

@@ -1,4 +1,5 @@
-//! All settings: the environment, then files, then flags. What is said last counts, and templates add up.
+//! Merges the settings from the environment, files and flags, in that order. Later settings override earlier
+//! ones, and templates accumulate.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -24,9 +25,9 @@ use crate::model::lines::Lines;
 use crate::model::provision::in_force::VARIABLE;
 use crate::render::{Asking, Preview, Settings};
 
-/// The variable with the agent's address.
+/// Environment variable with the agent's address.
 const ADDRESS: &str = "CONSUL_HTTP_ADDR";
-/// Variables that stand for keys.
+/// Environment variables and the configuration keys that they set.
 const VARIABLES: &[(&str, &str)] = &[
     (ADDRESS, "consul.address"),
     ("CONSUL_NAMESPACE", "consul.namespace"),
@@ -45,11 +46,11 @@ const VARIABLES: &[(&str, &str)] = &[
     ("CONSUL_TEMPLATE_LOG", "log_level"),
     ("CT_LOG", "log_level"),
 ];
-/// A variable with a whole configuration.
+/// Environment variable that holds an entire configuration.
 const LOCAL_CONFIG: &str = "CT_LOCAL_CONFIG";
-/// The longest wait for a change. Our client gives up on answers that take much longer.
+/// Maximum wait time of a blocking query. Our client times out on responses that take much longer.
 const QUERY_WAIT_MAX: Duration = Duration::from_mins(5);
-/// Log levels of consul-template, and ours.
+/// Maps consul-template's log levels to ours.
 const LOG_LEVELS: [(&str, &str); 7] = [
     ("trace", "trace"),
     ("debug", "debug"),
@@ -60,7 +61,7 @@ const LOG_LEVELS: [(&str, &str); 7] = [
     ("error", "error"),
 ];
 
-/// Everything that is said.
+/// The merged settings, before validation.
 pub(super) struct Draft {
     pub(super) agent: AgentDraft,
     pub(super) exec: Process,
@@ -68,7 +69,7 @@ pub(super) struct Draft {
     pub(super) reload_signal: Option<Signal>,
     pub(super) pid_file: Option<PathBuf>,
     pub(super) parse_only: bool,
-    /// Keys that are accepted and do nothing, with their files.
+    /// Warnings about keys that are accepted but have no effect.
     pub(super) warnings: Vec<String>,
     asking: Asking,
     is_asked_again: bool,
@@ -112,7 +113,7 @@ impl Draft {
     /// Checks the values of flags.
     ///
     /// # Errors
-    /// Names the flag.
+    /// When a value is invalid; the error names the flag.
     pub(super) fn check_flags(args: &Args) -> anyhow::Result<()> {
         Self::default().take_flags(args)
     }
@@ -120,7 +121,7 @@ impl Draft {
     /// Reads the environment and the configuration that the flags name.
     ///
     /// # Errors
-    /// Names the file, and the line of each mistake.
+    /// When the configuration is invalid; the error gives the file and each faulty line.
     pub(super) fn read(args: &Args) -> anyhow::Result<Self> {
         let mut draft = Self::default();
         let file = std::env::var_os(VARIABLE).map(PathBuf::from);
@@ -144,31 +145,31 @@ impl Draft {
         Ok(draft)
     }
 
-    /// The log level, in our words.
+    /// Returns the log level as our logger names it.
     ///
     /// # Errors
     /// If there is no such level.
     pub(super) fn log_level(&self) -> anyhow::Result<&'static str> {
         let wanted = self.log_level.trim().to_ascii_lowercase();
         let level = LOG_LEVELS.iter().find(|(name, _)| *name == wanted).map(|(_, level)| *level);
-        let unknown = || format!("`{}` is no log level", self.log_level);
+        let unknown = || format!("`{}` is not a log level", self.log_level);
         level.with_context(unknown).hint("use trace, debug, info, warn or err")
     }
 
-    /// The signals that have a meaning of their own.
+    /// Returns the kill and reload signals, which are not forwarded to the child.
     pub(super) fn own_signals(&self) -> Vec<Signal> {
         [self.kill_signal, self.reload_signal].into_iter().flatten().collect()
     }
 
-    /// Whether nothing is written.
+    /// Whether this is a dry run that writes no files.
     pub(super) fn is_preview(&self) -> bool {
         self.preview().is_some()
     }
 
-    /// The checked settings of the renderer.
+    /// Validates the templates and returns the renderer's settings.
     ///
     /// # Errors
-    /// Names the template that lacks something.
+    /// When a template is incomplete; the error names it.
     pub(super) fn settings(&self) -> anyhow::Result<Settings> {
         let preview = self.preview();
         let is_preview = preview.is_some() || self.parse_only;
@@ -224,7 +225,7 @@ impl Draft {
         self.set(key, item)
     }
 
-    /// A file, or all files of a folder and the folders in it, in the order of their names.
+    /// Reads a file, or recursively all files of a directory in name order.
     fn take_path(&mut self, path: &Path) -> anyhow::Result<()> {
         let cannot_read = || format!("cannot read the configuration {}", path.display());
         if !std::fs::metadata(path).with_context(cannot_read)?.is_dir() {
@@ -235,7 +236,7 @@ impl Draft {
         let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<_>>>()?;
         paths.sort();
         for path in paths {
-            // Editors and Kubernetes keep files of their own there.
+            // Skip hidden files, which editors and Kubernetes create.
             let is_hidden = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
             if !is_hidden {
                 self.take_path(&path)?;
@@ -244,9 +245,9 @@ impl Draft {
         Ok(())
     }
 
-    /// Takes the text of a file, in HCL or JSON.
+    /// Applies the content of an HCL or JSON file.
     fn take_file(&mut self, name: &str, text: &str) -> anyhow::Result<()> {
-        let (object, lines) = parse(text).with_context(|| format!("{name} is not understood"))?;
+        let (object, lines) = parse(text).with_context(|| format!("cannot parse {name}"))?;
         let value = Value::Object(object);
         let (mut notes, mut templates) = (Notes::default(), Vec::new());
         notes.read(KEYS, "", Item { value: &value, lines: &lines }, &mut |key, item| {
@@ -262,7 +263,8 @@ impl Draft {
             self.blocks.push(block);
         }
         if !notes.without_effect.is_empty() {
-            self.warnings.push(format!("{name}: without effect: {}", notes.without_effect.join(", ")));
+            self.warnings
+                .push(format!("{name}: these keys have no effect: {}", notes.without_effect.join(", ")));
         }
         if notes.errors.is_empty() {
             return Ok(());
@@ -279,7 +281,7 @@ impl Draft {
             "consul.namespace" => self.asking.namespace = item.text()?,
             "consul.retry.enabled" => self.is_asked_again = item.boolean()?,
             "consul.retry.attempts" => {
-                // As in consul-template, 0 means for ever.
+                // As in consul-template, 0 means unlimited.
                 retry.attempts = u32::try_from(item.number()?).ok().filter(|attempts| *attempts > 0);
             }
             "consul.retry.backoff" => retry.pause = item.duration()?,
@@ -304,7 +306,7 @@ impl Draft {
                 return match (other.strip_prefix("consul."), other.strip_prefix("exec.")) {
                     (Some(key), _) => self.agent.set(key, item),
                     (_, Some(key)) => self.exec.set(key, item),
-                    _ => Err(format!("`{other}` is not known")),
+                    _ => Err(format!("unknown key `{other}`")),
                 };
             }
         }
@@ -312,7 +314,7 @@ impl Draft {
     }
 }
 
-/// Fuzz target: any text as a configuration file.
+/// Fuzz target: parses arbitrary input as a configuration file.
 #[cfg(any(test, feature = "fuzz"))]
 pub(crate) fn fuzz_template_config(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
@@ -323,29 +325,28 @@ pub(crate) fn fuzz_template_config(bytes: &[u8]) {
     }
 }
 
-/// HCL, or JSON if it begins as such.
+/// Parses the input as JSON if it starts with `{`, otherwise as HCL.
 fn parse(text: &str) -> anyhow::Result<(Map<String, Value>, Lines)> {
     let begins = |character: char| character.is_whitespace() || character == '\u{feff}';
     if !text.trim_start_matches(begins).starts_with('{') {
-        return hcl::parse_with_lines(text)
-            .hint("HCL is `key = value` and `key { … }`, in its first version");
+        return hcl::parse_with_lines(text).hint("use HCL 1 syntax: `key = value` and `key { … }`");
     }
     match json::parse(text, Repeated::Merged)? {
         (Value::Object(object), lines) => Ok((object, lines)),
-        _ => bail!("a JSON object is expected"),
+        _ => bail!("expected a JSON object"),
     }
 }
 
-/// What is wrong in a file, or does nothing.
+/// The errors and ineffective keys found in a file.
 #[derive(Default)]
 struct Notes {
-    /// With their lines.
+    /// Errors with their line numbers.
     errors: Vec<(usize, String)>,
     without_effect: Vec<&'static str>,
 }
 
 impl Notes {
-    /// Reads the keys of a group; `take` gets those that work.
+    /// Walks the keys of a group and passes the supported ones to `take`.
     fn read<'a>(
         &mut self,
         keys: Keys,
@@ -361,7 +362,7 @@ impl Notes {
             let key = if group.is_empty() { written.to_owned() } else { format!("{group}.{written}") };
             let taken = match find(keys, &key) {
                 Row::Unknown => Err(format!("invalid config key {key}")),
-                // As it was written before 0.19.
+                // The syntax of consul-template before 0.19.
                 Row::Group if key == "consul" && item.value.is_string() => take("consul.address", item),
                 Row::Group => {
                     self.read(keys, &key, item, take);
@@ -402,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn hcl_and_json_say_the_same() {
+    fn hcl_and_json_give_the_same_settings() {
         let hcl = r#"
             consul { address = "10.0.0.1:8500" retry { attempts = 3 backoff = "1s" } }
             wait { min = "5s" max = "10s" }
@@ -420,7 +421,7 @@ mod tests {
             "vault": {"address": "https://vault"}}"#;
         for text in [hcl, json] {
             let draft = read(text).unwrap();
-            assert_eq!(draft.warnings, ["a.hcl: without effect: vault"]);
+            assert_eq!(draft.warnings, ["a.hcl: these keys have no effect: vault"]);
             assert_eq!(draft.exec.enabled_line().unwrap().to_string(), "app -x");
             let settings = draft.settings().unwrap();
             assert_eq!(settings.asking.retry.attempts, Some(3));
@@ -436,29 +437,29 @@ mod tests {
     }
 
     #[test]
-    fn a_question_waits_no_longer_than_our_client() {
+    fn block_query_wait_is_capped_at_five_minutes() {
         let draft = read("block_query_wait = \"10m\"").unwrap();
         assert_eq!(draft.settings().unwrap().asking.wait, Duration::from_mins(5));
     }
 
     #[test]
-    fn mistakes_are_named_with_their_lines() {
+    fn errors_include_line_numbers() {
         let error = |text: &str| format!("{:#}", read(text).map(|_| ()).unwrap_err());
         let text = "wait = \"soon\"\ntemplate {\n  sauce = \"a\"\n  perms = \"rw\"\n}\nbogus = 1\n";
-        let told = error(text);
+        let outcome = error(text);
         for part in [
             "a.hcl: line 1: wait: ",
             "line 3: invalid config key sauce",
             "line 4: perms: permissions are octal",
             "line 6: invalid config key bogus",
         ] {
-            assert!(told.contains(part), "{part}: {told}");
+            assert!(outcome.contains(part), "{part}: {outcome}");
         }
-        assert!(error("a = [").contains("a.hcl is not understood"));
+        assert!(error("a = [").contains("cannot parse a.hcl"));
         let unchecked = "template {\n source = \"a\"\n destination = \"b\"\n check_command = \"nginx -t\"\n}";
         assert!(error(unchecked).contains("line 4: check_command: the command needs `%s`"));
         let denied = "exec {\n env {\n  denylist = [\"A*\", \"*_TOKEN[\"]\n }\n}";
-        assert!(error(denied).contains("line 3: exec.env.denylist: `*_TOKEN[` is no pattern"));
+        assert!(error(denied).contains("line 3: exec.env.denylist: `*_TOKEN[` is not a valid pattern"));
         let mut draft = Draft::default();
         assert!(
             draft.take_path(Path::new("/no/such/file")).unwrap_err().to_string().contains("/no/such/file")
@@ -466,26 +467,30 @@ mod tests {
     }
 
     #[test]
-    fn every_key_that_works_is_taken_and_explained() {
+    fn every_supported_key_is_accepted_and_documented() {
         let manual = include_str!("../../../docs/templates.md");
         for (keys, begin, end) in [(KEYS, "", ""), (TEMPLATE_KEYS, "template {\n", "}\n")] {
             for (key, _) in keys.iter().filter(|(_, support)| *support == Support::Works) {
                 let last = key.rsplit('.').next().unwrap();
                 assert!(manual.contains(&format!("`{last}`")), "docs/templates.md lacks `{last}` of {key}");
-                let told = ["\"go\"", "\"a %s\"", "\"1s\"", "1", "true", "\"SIGHUP\"", "{}"].map(|value| {
-                    let parts: Vec<&str> = key.split('.').collect();
-                    let (groups, name) = parts.split_at(parts.len() - 1);
-                    let open: String = groups.iter().map(|group| format!("{group} {{\n")).collect();
-                    let text =
-                        format!("{begin}{open}{} = {value}\n{}{end}", name[0], "}\n".repeat(groups.len()));
-                    read(&text).map(|_| ()).map_err(|error| format!("{error:#}"))
-                });
-                let is_taken = told.iter().any(Result::is_ok);
-                let is_known = !told
+                let outcome =
+                    ["\"go\"", "\"a %s\"", "\"1s\"", "1", "true", "\"SIGHUP\"", "{}"].map(|value| {
+                        let parts: Vec<&str> = key.split('.').collect();
+                        let (groups, name) = parts.split_at(parts.len() - 1);
+                        let open: String = groups.iter().map(|group| format!("{group} {{\n")).collect();
+                        let text = format!(
+                            "{begin}{open}{} = {value}\n{}{end}",
+                            name[0],
+                            "}\n".repeat(groups.len())
+                        );
+                        read(&text).map(|_| ()).map_err(|error| format!("{error:#}"))
+                    });
+                let is_taken = outcome.iter().any(Result::is_ok);
+                let is_known = !outcome
                     .iter()
-                    .filter_map(|told| told.as_ref().err())
-                    .any(|error| error.contains("not known"));
-                assert!(is_taken && is_known, "{key}: {told:?}");
+                    .filter_map(|outcome| outcome.as_ref().err())
+                    .any(|error| error.contains("unknown key"));
+                assert!(is_taken && is_known, "{key}: {outcome:?}");
             }
         }
     }

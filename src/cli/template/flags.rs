@@ -1,22 +1,22 @@
-//! The flags of consul-template. Each stands for a key of the configuration, which checks its value too.
+//! The flags of consul-template. Each maps to a configuration key, whose parser also validates the flag's
+//! value.
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-/// One flag.
 #[derive(Debug)]
 pub(super) struct Flag {
     pub(super) name: &'static str,
     pub(super) key: &'static str,
     kind: Kind,
-    /// Without one, the help does not show the flag.
+    /// Help text; the flag is hidden if this is empty.
     help: &'static str,
 }
 
 #[derive(Debug, Clone, Copy)]
 enum Kind {
-    /// With a value of this name; the last one counts.
+    /// Takes a value with this name; the last occurrence applies.
     Value(&'static str),
-    /// The same, and all count.
+    /// Takes a value with this name; occurrences accumulate.
     Values(&'static str),
     /// `-flag` or `-flag=false`.
     Switch,
@@ -28,55 +28,55 @@ const fn flag(name: &'static str, kind: Kind, key: &'static str, help: &'static 
     Flag { name, key, kind, help }
 }
 
-/// The flag that prints the version. It stands for no key.
+/// The flag that prints the version. It maps to no key.
 const VERSION: &str = "version";
-/// The flag that names files and folders of the configuration.
+/// The flag that names configuration files and directories.
 pub(super) const CONFIG: &str = "config";
 
-/// All flags. Those without help do nothing, or are other names.
+/// All flags. Those without help text are aliases or have no effect.
 #[rustfmt::skip]
 const FLAGS: &[Flag] = &[
-    flag("template", Values("TEMPLATE:FILE:COMMAND"), "template", "A template, the file that it makes, and a command that runs when the file has changed; may be repeated"),
-    flag(CONFIG, Values("PATH"), CONFIG, "File or folder with the configuration, in HCL or JSON; may be repeated"),
-    flag("once", Switch, "once", "End when every file is written"),
-    flag("dry", Switch, "dry", "Print what would be written, and write nothing"),
-    flag("diff", Switch, "diff", "Print how each file would change, and write nothing"),
+    flag("template", Values("TEMPLATE:FILE:COMMAND"), "template", "Template, destination file, and an optional command to run when the file changes; may be repeated"),
+    flag(CONFIG, Values("PATH"), CONFIG, "Configuration file or directory, in HCL or JSON; may be repeated"),
+    flag("once", Switch, "once", "Exit after rendering every template once"),
+    flag("dry", Switch, "dry", "Print the rendered templates instead of writing them"),
+    flag("diff", Switch, "diff", "Print how each file would change instead of writing it"),
     flag("parse-only", Switch, "parse_only", "Only check the templates"),
-    flag("wait", Value("MIN[:MAX]"), "wait", "Collect changes for this time before a file is written, such as 2s:10s"),
-    flag("exec", Value("COMMAND"), "exec.command", "A program that runs as long as this one, and starts when every file is there"),
-    flag("exec-reload-signal", Value("SIGNAL"), "exec.reload_signal", "What the program gets when a file has changed; without it, the program is started anew"),
-    flag("exec-kill-signal", Value("SIGNAL"), "exec.kill_signal", "What ends the program [default: SIGINT]"),
-    flag("exec-kill-timeout", Value("TIME"), "exec.kill_timeout", "How long it may take to end [default: 30s]"),
-    flag("exec-splay", Value("TIME"), "exec.splay", "Longest random pause before the program is told"),
-    flag("exec-env-pristine", Switch, "exec.env.pristine", "Give the program no variables but those of -exec-env-custom"),
-    flag("exec-env-custom", Values("NAME=VALUE"), "exec.env.custom", "Variable for the program; may be repeated"),
-    flag("exec-env-allowlist", Values("PATTERN"), "exec.env.allowlist", "The only variables that the program gets, such as CONSUL_*; may be repeated"),
-    flag("exec-env-denylist", Values("PATTERN"), "exec.env.denylist", "Variables that the program does not get; may be repeated"),
+    flag("wait", Value("MIN[:MAX]"), "wait", "Minimum and maximum time to batch changes before writing a file, such as 2s:10s"),
+    flag("exec", Value("COMMAND"), "exec.command", "Child process to start and supervise once all files are rendered"),
+    flag("exec-reload-signal", Value("SIGNAL"), "exec.reload_signal", "Signal to send the child when a file changes; without it, the child is restarted"),
+    flag("exec-kill-signal", Value("SIGNAL"), "exec.kill_signal", "Signal that stops the child [default: SIGINT]"),
+    flag("exec-kill-timeout", Value("TIME"), "exec.kill_timeout", "Time to wait for the child to stop before killing it [default: 30s]"),
+    flag("exec-splay", Value("TIME"), "exec.splay", "Maximum random delay before reloading or restarting the child"),
+    flag("exec-env-pristine", Switch, "exec.env.pristine", "Give the child only the environment variables from -exec-env-custom"),
+    flag("exec-env-custom", Values("NAME=VALUE"), "exec.env.custom", "Environment variable to set for the child; may be repeated"),
+    flag("exec-env-allowlist", Values("PATTERN"), "exec.env.allowlist", "Pass only matching environment variables to the child, such as CONSUL_*; may be repeated"),
+    flag("exec-env-denylist", Values("PATTERN"), "exec.env.denylist", "Withhold matching environment variables from the child; may be repeated"),
     flag("consul-addr", Value("ADDRESS"), "consul.address", "Address of the agent; also CONSUL_HTTP_ADDR"),
-    flag("consul-token", Value("TOKEN"), "consul.token", "ACL token; every user of the machine can see it here: prefer CONSUL_HTTP_TOKEN or a file"),
-    flag("consul-token-file", Value("FILE"), "consul.token_file", "File with the ACL token"),
-    flag("consul-auth", Value("NAME[:PASSWORD]"), "consul.auth", "For a proxy before the agent that asks for a password"),
-    flag("consul-retry", Switch, "consul.retry.enabled", "Ask again when the agent does not answer [default: true]"),
-    flag("consul-retry-attempts", Value("NUMBER"), "consul.retry.attempts", "How often, before every file was there once; 0 for ever [default: 12]"),
-    flag("consul-retry-backoff", Value("TIME"), "consul.retry.backoff", "The first pause, which doubles each time [default: 250ms]"),
-    flag("consul-retry-max-backoff", Value("TIME"), "consul.retry.max_backoff", "The longest pause [default: 1m]"),
-    flag("consul-ssl", Switch, "consul.ssl.enabled", "Speak HTTPS with the agent"),
-    flag("consul-ssl-verify", Switch, "consul.ssl.verify", "Whether its certificate has to be trusted [default: true]"),
-    flag("consul-ssl-ca-cert", Value("FILE"), "consul.ssl.ca_cert", "Authority that signed the agent's certificate"),
-    flag("consul-ssl-ca-path", Value("DIR"), "consul.ssl.ca_path", "Folder of such files"),
-    flag("consul-ssl-cert", Value("FILE"), "consul.ssl.cert", "Certificate for agents that ask for one"),
-    flag("consul-ssl-key", Value("FILE"), "consul.ssl.key", "Its private key"),
-    flag("consul-ssl-server-name", Value("NAME"), "consul.ssl.server_name", "Name in the agent's certificate"),
-    flag("max-stale", Value("TIME"), "max_stale", "How old answers may be that do not come from the leader; 0 asks the leader [default: 2s]"),
-    flag("default-left-delimiter", Value("TEXT"), "default_delimiters.left", "What begins an action in templates [default: {{]"),
-    flag("default-right-delimiter", Value("TEXT"), "default_delimiters.right", "What ends it [default: }}]"),
-    flag("template-error-fatal", Switch, "template_error_fatal", "Whether a mistake in a template ends the program [default: true]"),
-    flag("log-level", Value("LEVEL"), "log_level", "trace, debug, info, warn or err; also CT_LOG [default: warn]"),
-    flag("pid-file", Value("FILE"), "pid_file", "File for the process id"),
-    flag("kill-signal", Value("SIGNAL"), "kill_signal", "What ends this program, beside SIGTERM [default: SIGINT]"),
-    flag("reload-signal", Value("SIGNAL"), "reload_signal", "What makes it read configuration and templates again [default: SIGHUP]"),
+    flag("consul-token", Value("TOKEN"), "consul.token", "ACL token; other users can see command lines, so prefer CONSUL_HTTP_TOKEN or a file"),
+    flag("consul-token-file", Value("FILE"), "consul.token_file", "File that contains the ACL token"),
+    flag("consul-auth", Value("NAME[:PASSWORD]"), "consul.auth", "HTTP basic authentication, for a proxy in front of the agent"),
+    flag("consul-retry", Switch, "consul.retry.enabled", "Retry when the agent does not respond [default: true]"),
+    flag("consul-retry-attempts", Value("NUMBER"), "consul.retry.attempts", "Number of retries until all files are first rendered; 0 for unlimited [default: 12]"),
+    flag("consul-retry-backoff", Value("TIME"), "consul.retry.backoff", "Initial delay between retries, which doubles each time [default: 250ms]"),
+    flag("consul-retry-max-backoff", Value("TIME"), "consul.retry.max_backoff", "Maximum delay between retries [default: 1m]"),
+    flag("consul-ssl", Switch, "consul.ssl.enabled", "Connect to the agent over HTTPS"),
+    flag("consul-ssl-verify", Switch, "consul.ssl.verify", "Verify the agent's certificate [default: true]"),
+    flag("consul-ssl-ca-cert", Value("FILE"), "consul.ssl.ca_cert", "CA certificate that signed the agent's certificate"),
+    flag("consul-ssl-ca-path", Value("DIR"), "consul.ssl.ca_path", "Directory of CA certificates"),
+    flag("consul-ssl-cert", Value("FILE"), "consul.ssl.cert", "Client certificate, for agents that require one"),
+    flag("consul-ssl-key", Value("FILE"), "consul.ssl.key", "Private key of the client certificate"),
+    flag("consul-ssl-server-name", Value("NAME"), "consul.ssl.server_name", "Server name to expect in the agent's certificate"),
+    flag("max-stale", Value("TIME"), "max_stale", "Maximum staleness of responses; 0 always queries the leader [default: 2s]"),
+    flag("default-left-delimiter", Value("TEXT"), "default_delimiters.left", "Left delimiter of template actions [default: {{]"),
+    flag("default-right-delimiter", Value("TEXT"), "default_delimiters.right", "Right delimiter of template actions [default: }}]"),
+    flag("template-error-fatal", Switch, "template_error_fatal", "Exit if a template has an error [default: true]"),
+    flag("log-level", Value("LEVEL"), "log_level", "Log level: trace, debug, info, warn or err; also CT_LOG [default: warn]"),
+    flag("pid-file", Value("FILE"), "pid_file", "File to write the process ID to"),
+    flag("kill-signal", Value("SIGNAL"), "kill_signal", "Signal that stops this process, in addition to SIGTERM [default: SIGINT]"),
+    flag("reload-signal", Value("SIGNAL"), "reload_signal", "Signal that reloads the configuration and templates [default: SIGHUP]"),
     flag(VERSION, Switch, VERSION, "Print the version"),
-    // Names of versions before 0.19.
+    // Aliases from consul-template before 0.19.
     flag("consul", Value("ADDRESS"), "consul.address", ""),
     flag("token", Value("TOKEN"), "consul.token", ""),
     flag("auth", Value("NAME[:PASSWORD]"), "consul.auth", ""),
@@ -88,7 +88,7 @@ const FLAGS: &[Flag] = &[
     flag("ssl-key", Value("FILE"), "consul.ssl.key", ""),
     flag("exec-env-whitelist", Values("PATTERN"), "exec.env.whitelist", ""),
     flag("exec-env-blacklist", Values("PATTERN"), "exec.env.blacklist", ""),
-    // Without effect.
+    // Accepted, but have no effect.
     flag("consul-transport-dial-keep-alive", Value("TIME"), "consul.transport", ""),
     flag("consul-transport-dial-timeout", Value("TIME"), "consul.transport", ""),
     flag("consul-transport-disable-keep-alives", Switch, "consul.transport", ""),
@@ -112,7 +112,7 @@ const FLAGS: &[Flag] = &[
     flag("vault-retry", Switch, "vault", ""),
 ];
 
-/// What was typed: flags with their values.
+/// The given flags and their values.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Args {
     pub(super) given: Vec<(&'static Flag, String)>,

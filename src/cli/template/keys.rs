@@ -1,9 +1,9 @@
-//! All keys of the configuration, and what becomes of each. `docs/templates.md` names those that work.
+//! All configuration keys, and whether each is supported. `docs/templates.md` lists the supported ones.
 
 use crate::model::configuration::table::Keys;
 use crate::model::configuration::table::Support::{NoEffect, Works};
 
-/// Keys of a whole configuration.
+/// Top-level keys.
 pub(super) const KEYS: Keys = &[
     ("template", Works),
     ("once", Works),

@@ -1,4 +1,5 @@
-//! `corediscover template`: has the flags, the configuration, the signals and the exit codes of consul-template.
+//! `corediscover template`: renders templates, with consul-template's flags, configuration, signals and exit
+//! codes.
 
 mod agent;
 mod block;
@@ -18,19 +19,18 @@ use super::{EXIT_FINE, Output, block_on, logging};
 use crate::hint::report;
 use crate::model::version::{CONSUL_TEMPLATE_VERSION, REVISION};
 
-/// The signal to stop came. Also the codes below are consul-template's.
+/// The kill signal was received. This and the following exit codes match consul-template's.
 const EXIT_INTERRUPTED: u8 = 12;
-/// A flag is wrong.
+/// A flag is invalid.
 pub(super) const EXIT_FLAGS: u8 = 13;
-/// A template, its file or its command is wrong, or the agent does not answer.
+/// A template, its destination or its command failed, or the agent does not respond.
 const EXIT_RUN: u8 = 14;
-/// The configuration is wrong.
+/// The configuration is invalid.
 const EXIT_CONFIGURATION: u8 = 15;
 
 /// An error with its exit code.
 struct Failure(u8, anyhow::Error);
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if args.wants_version {
         output.data(&format!("consul-template v{CONSUL_TEMPLATE_VERSION} ({REVISION})\n"))?;

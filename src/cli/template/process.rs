@@ -1,4 +1,4 @@
-//! The keys of an `exec` block: a program, its environment, and how it is told of changes.
+//! The `exec` block: a command, its environment, and how it is notified of changes.
 
 use std::time::Duration;
 
@@ -9,26 +9,25 @@ use crate::host::handler::Line;
 use crate::model::configuration::item::{Converted, Item};
 use crate::render::Environment;
 
-/// How long a program may take to end (consul-template's).
+/// Default time that the process gets to stop, as in consul-template.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What is said about a program.
+/// The settings of an `exec` block.
 #[derive(Debug, Clone)]
 pub(super) struct Process {
-    /// What runs.
+    /// The command to run.
     pub(super) line: Option<Line>,
     is_enabled: bool,
-    /// What it sees.
     pub(super) environment: Environment,
-    /// What it gets when a file has changed; without one, it is started anew.
+    /// Signal sent when a file changes; without one, the process is restarted.
     pub(super) reload_signal: Option<Signal>,
-    /// What ends it.
+    /// Signal that stops the process.
     pub(super) kill_signal: Signal,
-    /// How long it may take to end.
+    /// Time that the process gets to stop before it is killed.
     pub(super) kill_timeout: Duration,
-    /// Longest random pause before it is told of a change.
+    /// Maximum random delay before the process is notified of a change.
     pub(super) splay: Duration,
-    /// How long it may run; only for commands that end.
+    /// Timeout; applies only to a template's one-shot command.
     pub(super) time_max: Option<Duration>,
 }
 
@@ -48,7 +47,7 @@ impl Default for Process {
 }
 
 impl Process {
-    /// Takes a key of `exec`.
+    /// Applies a key of the `exec` block.
     pub(super) fn set(&mut self, key: &str, item: Item<'_>) -> Converted<()> {
         match key {
             "command" => self.line = values::line(item)?,
@@ -62,12 +61,12 @@ impl Process {
             "env.custom" => self.environment.custom.extend(item.texts()?),
             "env.allowlist" | "env.whitelist" => self.environment.allowed.extend(values::patterns(item)?),
             "env.denylist" | "env.blacklist" => self.environment.denied.extend(values::patterns(item)?),
-            other => return Err(format!("`{other}` is not known")),
+            other => return Err(format!("unknown key `{other}`")),
         }
         Ok(())
     }
 
-    /// What runs, unless it is switched off.
+    /// Returns the command, unless it is disabled.
     pub(super) fn enabled_line(&self) -> Option<&Line> {
         self.line.as_ref().filter(|_| self.is_enabled)
     }

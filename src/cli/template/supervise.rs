@@ -1,4 +1,4 @@
-//! Runs the templates and the program beside them, and answers signals.
+//! Runs the renderer and the child process, and handles signals.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use super::child::Child;
 use super::draft::Draft;
 use super::flags::Args;
 use crate::cli::logging::Level;
-use crate::cli::signals::Passed;
+use crate::cli::signals::ForwardedSignals;
 use crate::cli::{EXIT_FINE, Output};
 use crate::hint::causes;
 use crate::host::pid_file::PidFile;
 use crate::render::{Progress, Renderer};
 use crate::tasks::{Spawner, Tasks};
 
-/// Signals that are handed on to the program, unless they have a meaning of their own.
+/// Signals that are forwarded to the child, unless configured as the kill or reload signal.
 const PASSED: [Signal; 8] = [
     Signal::INT,
     Signal::TERM,
@@ -31,7 +31,7 @@ const PASSED: [Signal; 8] = [
     Signal::WINCH,
 ];
 
-/// Templates that can begin, with all that is said about them.
+/// A renderer that is ready to run, with its settings.
 struct Prepared {
     draft: Draft,
     renderer: Renderer,
@@ -39,7 +39,8 @@ struct Prepared {
 }
 
 impl Prepared {
-    /// At the start, there is nothing better than the templates without mistakes. Later there is what runs already.
+    /// At startup, invalid templates are skipped so that the others can run. On a reload they are an error,
+    /// and the running configuration is kept.
     fn new(draft: Draft, spawner: &Spawner, is_start: bool) -> anyhow::Result<Self> {
         for warning in &draft.warnings {
             tracing::warn!("{warning}");
@@ -47,7 +48,7 @@ impl Prepared {
         let mut settings = draft.settings()?;
         settings.skips_mistakes = is_start && !settings.once && !draft.parse_only;
         if settings.templates.is_empty() && !settings.once && draft.exec.enabled_line().is_none() {
-            tracing::warn!("there is nothing to do: name a template with -template or -config");
+            tracing::warn!("no templates are configured: add one with -template or -config");
         }
         let variables = settings.variables.clone();
         let renderer = Renderer::new(settings, draft.agent.client()?, spawner.clone(), print)?;
@@ -59,15 +60,15 @@ fn print(bytes: &[u8]) -> anyhow::Result<()> {
     Output::standard().bytes(bytes)
 }
 
-/// Why the templates do not run any more.
+/// Why the renderer stopped.
 enum End {
-    /// This is the exit code.
+    /// Exit with this code.
     Exit(u8),
-    /// The configuration was read again.
+    /// The configuration was reloaded.
     Reloaded(Box<Prepared>),
 }
 
-/// Runs until everything is written, a signal ends it, or the program beside it ends; the exit code.
+/// Runs until a one-shot run is complete, a stop signal arrives, or the child exits. Returns the exit code.
 pub(super) async fn run(args: &Args, draft: Draft, level: &Level) -> anyhow::Result<u8> {
     let tasks = Tasks::default();
     let spawner = tasks.spawner();
@@ -84,10 +85,10 @@ async fn follow(args: &Args, draft: Draft, level: &Level, spawner: &Spawner) -> 
         return Ok(EXIT_FINE);
     }
     let _pid_file = prepared.draft.pid_file.as_deref().map(PidFile::write).transpose()?;
-    let mut signals = Passed::catch(&PASSED)?;
+    let mut signals = ForwardedSignals::catch(&PASSED)?;
     signals.catch_also(&prepared.draft.own_signals())?;
     let mut child = Child::default();
-    let read_again = |signals: &mut Passed| {
+    let read_again = |signals: &mut ForwardedSignals| {
         let draft = Draft::read(args)?;
         let wanted = draft.log_level()?;
         let prepared = Prepared::new(draft, spawner, false)?;
@@ -103,12 +104,12 @@ async fn follow(args: &Args, draft: Draft, level: &Level, spawner: &Spawner) -> 
     }
 }
 
-/// Runs these templates. A program that runs already, with the settings before, is started anew when all files are there.
+/// Runs the templates. A child left running from before a reload is restarted once all files are rendered.
 async fn supervise(
     prepared: Prepared,
     child: &mut Child,
-    signals: &mut Passed,
-    read_again: &dyn Fn(&mut Passed) -> anyhow::Result<Prepared>,
+    signals: &mut ForwardedSignals,
+    read_again: &dyn Fn(&mut ForwardedSignals) -> anyhow::Result<Prepared>,
 ) -> anyhow::Result<End> {
     let Prepared { draft, mut renderer, variables } = prepared;
     let mut progress = renderer.progress();
@@ -116,10 +117,11 @@ async fn supervise(
     let at_work = renderer.at_work();
     let mut rendering = pin!(renderer.run());
     let mut is_rendering = true;
-    // When the program is told that files have changed.
+    // When to notify the child of changed files.
     let mut tell_at = None;
     loop {
-        // With `once`; the last files may still have to start the program.
+        // Only with `once`. Check for pending progress first, because the last files may still have to start
+        // the child.
         if !is_rendering && !child.is_running() && !progress.has_changed().unwrap_or(false) {
             return Ok(End::Exit(EXIT_FINE));
         }
@@ -132,10 +134,10 @@ async fn supervise(
                     return Ok(End::Exit(EXIT_INTERRUPTED));
                 }
                 if Some(signal) == draft.reload_signal {
-                    tracing::info!("reading the configuration again");
+                    tracing::info!("reloading the configuration");
                     match read_again(signals) {
                         Ok(new) => {
-                            // Commands that run now come to their end.
+                            // Let running commands finish.
                             tokio::select! {
                                 biased;
                                 _ = at_work.lock() => {}
@@ -143,7 +145,7 @@ async fn supervise(
                             }
                             return Ok(End::Reloaded(Box::new(new)));
                         }
-                        Err(error) => tracing::error!("{}; everything stays as it is", causes(&error)),
+                        Err(error) => tracing::error!("{}; keeping the current configuration", causes(&error)),
                     }
                 } else if signal == Signal::TERM && !child.is_running() {
                     return Ok(End::Exit(EXIT_FINE));
@@ -179,8 +181,8 @@ async fn supervise(
                         child.restart(&draft.exec, &variables, signals, draft.kill_signal).await?;
                     }
                 } else if now.is_complete && now.changes > seen.changes && child.is_running() {
-                    // Otherwise it is the program from before a reload, which goes on until all files are there.
-                    // Further changes do not put it off.
+                    // Until rendering is complete, the child from before a reload is left alone. Further
+                    // changes do not postpone the notification.
                     tell_at.get_or_insert_with(|| Instant::now() + random_below(draft.exec.splay));
                 }
                 seen = now;

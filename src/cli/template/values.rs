@@ -1,4 +1,4 @@
-//! Values of the configuration that have a form of their own.
+//! Parsers for configuration values with a special syntax: signals, waits, commands, patterns and file modes.
 
 use std::str::FromStr as _;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use crate::model::duration::parse_positive;
 use crate::model::fleet::requirements::is_pattern;
 use crate::render::Wait;
 
-/// Without a maximum, changes are awaited for so many times the minimum.
+/// The default maximum wait is this multiple of the minimum.
 const MAX_FACTOR: u32 = 4;
 /// The bits of a file's mode that are permissions.
 const MODE_MAX: i64 = 0o7777;
 
-/// A signal, such as `SIGHUP`; nothing for an empty text.
+/// Parses a signal name such as `SIGHUP`; an empty string means none.
 pub(super) fn signal(item: Item<'_>) -> Converted<Option<Signal>> {
     let text = item.text()?.trim().to_ascii_uppercase();
     if text.is_empty() {
@@ -25,10 +25,10 @@ pub(super) fn signal(item: Item<'_>) -> Converted<Option<Signal>> {
     let name = if text.starts_with("SIG") { text.clone() } else { format!("SIG{text}") };
     let number = nix::sys::signal::Signal::from_str(&name).ok().map(|signal| signal as i32);
     let signal = number.and_then(Signal::from_named_raw);
-    signal.map(Some).ok_or_else(|| format!("{text} is no signal; use one such as SIGHUP"))
+    signal.map(Some).ok_or_else(|| format!("{text} is not a signal; use a name such as SIGHUP"))
 }
 
-/// `5s`, `5s:10s`, or a block with `min` and `max`.
+/// Parses `5s`, `5s:10s`, or a block with `min` and `max`.
 pub(super) fn wait(item: Item<'_>) -> Converted<Option<Wait>> {
     let (mut is_enabled, mut min, mut max) = (true, None, None);
     if item.single().value.is_object() {
@@ -47,19 +47,20 @@ pub(super) fn wait(item: Item<'_>) -> Converted<Option<Wait>> {
         min = parts.next().transpose()?;
         max = parts.next().transpose()?;
         if parts.next().is_some() {
-            return Err(format!("`{text}` has more than two times: use MIN:MAX"));
+            return Err(format!("`{text}` has more than two durations: use MIN:MAX"));
         }
     }
     let min = min.filter(|min| is_enabled && !min.is_zero());
     let Some(min) = min else { return Ok(None) };
     let max = max.filter(|max: &Duration| !max.is_zero()).unwrap_or_else(|| min.saturating_mul(MAX_FACTOR));
     if max < min {
-        return Err(format!("the longest wait, {max:?}, is shorter than the shortest, {min:?}"));
+        return Err(format!("the maximum wait ({max:?}) is less than the minimum ({min:?})"));
     }
     Ok(Some(Wait { min, max }))
 }
 
-/// One string is a command line, which gets a shell only if it needs one; a list of several words is a program with its arguments.
+/// Parses a command. A single string is a command line, run in a shell only if necessary. A list of several
+/// strings is a program and its arguments.
 pub(super) fn line(item: Item<'_>) -> Converted<Option<Line>> {
     let words = item.texts()?;
     Ok(match words.as_slice() {
@@ -70,20 +71,20 @@ pub(super) fn line(item: Item<'_>) -> Converted<Option<Line>> {
     })
 }
 
-/// Patterns of names. As in a shell, `[!a]` is another form of `[^a]`.
+/// Parses glob patterns. As in a shell, `[!a]` is equivalent to `[^a]`.
 pub(super) fn patterns(item: Item<'_>) -> Converted<Vec<String>> {
     let patterns = item.texts()?.into_iter().map(|text| {
         let pattern = text.replace("[!", "[^");
         if is_pattern(&pattern) {
             Ok(pattern)
         } else {
-            Err(format!("`{text}` is no pattern; use one such as CONSUL_* or [A-C]*"))
+            Err(format!("`{text}` is not a valid pattern; use one such as CONSUL_* or [A-C]*"))
         }
     });
     patterns.collect()
 }
 
-/// Permissions: a number, or a text with octal digits.
+/// Parses a file mode: a number, or a string of octal digits.
 pub(super) fn mode(item: Item<'_>) -> Converted<Option<u32>> {
     let number = match item.single().value.as_str() {
         Some("") => return Ok(None),
@@ -92,7 +93,7 @@ pub(super) fn mode(item: Item<'_>) -> Converted<Option<u32>> {
     };
     let mode = number.filter(|mode| (0..=MODE_MAX).contains(mode)).and_then(|mode| u32::try_from(mode).ok());
     let mode = mode.ok_or("permissions are octal digits such as 0644")?;
-    // As in consul-template, 0 stands for the usual ones.
+    // As in consul-template, 0 means the default mode.
     Ok(Some(mode).filter(|mode| *mode != 0))
 }
 
@@ -113,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_are_a_text_or_a_block() {
+    fn wait_is_a_string_or_a_block() {
         let times = |value| read(wait, value).map(|wait| wait.map(|wait| (wait.min, wait.max)));
         let seconds = |min, max| Ok(Some((Duration::from_secs(min), Duration::from_secs(max))));
         assert_eq!(times(json!("5s:10s")), seconds(5, 10));
@@ -127,11 +128,11 @@ mod tests {
     }
 
     #[test]
-    fn signals_permissions_commands_and_patterns_are_read_in_all_their_forms() {
+    fn parses_signals_modes_commands_and_patterns() {
         for (text, want) in [("SIGHUP", Some(Signal::HUP)), ("usr1", Some(Signal::USR1)), ("", None)] {
             assert_eq!(read(signal, json!(text)), Ok(want));
         }
-        assert!(read(signal, json!("SIGNO")).unwrap_err().contains("SIGNO is no signal"));
+        assert!(read(signal, json!("SIGNO")).unwrap_err().contains("SIGNO is not a signal"));
         // HCL reads 0640 as an octal number.
         for (value, want) in [(json!(0o640), Some(0o640)), (json!("0640"), Some(0o640)), (json!(0), None)] {
             assert_eq!(read(mode, value), Ok(want));

@@ -13,7 +13,7 @@ use super::{dns_probe, machine};
 
 /// The service that is registered at the first machine and must become visible on all.
 const PROBE_SERVICE: &str = "corediscover-check";
-/// Pause between two requests to one machine.
+/// Interval between requests to one machine.
 const ASK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Results of the check.
@@ -24,17 +24,16 @@ pub(super) struct Report {
     machines: usize,
 }
 
-/// Fails with the first unmet condition: every machine answers, knows the same leader, and sees all nodes passing.
+/// Checks that every machine responds, reports the same leader, and sees all nodes passing. Fails with the
+/// first unmet condition.
 pub(super) async fn missing(addresses: &[Ipv4Addr]) -> anyhow::Result<()> {
     let mut leaders = std::collections::BTreeSet::new();
     for address in addresses {
         let client = machine::client(*address)?;
         let leader =
-            client.status_leader().await.with_context(|| format!("machine {address} does not answer"))?;
+            client.status_leader().await.with_context(|| format!("machine {address} does not respond"))?;
         leaders.insert(
-            leader
-                .filter(|leader| !leader.is_empty())
-                .with_context(|| format!("{address} knows no leader"))?,
+            leader.filter(|leader| !leader.is_empty()).with_context(|| format!("{address} has no leader"))?,
         );
         let passing: Vec<Value> = client
             .get_json("/v1/health/state/passing", &[("stale", "")])
@@ -47,7 +46,10 @@ pub(super) async fn missing(addresses: &[Ipv4Addr]) -> anyhow::Result<()> {
         dns_probe::has_address(*address, "consul.service.consul").await?;
     }
     if leaders.len() > 1 {
-        bail!("the machines name different leaders: {leaders:?}");
+        bail!(
+            "the machines report different leaders: {}",
+            leaders.into_iter().collect::<Vec<_>>().join(", ")
+        );
     }
     Ok(())
 }
@@ -109,8 +111,8 @@ impl Report {
         // Writing to a string cannot fail.
         let _infallible = writeln!(
             text,
-            "ok: {} machines, {} servers, leader {leader}, ready after {:.1} s; a service registered on one was seen \
-             by DNS and HTTP on all after {} ms",
+            "ok: {} machines, {} servers, leader {leader}, ready after {:.1} s; a new service was visible \
+             through DNS and HTTP on all machines after {} ms",
             self.machines,
             self.status.voters.len(),
             self.ready.as_secs_f64(),

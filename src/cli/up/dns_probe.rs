@@ -1,4 +1,4 @@
-//! One DNS query over UDP (RFC 1035 §4) for `up --check`: does this name have an A record?
+//! A minimal DNS client over UDP (RFC 1035 §4), with which `up --check` tests whether a name has an A record.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -13,7 +13,7 @@ const PORT_DNS: u16 = 8600;
 /// Largest answer without EDNS, in bytes.
 const ANSWER_BYTES_MAX: usize = 512;
 
-/// Asks the server for an A record of `name`; fails if there is none.
+/// Queries the server for an A record of `name`; fails if there is none.
 pub(super) async fn has_address(server: Ipv4Addr, name: &str) -> anyhow::Result<()> {
     let question = question(name);
     let asking = async {
@@ -33,7 +33,7 @@ pub(super) async fn has_address(server: Ipv4Addr, name: &str) -> anyhow::Result<
     }
     let (code, answers) = (answer[3] & 0xf, u16::from_be_bytes([answer[6], answer[7]]));
     if code != 0 || answers == 0 {
-        bail!("DNS at {server} does not know {name} (rcode {code}, {answers} answers)");
+        bail!("DNS at {server} has no A record for {name} (rcode {code}, {answers} answers)");
     }
     Ok(())
 }

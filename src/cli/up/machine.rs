@@ -26,10 +26,10 @@ const LOG_BYTES_SHOWN: usize = 4000;
 const PORT_HTTP: u16 = 8500;
 /// Port of every machine's reverse proxy. Only root may listen on 80.
 pub(super) const PORT_PROXY: u16 = 8080;
-/// Port of its statistics.
+/// Port of the proxy's statistics.
 const PORT_STATISTICS: u16 = 1936;
 
-/// Where the machines find each other when the cluster is founded.
+/// Where the machines find each other during bootstrap.
 pub(super) enum Coordinator {
     /// A file that the machines share.
     Embedded(PathBuf),
@@ -37,35 +37,34 @@ pub(super) enum Coordinator {
     Etcd(String),
 }
 
-/// The folder with the data of all machines.
-pub(super) struct DataFolder {
+/// The directory with the data of all machines.
+pub(super) struct DataDirectory {
     path: PathBuf,
     remove: bool,
 }
 
-impl DataFolder {
-    /// A folder that is kept.
+impl DataDirectory {
+    /// Uses `path`, which is kept afterwards.
     pub(super) fn keep(path: &Path) -> anyhow::Result<Self> {
-        create_private_folder(path).hint("choose another folder with --data-dir")?;
+        create_private_folder(path).hint("choose another directory with --data-dir")?;
         let path = path.canonicalize().with_context(|| format!("cannot use {}", path.display()))?;
         Ok(Self { path, remove: false })
     }
 
-    /// A temporary folder that is deleted when this value is dropped.
+    /// Creates a temporary directory that is deleted when this value is dropped.
     pub(super) fn temporary() -> anyhow::Result<Self> {
-        // The name is random and must not exist yet, so that no other user can have prepared the folder.
+        // The name is random and must not exist yet, so that no other user can have prepared the directory.
         let path = std::env::temp_dir().join(format!("corediscover-up-{}", uuid::Uuid::new_v4()));
-        create_private_folder(&path).hint("choose another folder with --data-dir")?;
+        create_private_folder(&path).hint("choose another directory with --data-dir")?;
         Ok(Self { path, remove: true })
     }
 
-    /// Path of the folder.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 }
 
-impl Drop for DataFolder {
+impl Drop for DataDirectory {
     fn drop(&mut self) {
         if self.remove
             && let Err(error) = std::fs::remove_dir_all(&self.path)
@@ -92,7 +91,7 @@ impl Cluster {
         addresses: &[Ipv4Addr],
         servers: u8,
         coordinator: &Coordinator,
-        data: &DataFolder,
+        data: &DataDirectory,
         docker: bool,
     ) -> anyhow::Result<Self> {
         let mut processes = Vec::new();
@@ -142,7 +141,11 @@ impl Cluster {
     }
 
     /// Starts a reverse proxy on each machine.
-    pub(super) fn start_proxies(&mut self, addresses: &[Ipv4Addr], data: &DataFolder) -> anyhow::Result<()> {
+    pub(super) fn start_proxies(
+        &mut self,
+        addresses: &[Ipv4Addr],
+        data: &DataDirectory,
+    ) -> anyhow::Result<()> {
         for (number, address) in (1..).zip(addresses) {
             let mut command = own_binary()?;
             command.args(["proxy", "--end-with-parent", "--http-addr", &format!("{address}:{PORT_HTTP}")]);
@@ -155,7 +158,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Fails if a child process has ended, with the last lines of its log.
+    /// Fails if a child process has exited, with the last lines of its log.
     pub(super) fn check_running(&mut self) -> anyhow::Result<()> {
         for process in &mut self.processes {
             let ended = process.child.try_wait().with_context(|| format!("cannot watch {}", process.name))?;
@@ -163,7 +166,7 @@ impl Cluster {
                 let log = process.log_end();
                 let name = &process.name;
                 return Err(anyhow::anyhow!("{}", log.trim_end()))
-                    .with_context(|| format!("{name} ended ({status})"))
+                    .with_context(|| format!("{name} exited ({status})"))
                     .hint("if an address is in use, stop the other agent or choose another --base");
             }
         }
@@ -190,7 +193,7 @@ impl Cluster {
             }
         }
         if !stubborn.is_empty() {
-            bail!("did not stop within {STOP_WAIT:?} and were killed: {}", stubborn.join(", "));
+            bail!("killed processes that did not stop within {STOP_WAIT:?}: {}", stubborn.join(", "));
         }
         Ok(())
     }
@@ -205,7 +208,8 @@ impl Process {
             .stdout(file)
             .stderr(copy)
             .kill_on_drop(true)
-            // In a process group of its own the child gets no Ctrl-C: `up` stops the machines in order.
+            // A separate process group keeps Ctrl-C from reaching the child, so that `up` can stop the
+            // machines in order.
             .process_group(0)
             .spawn()
             .with_context(|| format!("cannot start {name}"))?;
@@ -233,7 +237,7 @@ impl Process {
 }
 
 fn own_binary() -> anyhow::Result<Command> {
-    let path = std::env::current_exe().context("cannot find this program's own file")?;
+    let path = std::env::current_exe().context("cannot find the path of this binary")?;
     Ok(Command::new(path))
 }
 
@@ -242,7 +246,7 @@ pub(super) fn docker_answers() -> bool {
     UnixStream::connect(SOCKET_DEFAULT).is_ok()
 }
 
-/// The API of the machine at `address`.
+/// Builds an API client for the machine at `address`.
 pub(super) fn client(address: Ipv4Addr) -> Result<Client, ClientError> {
     Client::new(Address::Http { host: address.to_string(), port: PORT_HTTP }, Secret::default())
 }

@@ -21,13 +21,13 @@ use super::{EXIT_FAILED, EXIT_FINE, Output, Usage, block_on, signals};
 use crate::hint::fault;
 use machine::{Cluster, Coordinator};
 
-/// Most machines of one cluster; more need gigabytes of memory.
+/// Maximum number of machines; more would need gigabytes of memory.
 const MACHINES_MAX: u8 = 50;
 /// Number of servers, if there are that many machines.
 const SERVERS: u8 = 3;
-/// Pause between two looks at the cluster's state.
+/// Interval for polling the cluster's state.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// Shortest time between two printed tables.
+/// Minimum interval between printed tables.
 const PRINT_INTERVAL: Duration = Duration::from_millis(500);
 /// Time after which the machines' logs are shown if the cluster is not ready.
 const LATE: Duration = Duration::from_secs(20);
@@ -40,22 +40,23 @@ pub(crate) struct Args {
     /// Number of machines.
     #[arg(long, default_value_t = 3)]
     machines: u8,
-    /// Address of the first machine; the others get the addresses after it.
+    /// Address of the first machine; the others get consecutive addresses.
     #[arg(long, default_value = "127.0.1.1")]
     base: Ipv4Addr,
-    /// URL of an etcd in which the machines find each other, instead of a shared file.
+    /// URL of an etcd to bootstrap through, instead of a shared file.
     #[arg(long)]
     etcd: Option<String>,
-    /// Do not register the containers of this computer's Docker.
+    /// Do not register this host's Docker containers.
     #[arg(long)]
     no_docker: bool,
-    /// Run a reverse proxy on each machine too, at port 8080 (`corediscover proxy`).
+    /// Also run a reverse proxy (`corediscover proxy`) on port 8080 of each machine.
     #[arg(long)]
     proxy: bool,
-    /// Keep the machines' data in this folder [default: a temporary folder that is deleted at the end].
+    /// Keep the machines' data in this directory [default: a temporary one that is deleted on exit].
     #[arg(long)]
     data_dir: Option<PathBuf>,
-    /// Start the cluster, check that it works, and stop it; exit code 1 and the reason if it does not.
+    /// Start the cluster, verify that it works, and stop it. On failure, print the reason and exit with
+    /// status 1.
     #[arg(long)]
     check: bool,
     /// Print the result of --check, or each state of the cluster, as JSON.
@@ -63,20 +64,19 @@ pub(crate) struct Args {
     json: bool,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let addresses =
         addresses(args.base, args.machines).map_err(|error| error.context(Usage("cannot run a cluster")))?;
     let scratch = match &args.data_dir {
-        Some(folder) => machine::DataFolder::keep(folder)?,
-        None => machine::DataFolder::temporary()?,
+        Some(folder) => machine::DataDirectory::keep(folder)?,
+        None => machine::DataDirectory::temporary()?,
     };
     let coordinator = match &args.etcd {
         Some(url) => Coordinator::Etcd(url.clone()),
         None => Coordinator::Embedded(scratch.path().join("coordinator.json")),
     };
     let docker = !args.no_docker && machine::docker_answers();
-    // A terminal that is closed sends SIGHUP. Under nohup none is at the input, and the cluster stays.
+    // Closing the terminal sends SIGHUP. Under nohup, stdin is not a terminal and the cluster keeps running.
     let at_terminal = std::io::stdin().is_terminal();
     let closed = Notify::new();
     block_on(async {
@@ -97,13 +97,15 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     })
 }
 
-/// The result of a run that ends because of a signal. Scripts take the success of a check for a cluster that works.
+/// Returns the result of a run that a signal interrupted. An interrupted check must fail, because scripts
+/// take success to mean a working cluster.
 fn asked_to_stop(is_check: bool) -> anyhow::Result<u8> {
-    anyhow::ensure!(!is_check, "stopped before the check was over");
+    anyhow::ensure!(!is_check, "interrupted before the check finished");
     Ok(EXIT_FINE)
 }
 
-/// The result of a run whose machines were then stopped. The first error counts: the second may only follow from it.
+/// Combines the results of the run and of stopping the machines. The run's error takes precedence, because
+/// the other may be a consequence of it.
 fn ended(result: anyhow::Result<u8>, stopped: anyhow::Result<()>) -> anyhow::Result<u8> {
     let code = result?;
     stopped.map(|()| code)
@@ -156,14 +158,14 @@ async fn watch(
         }
         if !ready && !told && started.elapsed() >= LATE {
             told = true;
-            output.note("The cluster is not ready yet. Its machines say:");
+            output.note("The cluster is not ready yet. Logs of its machines:");
             cluster.show_logs(output);
         }
         tokio::time::sleep(if ready { PRINT_INTERVAL } else { LOOK_INTERVAL }).await;
     }
 }
 
-/// The cluster's state, from the first machine that answers.
+/// Reads the cluster's state from the first machine that responds.
 async fn look(addresses: &[Ipv4Addr]) -> Option<Status> {
     for address in addresses {
         let client = machine::client(*address).ok()?;
@@ -189,7 +191,7 @@ async fn until_ready(
         cluster.check_running()?;
         let missing = match check::missing(addresses).await {
             Ok(()) => {
-                return look(addresses).await.context("no machine answers any more");
+                return look(addresses).await.context("all machines stopped responding");
             }
             Err(missing) => missing,
         };
@@ -204,7 +206,7 @@ fn addresses(base: Ipv4Addr, machines: u8) -> anyhow::Result<Vec<Ipv4Addr>> {
     if machines == 0 || machines > MACHINES_MAX {
         return Err(fault(
             format!("--machines {machines}: the number must be 1 to {MACHINES_MAX}"),
-            "3 is usual",
+            "the default is 3",
         ));
     }
     if !base.is_loopback() {
@@ -240,14 +242,14 @@ mod tests {
     }
 
     #[test]
-    fn impossible_clusters_are_refused() {
+    fn rejects_invalid_base_addresses_and_machine_counts() {
         assert!(addresses([10, 0, 0, 1].into(), 3).is_err());
         assert!(addresses([127, 0, 1, 254].into(), 3).is_err());
         assert!(addresses([127, 0, 1, 1].into(), 0).is_err());
     }
 
     #[test]
-    fn the_first_error_is_shown_even_if_the_machines_do_not_stop() {
+    fn run_error_takes_precedence_over_stop_error() {
         let stubborn = || Err(anyhow!("machine-1 did not stop"));
         let shown = report(&ended(Err(anyhow!("machine-2 ended")), stubborn()).unwrap_err());
         assert_eq!(shown, "error: machine-2 ended");

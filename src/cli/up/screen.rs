@@ -1,4 +1,4 @@
-//! What `up` prints: the cluster's state whenever it changes, and commands to try.
+//! The output of `up`: the cluster's state whenever it changes, and commands to try.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -14,7 +14,6 @@ pub(super) struct Screen {
 }
 
 impl Screen {
-    /// A screen that has shown nothing yet.
     pub(super) fn new(json: bool) -> Self {
         Self { json, last: String::new() }
     }
@@ -56,7 +55,7 @@ impl Screen {
             String::new()
         };
         output.data(&format!(
-            "\nReady after {:.1} s. The cluster in your browser: http://{first}:8500/ui/\n\n\
+            "\nReady after {:.1} s. Web UI: http://{first}:8500/ui/\n\n\
              Try, in another terminal:\n\n  \
              curl -X PUT -d '{{\"Name\": \"web\", \"Port\": 80}}' http://{first}:8500/v1/agent/service/register\n  \
              dig @{last} -p 8600 web.service.consul SRV\n  \

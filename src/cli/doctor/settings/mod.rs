@@ -1,4 +1,5 @@
-//! Paths, addresses and ports on this machine: from flags, else from the installed units, else the defaults.
+//! This machine's paths, addresses and ports. Flags take precedence over the installed units, which take
+//! precedence over the defaults.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use super::Args;
 use crate::agent::config::{Fragment, HttpAddress, Settings as AgentSettings};
 use crate::cli::agent::CONFIG_DIR_VARIABLE;
 use crate::cli::bootstrap::EtcdArgs;
-use crate::cli::local_agent::Checked;
+use crate::cli::local_agent::CheckedFlags;
 use crate::cli::tls_options::TlsArgs;
 use crate::cli::{Command, CommandLine, Usage, arguments, settings_file, token};
 use crate::client::{Address, Client};
@@ -32,7 +33,7 @@ use crate::model::provision::{Spec, resolved};
 use crate::model::resolved::STANDARD_PORT;
 use crate::registrator::SOCKET_DEFAULT;
 
-/// Where the units keep the agent's state.
+/// The data directory that the units use.
 const DATA_DIR: &str = "/var/lib/corediscover";
 /// The agent's default ports: DNS, HTTP, RPC, gossip.
 const PORTS: [u16; 4] = [8600, 8500, 8300, 8301];
@@ -40,39 +41,37 @@ const PORTS: [u16; 4] = [8600, 8500, 8300, 8301];
 /// The settings of this machine.
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
-    /// Access to etcd; `None` for a cluster without it.
+    /// Connection flags for etcd; `None` if the cluster does not use etcd.
     pub(super) etcd: Option<EtcdArgs>,
-    /// The file of the machine's id.
+    /// File that contains the machine ID.
     pub(super) machine_id_file: PathBuf,
-    /// The machine-id, if a flag gives it.
+    /// The machine ID, if it is set by a flag.
     pub(super) machine_id: Option<MachineId>,
     /// The address that the agent should advertise.
     pub(super) advertise: Option<Advertise>,
-    /// The agent's state.
+    /// The agent's data directory.
     pub(super) data_dir: PathBuf,
-    /// The domain, without dots at its ends.
+    /// The DNS domain, without leading or trailing dots.
     pub(super) domain: String,
-    /// Where DNS listens.
+    /// Addresses that DNS listens on.
     pub(super) dns: Vec<IpAddr>,
-    /// Its port.
+    /// `None` if DNS is disabled.
     pub(super) dns_port: Option<u16>,
-    /// Where HTTP and HTTPS listen, without Unix sockets.
+    /// HTTP and HTTPS listen addresses, excluding Unix sockets.
     http_listeners: Vec<SocketAddr>,
-    /// Where RPC and gossip listen.
+    /// Address that RPC and gossip listen on.
     bind: IpAddr,
-    /// The port of RPC.
     server_port: u16,
-    /// The port of gossip.
     gossip_port: u16,
-    /// The agent's HTTP API.
+    /// Address of the agent's HTTP API.
     pub(super) http: Address,
-    /// How an agent that serves HTTPS is asked.
+    /// TLS flags for an agent that serves HTTPS.
     tls: TlsArgs,
-    /// A file with the token for an agent with ACLs.
+    /// File that contains the ACL token.
     token_file: Option<PathBuf>,
-    /// Where Docker is.
+    /// Docker's URL.
     pub(super) docker_host: String,
-    /// This program, as it is typed in a shell.
+    /// The command that invokes this binary from a shell.
     pub(super) program: String,
     /// Our units that are installed.
     pub(super) units: Vec<(&'static str, UnitFile)>,
@@ -81,10 +80,10 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// Reads flags and units.
+    /// Reads the settings from the flags and the installed units.
     ///
     /// # Errors
-    /// Flags that make no sense.
+    /// When a flag is invalid.
     pub(super) fn find(args: Args) -> anyhow::Result<Self> {
         let units = units::ALL.into_iter().filter_map(|name| Some((name, unit_files::find(name)?))).collect();
         let mut settings = Self::usual(units);
@@ -128,7 +127,7 @@ impl Settings {
         self.units.iter().find(|(known, _)| *known == name).map(|(_, unit)| unit)
     }
 
-    /// Where the agent runs.
+    /// Describes the agent's installation, for use in hints.
     pub(super) fn place(&self) -> Place {
         Place {
             program: self.program.clone(),
@@ -143,12 +142,12 @@ impl Settings {
         self.unit(name).is_some()
     }
 
-    /// The file of a unit.
+    /// Returns the path of a unit's file.
     pub(super) fn file_of(&self, name: &str) -> Option<&Path> {
         self.unit(name).map(|unit| unit.path.as_path())
     }
 
-    /// Whether our unit makes the resolver answer containers.
+    /// Whether our unit configures the resolver to serve containers.
     pub(super) fn serves_containers(&self) -> bool {
         let commands = self.unit(RESOLVED).map(|unit| command_line::commands(&unit.texts()));
         let mut commands = commands.unwrap_or_default().into_iter();
@@ -157,7 +156,8 @@ impl Settings {
         })
     }
 
-    /// Takes the settings from the agent's command line; without its unit, from the resolver's.
+    /// Reads the settings from the agent unit's command line, or from the resolver unit's if there is no
+    /// agent unit.
     pub(super) fn read_units(&mut self) {
         let Some(unit) = self.unit(AGENT).cloned() else {
             let resolved = self.unit(RESOLVED).cloned();
@@ -166,11 +166,11 @@ impl Settings {
                 self.read_resolved(&command.words);
             }
             let file = resolved.and_then(|unit| command_line::variable(&unit.texts(), VARIABLE));
-            // If the file cannot be read, the check of that unit's state says so.
+            // An unreadable file is reported by the check of that unit's state.
             if let Some(Ok(file)) = file.map(|path| settings_file::read(Path::new(&path))) {
                 self.take_file(&file);
             }
-            self.sources.push(format!("{AGENT} is not installed: defaults, unless flags say otherwise"));
+            self.sources.push(format!("{AGENT} is not installed: using flags and defaults"));
             return;
         };
         let path = unit.path.display();
@@ -183,7 +183,7 @@ impl Settings {
                 let folder = command_line::variable(&unit.texts(), CONFIG_DIR_VARIABLE);
                 self.read_with_folder(words, folder.as_deref()).map(|unread| {
                     let source = match (file, unit.drop_ins.len()) {
-                        (Some(file), _) => format!("from {file}, and what it does not say from {path}"),
+                        (Some(file), _) => format!("from {file}, with the remaining settings from {path}"),
                         (None, 0) => format!("from {path}"),
                         (None, count) => format!("from {path} and {count} drop-ins"),
                     };
@@ -193,11 +193,11 @@ impl Settings {
             Err(error) => Err(error),
         };
         self.sources.push(source.unwrap_or_else(|error| {
-            format!("{path} is not understood ({}): defaults, unless flags say otherwise", causes(&error))
+            format!("{path} cannot be parsed ({}): using flags and defaults", causes(&error))
         }));
     }
 
-    /// Flags that are not understood leave the defaults.
+    /// Reads the resolver unit's flags, ignoring unknown or invalid ones.
     fn read_resolved(&mut self, words: &[String]) {
         for pair in words.windows(2) {
             let [flag, value] = pair else { continue };
@@ -220,8 +220,11 @@ impl Settings {
         }
     }
 
-    /// Reads a command whose unit may name a folder of configuration files in its environment, which counts unless a flag names
-    /// one. Returns what to add about a folder that cannot be used, as only root or the agent may read it.
+    /// Reads a command line together with the configuration directory from the unit's environment. A
+    /// `-config-dir` flag takes precedence over that directory.
+    ///
+    /// Returns a note for the report if the directory is unusable, for example because only root and the
+    /// agent may read it.
     fn read_with_folder(&mut self, words: Vec<String>, folder: Option<&str>) -> anyhow::Result<String> {
         let is_flag = |word: &String| {
             let name = word.split('=').next().unwrap_or_default();
@@ -233,7 +236,7 @@ impl Settings {
         let whole = settings_file::with_flag(words.clone(), "--config-dir", Some(folder));
         let Err(error) = self.read_command(whole) else { return Ok(String::new()) };
         self.read_command(words)?;
-        // The mistakes in a file are a list of lines.
+        // Configuration errors span several lines; join them into one.
         let reason: Vec<String> = causes(&error).split_whitespace().map(str::to_owned).collect();
         Ok(format!(", without the agent's configuration in {folder} ({})", reason.join(" ")))
     }
@@ -244,7 +247,7 @@ impl Settings {
             let text = error.to_string();
             anyhow::anyhow!("{}", text.lines().next().unwrap_or_default())
         })?;
-        // The address is not needed here, and looking for it could fail.
+        // The address is not needed here, and detecting it could fail.
         let anywhere = || Some(Ipv4Addr::LOCALHOST.to_string());
         match line.command {
             Command::Bootstrap(args) => {
@@ -253,7 +256,7 @@ impl Settings {
                     advertise_addr: anywhere(),
                     ..Fragment::default()
                 };
-                self.take_agent(&Checked::new(&args.agent_flags, decided)?.settings);
+                self.take_agent(&CheckedFlags::new(&args.agent_flags, decided)?.settings);
                 self.data_dir = args.data_dir;
                 self.etcd = Some(args.etcd).filter(|etcd| !etcd.etcd.is_empty());
                 self.machine_id = args.machine_id;
@@ -362,7 +365,7 @@ impl Settings {
         Ok(())
     }
 
-    /// Asks the agent.
+    /// Builds the API client for the agent.
     pub(super) fn client(&self) -> anyhow::Result<Client> {
         let token = token::of_file(self.token_file.as_deref())?;
         self.tls.client(self.http.clone(), token)
@@ -374,7 +377,7 @@ impl Settings {
         Some(SocketAddr::new(best?, self.dns_port?))
     }
 
-    /// The ports that the agent needs. `plain`: the resolver can only ask port 53.
+    /// Returns the ports that the agent needs. `plain` means that the resolver can only query port 53.
     pub(super) fn needed_ports(&self, plain: bool) -> Vec<Needed> {
         let need = |what, protocol, address, port| Needed { what, protocol, address, port };
         let mut needed = vec![
@@ -394,9 +397,9 @@ impl Settings {
         needed
     }
 
-    /// The flags of `resolved apply` that differ from its defaults, each with a leading blank.
+    /// Returns the flags of `resolved apply` that differ from its defaults, each with a leading space.
     pub(super) fn resolved_flags(&self) -> String {
-        // Values that the command would refuse are replaced by defaults.
+        // Values that the command would reject are replaced by defaults.
         let target = self.dns_target();
         resolved::flags(&Spec {
             domain: self.domain.parse().unwrap_or_default(),
@@ -406,8 +409,8 @@ impl Settings {
         })
     }
 
-    /// The files with the key and the password for etcd. A unit gives the agent copies in a folder of its own: then these are the
-    /// originals.
+    /// Returns the files that hold the etcd key and password. If the unit gives the agent private copies,
+    /// returns the originals.
     pub(super) fn etcd_secrets(&self) -> Vec<PathBuf> {
         let Some(etcd) = &self.etcd else { return Vec::new() };
         let unit = self.unit(AGENT).map(|unit| command_line::commands(&unit.texts())).unwrap_or_default();

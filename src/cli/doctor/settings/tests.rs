@@ -1,4 +1,4 @@
-//! What `doctor` reads out of installed units and settings files.
+//! Tests how `doctor` reads installed units and settings files.
 
 use super::{AGENT, CONFIG_DIR_VARIABLE, Path, Settings, Spec, UnitFile, VARIABLE};
 use crate::host::files::{MODE_PUBLIC, write_atomic};
@@ -29,7 +29,7 @@ fn a_provisioned_machine_needs_no_flags() {
 }
 
 #[test]
-fn secrets_for_etcd_are_looked_for_where_their_owner_put_them() {
+fn etcd_secrets_are_the_original_files_not_the_copies() {
     let user = "/etc/corediscover/etcd-user";
     let spec = Spec { etcd_user: Some(user.parse().unwrap()), ..Spec::default() };
     assert_eq!(of(&spec).etcd_secrets(), [Path::new(user)]);
@@ -52,7 +52,7 @@ fn ports_domain_and_addresses_come_from_the_units() {
 }
 
 #[test]
-fn containers_are_served_by_the_resolver_unless_the_agent_listens_for_them() {
+fn resolver_serves_containers_unless_the_agent_does() {
     assert!(of(&Spec::default()).serves_containers());
     let itself = Spec {
         dns_port: "53".parse().unwrap(),
@@ -64,7 +64,7 @@ fn containers_are_served_by_the_resolver_unless_the_agent_listens_for_them() {
 }
 
 #[test]
-fn the_file_that_the_units_name_takes_precedence_over_their_flags() {
+fn settings_file_takes_precedence_over_unit_flags() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("corediscover.yaml");
     write_atomic(&path, b"dns_port: 5353\nclient: 127.0.0.1,172.17.0.1\n", MODE_PUBLIC).unwrap();
@@ -87,7 +87,7 @@ fn the_file_that_the_units_name_takes_precedence_over_their_flags() {
 }
 
 #[test]
-fn the_agents_address_is_found_in_the_configuration_that_its_unit_names() {
+fn agent_address_is_read_from_the_units_config_dir() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("https.json");
     let name = folder.path().display();
@@ -108,7 +108,7 @@ fn the_agents_address_is_found_in_the_configuration_that_its_unit_names() {
         };
         let (http, source) = read(r#"{"ports": {"https": 8501, "http": -1}}"#);
         assert_eq!(http, "https://127.0.0.1:8501", "{source}");
-        // What the unit itself says counts also where its folder cannot be used.
+        // The unit's own flags still apply when its configuration directory is unusable.
         let (http, source) = read("{");
         assert_eq!(http, "http://127.0.0.1:8500", "{source}");
         assert!(source.contains(&format!(", without the agent's configuration in {name} (")), "{source}");
@@ -116,10 +116,10 @@ fn the_agents_address_is_found_in_the_configuration_that_its_unit_names() {
 }
 
 #[test]
-fn a_unit_that_is_not_understood_is_reported_and_defaults_are_used() {
+fn unparsable_unit_is_reported_and_defaults_are_used() {
     let mut settings = of(&Spec::default());
     settings.sources.clear();
     settings.units[0].1.text = "[Service]\nExecStart=/bin/true\n".to_owned();
     settings.read_units();
-    assert!(settings.sources[0].contains("is not understood"), "{:?}", settings.sources);
+    assert!(settings.sources[0].contains("cannot be parsed"), "{:?}", settings.sources);
 }
