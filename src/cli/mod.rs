@@ -28,6 +28,7 @@ mod exec;
 mod explain;
 mod fleet;
 mod force_leave;
+mod help;
 mod ignition;
 mod info;
 mod join;
@@ -79,7 +80,7 @@ use std::future::Future;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::host::own_user;
 pub(crate) use output::Output;
@@ -95,7 +96,7 @@ pub(crate) const EXIT_FAILED: u8 = 1;
 /// The command line was invalid.
 pub(crate) const EXIT_USAGE: u8 = 2;
 
-/// One static binary that turns blank machines into one self-healing discovery cluster.
+/// Service discovery for machines with systemd and Docker, compatible with Consul.
 #[derive(Parser)]
 #[command(name = NAME, disable_version_flag = true, arg_required_else_help = true)]
 struct CommandLine {
@@ -105,19 +106,21 @@ struct CommandLine {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Print cloud-config user-data for new `CoreOS` machines.
+    /// Print user-data for CoreOS Container Linux.
+    ///
+    /// Example: `corediscover cloud-config > user-data`.
     CloudConfig(cloud_config::Args),
-    /// Print cloud-init user-data for new Debian or Ubuntu machines.
+    /// Print user-data for Debian or Ubuntu.
     CloudInit(cloud_init::Args),
-    /// Print an Ignition config for new Flatcar or Fedora `CoreOS` machines.
+    /// Print an Ignition config for Flatcar or Fedora CoreOS.
     Ignition(ignition::Args),
-    /// Print the Ignition config as Butane source, to merge with your own.
+    /// Print a Butane config to merge with your own.
     Butane(butane::Args),
-    /// Write systemd units or global fleet units to a directory.
+    /// Write unit files for systemd or fleet into a directory.
     Units(units::Args),
-    /// Print a compose file that runs the agent and registrator as containers.
+    /// Print a Compose file for the agent and the registrator.
     Compose(compose::Args),
-    /// Write a Flatcar system extension that contains this binary.
+    /// Write a system extension for Flatcar, including this binary.
     Sysext(sysext::Args),
     /// Write a Vagrantfile for a cluster of local virtual machines.
     Vagrant(vagrant::Args),
@@ -125,30 +128,34 @@ enum Command {
     ServeProvision(serve_provision::Args),
     /// Check user-data and unit files for mistakes.
     Lint(lint::Args),
-    /// Compare two spec files.
+    /// Compare the settings of two spec files.
     Diff(diff::Args),
-    /// Print the `docker run` command that starts an agent container.
+    /// Print the `docker run` command for an agent container.
+    ///
+    /// Example: `$(docker run --rm corediscover cmd:run 10.0.0.1 -d)`.
     #[command(name = "cmd:run")]
     CmdRun(cmd_run::Args),
-    /// Show which address this machine would advertise, and why.
+    /// Show which address this machine advertises, and why.
     Address(address::Args),
-    /// Install and manage a cluster and its units over SSH.
+    /// Set up machines and manage their units over SSH.
     Fleet(Box<fleet::Args>),
-    /// Form or join a cluster through etcd, then run the agent.
+    /// Find the other machines through etcd, then run the agent.
     Bootstrap(bootstrap::Args),
-    /// Run the discovery agent.
+    /// Run the agent.
     Agent(Box<agent::Args>),
-    /// Register Docker containers as services automatically.
+    /// Register Docker containers and systemd units as services.
     Registrator(registrator::Args),
-    /// Render templates from services and KV entries, like consul-template.
+    /// Render files from templates, like consul-template.
     Template(template::Args),
-    /// Run HAProxy to route `http://SERVICE.DOMAIN/` to healthy instances.
+    /// Run HAProxy as a reverse proxy for all services.
+    ///
+    /// `http://SERVICE.DOMAIN/` reaches all healthy instances of a service.
     Proxy(Box<proxy::Args>),
-    /// Configure the machine and its containers to resolve cluster DNS names.
+    /// Configure systemd-resolved and Docker to query the agent.
     Resolved(resolved::Args),
-    /// Coordinate reboots after updates, one machine at a time.
+    /// Reboot machines one at a time after updates.
     Reboot(reboot::Args),
-    /// Run a whole cluster on this machine, for demos and tests.
+    /// Run a local cluster on this machine, for trying things out.
     Up(up::Args),
     /// List the members of the cluster.
     Members(members::Args),
@@ -160,13 +167,13 @@ enum Command {
     Reload(reload::Args),
     /// Mark a failed member as having left.
     ForceLeave(force_leave::Args),
-    /// Put a service or the whole node into maintenance mode.
+    /// Turn maintenance mode on or off for a service or node.
     Maint(maint::Args),
-    /// Print the agent's statistics.
+    /// Print debugging information about the agent.
     Info(info::Args),
     /// Stream the agent's log.
     Monitor(monitor::Args),
-    /// Capture the agent's state, metrics and log in an archive for debugging.
+    /// Save the agent's state to an archive for a bug report.
     Debug(debug::Args),
     /// Estimate the round-trip time between two nodes.
     Rtt(rtt::Args),
@@ -174,11 +181,11 @@ enum Command {
     Kv(kv::Args),
     /// Send a user event to all agents.
     Event(event::Args),
-    /// Run a command on all nodes that allow remote execution.
+    /// Run a command on all machines that allow it.
     Exec(exec::Args),
     /// Run a command while holding a cluster-wide lock.
     Lock(lock::Args),
-    /// Run a command whenever a key, a service or other data changes.
+    /// Run a command whenever a key, service or node changes.
     Watch(watch::Args),
     /// List datacenters, nodes and services.
     Catalog(catalog::Args),
@@ -186,32 +193,34 @@ enum Command {
     Acl(Box<acl::Args>),
     /// Register and deregister services with the agent.
     Services(services::Args),
-    /// Read and write Consul's central configuration entries.
+    /// Read and write Consul's configuration entries.
     Config(config::Args),
     /// Check the agent's configuration files.
     #[command(alias = "configtest")]
     Validate(validate::Args),
-    /// Save, restore and inspect snapshots of the cluster's state.
+    /// Save and restore snapshots of the cluster state.
     Snapshot(snapshot::Args),
-    /// Manage the servers: Raft peers, autopilot, server count and recovery.
+    /// Manage servers, Raft and autopilot, and recover a cluster.
     Operator(operator::Args),
     /// Check this machine for common problems and suggest fixes.
+    ///
+    /// Exits with status 1 if it finds an error.
     Doctor(Box<doctor::Args>),
     /// Show the state of the cluster.
     Status(status::Args),
-    /// Explain why a name does or does not resolve, and how to fix it.
+    /// Explain why a DNS name does or does not resolve.
     Explain(explain::Args),
-    /// Remove this machine from its cluster and uninstall corediscover.
+    /// Leave the cluster and remove corediscover from this machine.
     Uninstall(uninstall::Args),
     /// Print a shell completion script.
     Completions(completions::Args),
-    /// Print the manual page, or write all pages to a directory.
+    /// Print the man page, or write all man pages into a directory.
     Man(man::Args),
-    /// Generate a new gossip encryption key.
+    /// Generate a gossip encryption key.
     Keygen,
-    /// Create TLS certificates for agents and their clients.
+    /// Create a CA and certificates for agents and clients.
     Tls(tls::Args),
-    /// List and change the cluster's encryption keys.
+    /// List and rotate the cluster's encryption keys.
     Keyring(keyring::Args),
     /// Print the version.
     Version(version::Args),
@@ -236,7 +245,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     if args.get(1).is_some_and(|command| command == "template") {
         output = Output::of_template();
     }
-    let done = match CommandLine::try_parse_from(&args) {
+    let done = match parse(&args) {
         Ok(line) => run(line.command, &mut output),
         Err(error) => match missing::reason(&error, &args) {
             Some(reason) => Err(reason),
@@ -251,6 +260,12 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
             output.failure(&error, code)
         }
     }
+}
+
+fn parse(args: &[String]) -> Result<CommandLine, clap::Error> {
+    let mut root = help::grouped(CommandLine::command());
+    let mut matches = root.try_get_matches_from_mut(args)?;
+    CommandLine::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut root))
 }
 
 fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {

@@ -35,12 +35,12 @@ pub(crate) fn help(command: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The names below `Commands:` in a help text.
+/// The subcommands in a help text. They stand between the usage and the options, under one or more headings.
 fn listed(command: &[&str]) -> Vec<String> {
     let text = help(command);
-    let lines = text.lines().skip_while(|line| *line != "Commands:").skip(1);
+    let lines = text.lines().skip_while(|line| !line.starts_with("Usage:"));
     lines
-        .take_while(|line| !line.is_empty())
+        .take_while(|line| !matches!(*line, "Arguments:" | "Options:"))
         .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
         .filter_map(|line| line.split_whitespace().next())
         .filter(|name| *name != "help")

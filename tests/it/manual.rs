@@ -48,7 +48,10 @@ fn every_example_in_the_operators_manual_is_run_by_a_test() {
         for section in sections {
             let (name, text) = section.split_once('\n').unwrap();
             if !command_lines(text).is_empty() {
-                assert!(sources.contains(&format!("lines({name:?});")), "no test runs the commands of {name:?}");
+                assert!(
+                    sources.contains(&format!("lines({name:?});")),
+                    "no test runs the commands of {name:?}"
+                );
                 count += 1;
             }
         }

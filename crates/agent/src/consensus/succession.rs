@@ -2,7 +2,7 @@
 //! successor.
 //!
 //! All log entries are applied, committed or not, because this server may not have learned that an
-//! acknowledged write was committed. The old directory is never modified.
+//! acknowledged write was committed. The entries in the old directory are left unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -1,0 +1,76 @@
+//! The top-level `--help`, which groups the commands by task. clap itself can only print one flat list.
+
+/// The headings and their commands, with the everyday commands first.
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Everyday commands", &["status", "members", "doctor", "explain", "catalog", "services", "kv", "maint"]),
+    ("Set up a cluster", &["up", "fleet", "serve-provision", "address", "resolved", "uninstall"]),
+    (
+        "Generate user-data and units",
+        &[
+            "cloud-init",
+            "ignition",
+            "butane",
+            "cloud-config",
+            "units",
+            "compose",
+            "sysext",
+            "vagrant",
+            "cmd:run",
+            "lint",
+            "diff",
+        ],
+    ),
+    ("Run a component", &["agent", "bootstrap", "registrator", "template", "proxy"]),
+    (
+        "Operate a cluster",
+        &["join", "leave", "force-leave", "operator", "snapshot", "reboot", "reload", "validate", "config"],
+    ),
+    ("Secure a cluster", &["acl", "keygen", "keyring", "tls"]),
+    ("Automate", &["watch", "lock", "exec", "event"]),
+    ("Troubleshoot", &["monitor", "info", "rtt", "debug"]),
+    ("Other commands", &["completions", "man", "version"]),
+];
+
+/// Replaces the flat list of commands in the help of `root` with [`GROUPS`].
+pub(super) fn grouped(root: clap::Command) -> clap::Command {
+    let (header, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
+    let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or_default();
+    let mut lines = vec!["{about-with-newline}\n{usage-heading} {usage}".to_owned()];
+    for (heading, names) in GROUPS {
+        lines.push(format!("\n{header}{heading}:{header:#}"));
+        for name in *names {
+            let about = root.find_subcommand(name).and_then(clap::Command::get_about);
+            let about = about.map(ToString::to_string).unwrap_or_default();
+            lines.push(format!("  {literal}{name:<width$}{literal:#}  {about}"));
+        }
+    }
+    lines.push(format!("\n{header}Options:{header:#}\n{{options}}"));
+    lines.push("\nRun `corediscover help COMMAND` for the flags of a command.".to_owned());
+    root.help_template(lines.join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+    use crate::cli::CommandLine;
+
+    #[test]
+    fn every_command_is_in_exactly_one_group() {
+        let root = CommandLine::command();
+        let mut commands: Vec<&str> = root.get_subcommands().map(clap::Command::get_name).collect();
+        let mut listed: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
+        commands.sort_unstable();
+        listed.sort_unstable();
+        assert_eq!(listed, commands);
+    }
+
+    /// clap does not wrap the text of a help template.
+    #[test]
+    fn help_fits_in_80_columns() {
+        let help = grouped(CommandLine::command()).term_width(80).render_help().to_string();
+        let long: Vec<&str> = help.lines().filter(|line| line.chars().count() > 80).collect();
+        assert_eq!(long, [""; 0]);
+    }
+}
