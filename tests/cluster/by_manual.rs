@@ -100,7 +100,7 @@ impl Site {
             // The last step when a machine joins the cluster: it restarts dockerd while no container is running.
             until_resolver_is(machine, "active");
         }
-        let blocks = commands("What you have then");
+        let blocks = commands("Checking the cluster");
         let [start, find] = &blocks[..] else { panic!("one machine starts, all find: {blocks:?}") };
         let [_, second, _] = machines[..] else { panic!("three machines") };
         give_image(second, "redis", 6379);

@@ -14,7 +14,7 @@ use crate::support::{corediscover, eventually, said};
 
 const PAGE: &str = include_str!("../../docs/compatibility.md");
 /// The state of what the program refuses.
-const NOT_THERE: &str = "not there";
+const UNSUPPORTED: &str = "unsupported";
 /// The state of what it accepts and ignores.
 const NO_EFFECT: &str = "no effect";
 
@@ -26,7 +26,7 @@ fn table(heading: &str) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     for row in rows.take_while(|line| line.starts_with('|')) {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
-        let states = ["works", "differs", NO_EFFECT, NOT_THERE, "ours"];
+        let states = ["works", "differs", NO_EFFECT, UNSUPPORTED, "extension"];
         assert!(states.contains(&cells[2]), "{heading}: no state in {row}");
         for entry in cells[1].split('`').skip(1).step_by(2) {
             let twice = found.insert(entry.to_owned(), cells[2].to_owned());
@@ -38,7 +38,7 @@ fn table(heading: &str) -> BTreeMap<String, String> {
 
 /// The entries of a table that the program has.
 fn there(table: &BTreeMap<String, String>) -> BTreeSet<String> {
-    table.iter().filter(|(_, state)| *state != NOT_THERE).map(|(entry, _)| entry.clone()).collect()
+    table.iter().filter(|(_, state)| *state != UNSUPPORTED).map(|(entry, _)| entry.clone()).collect()
 }
 
 /// `GET, PUT /v1/kv/KEY` as `GET /v1/kv/*` and `PUT /v1/kv/*`.
@@ -63,7 +63,7 @@ fn the_table_of_endpoints_is_that_of_the_program() {
     // What is said not to be there is refused by a running agent.
     let machine = Machine::agent("m1", &["-dev"]).started();
     eventually(PATIENCE, "the agent answers", || machine.get("/v1/agent/self"));
-    for (entry, _) in table.iter().filter(|(_, state)| *state == NOT_THERE) {
+    for (entry, _) in table.iter().filter(|(_, state)| *state == UNSUPPORTED) {
         for request in requests(entry) {
             let (method, path) = request.split_once(' ').unwrap();
             let (status, ..) = machine.request(method, &path.replace('*', "x"), b"").unwrap();
@@ -77,11 +77,11 @@ fn the_table_of_commands_is_that_of_the_program() {
     let table = table("## Commands");
     let commands: BTreeSet<String> = commands().iter().map(|command| command.join(" ")).collect();
     for (command, state) in &table {
-        assert_eq!(commands.contains(command), state != NOT_THERE, "`{command}` is said to be: {state}");
-        if state == NOT_THERE {
+        assert_eq!(commands.contains(command), state != UNSUPPORTED, "`{command}` is said to be: {state}");
+        if state == UNSUPPORTED {
             let (code, _, errors) = said(&corediscover().args(command.split(' ')).output().unwrap());
             assert_eq!(code, 1, "{command}: {errors}");
-            assert!(errors.starts_with(&format!("error: `{command}` is not there: ")), "{errors}");
+            assert!(errors.starts_with(&format!("error: `{command}` is not supported: ")), "{errors}");
             assert!(errors.contains("\nhint: "), "{errors}");
         }
     }
@@ -98,7 +98,7 @@ fn the_table_of_commands_is_that_of_the_program() {
 #[test]
 fn the_table_of_the_agents_flags_is_that_of_its_help() {
     let table = table("### Flags of `agent`");
-    let is_shown = |state: &String| ![NOT_THERE, NO_EFFECT].contains(&state.as_str());
+    let is_shown = |state: &String| ![UNSUPPORTED, NO_EFFECT].contains(&state.as_str());
     let shown = table.iter().filter(|(_, state)| is_shown(state));
     let listed: BTreeSet<String> = shown.map(|(flag, _)| flag.trim_start_matches('-').to_owned()).collect();
     assert_eq!(listed, flags_of_help(&["agent".to_owned()]));
@@ -107,7 +107,7 @@ fn the_table_of_the_agents_flags_is_that_of_its_help() {
     for (flag, state) in table.iter().filter(|(_, state)| !is_shown(state)) {
         assert!(!text.contains(&format!("-{flag} ")), "{flag} is there");
         let given = format!("{flag}=true");
-        if state == NOT_THERE {
+        if state == UNSUPPORTED {
             let errors = errors(&[given.as_str()]);
             assert!(errors.contains(&format!("{flag} is not supported: ")), "{errors}");
         } else {
@@ -130,7 +130,7 @@ fn the_table_of_the_registrator_has_its_flags_and_registries() {
         let read = format!("{scheme}127.0.0.1:1/x").parse::<RegistryUri>();
         let is_unknown =
             matches!(read, Err(RegistryUriError::NotBuilt(_) | RegistryUriError::Unrecognised(_)));
-        assert_eq!(is_unknown, state == NOT_THERE, "{scheme}: {read:?}");
+        assert_eq!(is_unknown, state == UNSUPPORTED, "{scheme}: {read:?}");
     }
 }
 
@@ -173,13 +173,13 @@ fn the_table_of_configuration_keys_is_that_of_the_program() {
         let (accepted, errors) = parsed(key);
         let is_right = match support {
             Support::Works => {
-                ["works", "differs", "ours"].contains(&state.as_str())
+                ["works", "differs", "extension"].contains(&state.as_str())
                     && accepted.iter().any(|fragment| !does_nothing(fragment))
             }
             Support::NoEffect => state == NO_EFFECT && errors.is_empty() && accepted.iter().all(does_nothing),
             Support::NotSupported(_) | Support::Protects(_) => {
                 let harmless = |fragment: Fragment| does_nothing(&fragment) || is_refused(fragment);
-                state == NOT_THERE && accepted.into_iter().all(harmless)
+                state == UNSUPPORTED && accepted.into_iter().all(harmless)
             }
         };
         assert!(is_right, "`{key}` is said to be: {state}; errors: {errors:?}");

@@ -98,7 +98,7 @@ fn the_documentation_tells_which_of_py_consuls_tests_are_left_out_and_why() {
     let list = fs::read_to_string(fixture("left-out.txt")).unwrap();
     let documentation = fs::read_to_string(repository().join("docs/compatibility.md")).unwrap();
     let (_, table) =
-        documentation.split_once("| what they test | why they are left out |\n|---|---|\n").unwrap();
+        documentation.split_once("| skipped tests | reason |\n|---|---|\n").unwrap();
     let told: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).collect();
     let reasons = list.lines().filter(|line| !line.starts_with(' '));
     assert_eq!(told, reasons.map(|reason| format!("| {reason} |")).collect::<Vec<_>>());

@@ -15,7 +15,7 @@ fn section(name: &str) -> &'static str {
 #[test]
 fn the_manuals_first_use_of_templates_is_three_commands() {
     let desk = Desk::new();
-    let lines = shell_lines(section("First use"));
+    let lines = shell_lines(section("Quick start"));
     let lines: Vec<&String> = lines.iter().filter(|line| !line.is_empty()).collect();
     assert_eq!(lines.len(), 3, "{lines:?}");
     for line in lines {
