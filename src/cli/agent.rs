@@ -267,10 +267,11 @@ impl Args {
         if self.end_with_parent { crate::host::end_with_parent() } else { Ok(()) }
     }
 
-    /// Merges the settings. In increasing precedence: files, directories in the given order, flags, the
-    /// machine's settings file, `decided`.
+    /// Merges and validates the settings. In increasing order of precedence, the sources are configuration
+    /// files, configuration directories in the given order, flags, the machine's settings file, and
+    /// `decided`, which holds the values that `bootstrap` sets.
     pub(super) fn settings(self, decided: Fragment) -> anyhow::Result<Settings> {
-        // A container cannot unset a variable of its image, only set it to the empty string.
+        // A container cannot unset a variable that its image sets, so an empty value means "unset".
         let folders = self.config_dir.iter().filter(|folder| !folder.as_os_str().is_empty());
         let paths: Vec<PathBuf> = self.config_file.iter().chain(folders).cloned().collect();
         let read = || {

@@ -10,8 +10,8 @@ use clap::{Arg, ArgAction, CommandFactory as _};
 use super::CommandLine;
 use super::registrator::go_bool;
 
-/// Commands that also accept single-dash flags: those of Consul and Registrator, and our own that query an
-/// agent.
+/// Commands that also accept single-dash flags: the commands taken from Consul and Registrator, and our own
+/// commands that query an agent.
 const ONE_DASH_COMMANDS: &[&str] = &[
     "acl",
     "agent",
@@ -49,11 +49,11 @@ const ONE_DASH_COMMANDS: &[&str] = &[
     "validate",
 ];
 
-/// Binary names that imply a command, and that command.
+/// Binary names that select a command, as pairs of binary name and command.
 const NAMED_COMMANDS: [(&str, &str); 2] = [("registrator", "registrator"), ("consul-template", "template")];
 
-/// Commands whose trailing arguments are a child command, each with its flags that take no value. The child's
-/// arguments are left unchanged.
+/// Commands whose trailing arguments are a child command, which must be passed on unchanged. Each entry lists
+/// the command's flags that take no value, which are needed to find where the child command starts.
 const RUNNING_COMMANDS: &[(&str, &[&str])] = &[
     ("exec", &["shell", "stale", "verbose"]),
     ("lock", &["child-exit-code", "end-with-parent", "guard", "pass-stdin", "shell", "stale", "verbose"]),

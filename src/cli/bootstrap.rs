@@ -106,8 +106,8 @@ impl std::str::FromStr for EtcdUrl {
     }
 }
 
-/// Time that a stopping agent gets to leave the cluster before the shutdown timeout for all tasks starts. The
-/// sum of the two is less than the units' `TimeoutStopSec`.
+/// Time that a stopping agent gets to leave the cluster. The general shutdown timeout for all tasks starts
+/// afterwards, and the two together must be less than the units' `TimeoutStopSec`.
 const LEAVE_WAIT: Duration = Duration::from_secs(20);
 
 /// Arguments of `bootstrap`.
@@ -163,7 +163,7 @@ impl From<EtcdApi> for Api {
 }
 
 pub(crate) fn run(args: Args, _output: &mut Output) -> anyhow::Result<u8> {
-    let Advertised { address, choice } = advertised(&args)?;
+    let AdvertisedAddress { address, choice } = advertised(&args)?;
     let decided = Fragment {
         data_dir: Some(args.data_dir.clone()),
         advertise_addr: Some(address.to_string()),
@@ -236,16 +236,16 @@ fn settings(args: &Args, address: IpAddr, name: String) -> anyhow::Result<Settin
 }
 
 /// The advertised address. `choice` explains how it was detected, and is `None` for an explicit address.
-struct Advertised {
+struct AdvertisedAddress {
     address: IpAddr,
     choice: Option<Choice>,
 }
 
-fn advertised(args: &Args) -> anyhow::Result<Advertised> {
+fn advertised(args: &Args) -> anyhow::Result<AdvertisedAddress> {
     let source = match (&args.advertise, &args.interface) {
         (Some(text), _) => match text.parse::<IpAddr>() {
             Ok(address) if !address.is_unspecified() && !address.is_multicast() => {
-                return Ok(Advertised { address, choice: None });
+                return Ok(AdvertisedAddress { address, choice: None });
             }
             Ok(_) => {
                 return Err(usage(
@@ -254,17 +254,18 @@ fn advertised(args: &Args) -> anyhow::Result<Advertised> {
                 ));
             }
             Err(_) => text.parse::<AddressSource>().map_err(|error| {
-                usage(format!("--advertise: {error}"), "or give an IP address of this machine")
+                usage(format!("--advertise: {error}"), "alternatively, give an IP address of this machine")
             })?,
         },
-        (None, Some(name)) => AddressSource::Interface(
-            interface_name(name)
-                .map_err(|error| usage(format!("--interface: {error}"), "see `ip address`"))?,
-        ),
+        (None, Some(name)) => {
+            AddressSource::Interface(interface_name(name).map_err(|error| {
+                usage(format!("--interface: {error}"), "`ip address` lists the interfaces")
+            })?)
+        }
         (None, None) => AddressSource::Auto,
     };
     let choice = address::resolve(&source)?;
-    Ok(Advertised { address: choice.address, choice: Some(choice) })
+    Ok(AdvertisedAddress { address: choice.address, choice: Some(choice) })
 }
 
 fn store(args: &Args) -> anyhow::Result<Arc<dyn ClaimStore>> {

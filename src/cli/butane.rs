@@ -1,4 +1,4 @@
-//! `corediscover butane`: prints the Butane source of the config that `ignition` generates.
+//! `corediscover butane`: prints the Butane equivalent of the config that `corediscover ignition` generates.
 
 use super::Output;
 use super::spec_args::{SpecArgs, print};

@@ -12,7 +12,8 @@ use crate::model::provision::format::Format;
 pub(crate) struct Args {
     #[command(flatten)]
     spec: SpecArgs,
-    /// Discovery URL for the machines' own etcd2 members, for example from `curl https://discovery.etcd.io/new?size=3`.
+    /// etcd2 discovery URL for the etcd members on the machines, for example from
+    /// `curl https://discovery.etcd.io/new?size=3`.
     #[arg(long, value_name = "URL", conflicts_with_all = ["etcd", "join"])]
     discovery: Option<Url>,
     /// Configure and start fleet even with --etcd. Without --etcd, fleet is always started.

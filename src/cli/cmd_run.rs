@@ -82,9 +82,8 @@ async fn bridge_address() -> anyhow::Result<IpAddr> {
     match docker_bridge::address()? {
         Some(address) => Ok(IpAddr::V4(address)),
         None => {
-            Err(asked
-                .context("there is no address to publish DNS on: no docker0 interface, no default route"))
-            .hint(BRIDGE_HINT)
+            Err(asked.context("cannot choose an address for DNS: found neither docker0 nor a default route"))
+                .hint(BRIDGE_HINT)
         }
     }
 }

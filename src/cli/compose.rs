@@ -1,4 +1,4 @@
-//! `corediscover compose`: prints a compose file that runs agent and registrator as containers.
+//! `corediscover compose`: prints a Compose file that runs the agent and the registrator as containers.
 
 use super::Output;
 use super::spec_args::{SpecArgs, print};

@@ -12,7 +12,7 @@ use crate::model::hcl;
 
 /// Prefix of the agent's error for a malformed entry.
 const NOT_DECODED: &str = "Request decoding failed: ";
-/// Name of entries that exist once per cluster.
+/// Default name of an entry, used by the kinds that have one entry per cluster.
 const GLOBAL: &str = "global";
 
 /// Arguments of `config`.

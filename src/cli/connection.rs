@@ -48,7 +48,6 @@ fn given_address() -> ValueParser {
 }
 
 impl ConnectionArgs {
-    /// Builds the API client.
     pub(super) fn client(&self) -> anyhow::Result<Client> {
         let address: Address = self.http_addr.parse().hint("for example `-http-addr 127.0.0.1:8500`")?;
         let token = token::read(self.token_file.as_deref(), self.token.as_deref())?;

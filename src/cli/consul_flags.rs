@@ -125,7 +125,7 @@ mod tests {
         assert_eq!(warned.as_deref(), Some(words));
         assert_eq!(diagnose("--grpc-port -1 --retry-max=0 --read-replica=false").unwrap(), None);
         let refused = diagnose("--retry-join-wan 10.0.0.1").unwrap_err();
-        let words = "-retry-join-wan is not supported: there is one datacenter\nhint: ";
+        let words = "-retry-join-wan is not supported: clusters have a single datacenter\nhint: ";
         assert!(refused.starts_with(words), "{refused}");
     }
 

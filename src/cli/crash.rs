@@ -6,8 +6,9 @@ use std::panic::PanicHookInfo;
 
 /// Prints the message, location and backtrace, then aborts.
 ///
-/// The backtrace ignores `RUST_BACKTRACE`, because a crash on a user's machine may not be reproducible. The
-/// process aborts because an agent that has lost a thread could serve wrong responses; systemd restarts it.
+/// The backtrace is captured regardless of `RUST_BACKTRACE`, because a crash on a user's machine may not be
+/// reproducible. The process aborts because an agent that has lost a thread could serve wrong responses;
+/// systemd then restarts it.
 pub(super) fn report(panic: &PanicHookInfo<'_>) {
     let thread = std::thread::current();
     let thread = thread.name().unwrap_or("<unnamed>");

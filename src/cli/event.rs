@@ -58,7 +58,7 @@ impl Filters {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-struct Fired {
+struct FiredEvent {
     id: String,
 }
 
@@ -77,7 +77,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let Some(reply) = accepted(answer, "Error firing event", output)? else {
         return Ok(EXIT_FAILED);
     };
-    let fired: Fired = serde_json::from_slice(&reply.body).context("cannot parse the agent's response")?;
+    let fired: FiredEvent =
+        serde_json::from_slice(&reply.body).context("cannot parse the agent's response")?;
     output.data(&format!("Event ID: {}\n", fired.id))?;
     Ok(EXIT_FINE)
 }

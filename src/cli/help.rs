@@ -66,7 +66,7 @@ mod tests {
         assert_eq!(listed, commands);
     }
 
-    /// clap does not wrap the text of a help template.
+    /// Needed because clap does not wrap the text of a help template.
     #[test]
     fn help_fits_in_80_columns() {
         let help = grouped(CommandLine::command()).term_width(80).render_help().to_string();

@@ -37,7 +37,7 @@ pub(crate) struct Args {
     /// List the primary keys, and how many members use each.
     #[arg(long)]
     list_primary: bool,
-    /// Print only the primary key, for a file or for `-install -` on another machine.
+    /// Print only the primary key, so that it can be saved or piped to `-install -` on another machine.
     #[arg(long)]
     print: bool,
     /// Remove the key even if an offline server has no other key. You must then give that server the new key
@@ -48,7 +48,7 @@ pub(crate) struct Args {
     /// again.
     #[arg(long, value_name = "allow|refuse", value_enum, hide_possible_values = true)]
     plain_text: Option<PlainText>,
-    /// Accepted for compatibility; has no effect, because all members respond by gossip.
+    /// Accepted for compatibility with Consul; has no effect, because all members respond through gossip.
     #[arg(long, default_value_t = 0, allow_hyphen_values = true)]
     relay_factor: i64,
     /// List the keys of this datacenter only.
@@ -150,7 +150,7 @@ fn print(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     let pools = serde_json::from_slice::<Vec<Pool>>(&reply.body)?;
     // During a key rotation, pick the key that most members use. Every member has both keys at that point.
     let in_use = pools.into_iter().flat_map(|pool| pool.primary_keys);
-    // A key that this agent does not have yet is listed by name only.
+    // A key that this agent does not have yet is listed with a description instead of its value; skip it.
     let in_use = in_use.filter(|(key, _)| !key.contains(' '));
     let Some((key, _)) = in_use.max_by_key(|(_, count)| *count) else {
         return Ok(output.refuse("the agent did not report a primary key"));

@@ -1,4 +1,4 @@
-//! `corediscover lint`: finds lines in user-data and units that machines would read differently than intended.
+//! `corediscover lint`: finds lines in user-data and unit files that a machine would reject or misinterpret.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};

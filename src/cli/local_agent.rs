@@ -20,7 +20,7 @@ use crate::tasks::StopRequest;
 /// Parser for the agent's flags, which follow `--`.
 #[derive(Parser)]
 #[command(name = "agent", disable_version_flag = true)]
-struct Line {
+struct AgentCommandLine {
     #[command(flatten)]
     args: agent::Args,
 }
@@ -35,8 +35,10 @@ pub(super) struct CheckedFlags {
 impl CheckedFlags {
     /// Validates the flags. `decided` holds the settings from bootstrap's own flags, which take precedence.
     pub(super) fn new(flags: &[String], decided: Fragment) -> anyhow::Result<Self> {
-        let line = Line::try_parse_from(std::iter::once("agent").chain(flags.iter().map(String::as_str)))
-            .map_err(|error| fault(format!("invalid agent flags: {error}"), "check the flags after `--`"))?;
+        let line = AgentCommandLine::try_parse_from(
+            std::iter::once("agent").chain(flags.iter().map(String::as_str)),
+        )
+        .map_err(|error| fault(format!("invalid agent flags: {error}"), "check the flags after `--`"))?;
         line.args.follow_parent()?;
         let settings = line.args.clone().settings(decided.clone())?;
         if settings.server || settings.bootstrap {
@@ -49,7 +51,7 @@ impl CheckedFlags {
     }
 }
 
-/// Starts agents with the given settings, one at a time.
+/// Starts an agent when bootstrap requests one. At most one agent runs at a time.
 pub(super) struct LocalAgent {
     /// The settings at the start of the process.
     settings: Settings,
@@ -65,7 +67,7 @@ impl LocalAgent {
         Self { source: Arc::new(Source::new(settings.clone(), read, taken)), settings }
     }
 
-    /// Where the settings came from, for reloads.
+    /// Returns the source from which the settings are reloaded.
     pub(super) fn source(&self) -> Arc<Source> {
         self.source.clone()
     }
@@ -81,8 +83,8 @@ impl AgentRunner for LocalAgent {
     fn has_raft_state(&self) -> anyhow::Result<bool> {
         let folder = self.raft_folder()?;
         let there = folder.try_exists().with_context(|| format!("cannot access {}", folder.display()))?;
-        // A replaced server moved its Raft log away on purpose. It still counts as having Raft state, because
-        // no data was lost.
+        // A server that was replaced has deliberately moved its Raft log aside. It still counts as having
+        // Raft state, because it has not lost any data.
         Ok(there || self.settings.data_dir.as_deref().map_or(Ok(false), crate::agent::was_server)?)
     }
 

@@ -75,7 +75,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     Ok(EXIT_FINE)
 }
 
-/// Consul's name for the status number in `/v1/agent/members`.
+/// Returns Consul's name for a status number in `/v1/agent/members`.
 pub(super) fn status_text(status: u8) -> &'static str {
     match status {
         1 => "alive",
@@ -107,7 +107,8 @@ fn address(member: &Member) -> String {
     }
 }
 
-/// Consul's table. Our own version is the last column, so that the others stay where scripts look for them.
+/// Formats the members as Consul's table. Our `Version` column comes last, so that Consul's columns stay
+/// where scripts expect them.
 fn standard(members: &[Member], as_consul: bool) -> String {
     let titles =
         ["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Partition", "Segment", "Version"];

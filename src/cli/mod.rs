@@ -1,4 +1,4 @@
-//! The command line: one file per command. Only `output.rs` prints.
+//! The command-line interface, with one module per command. All output goes through `output.rs`.
 //!
 //! Exit codes: 0 success, 1 failure, 2 usage error. [`as_consul`] defines the codes used when the binary is
 //! invoked as `consul`. Consul's flags work with one dash or two ([`arguments`]).
@@ -360,7 +360,8 @@ pub(crate) fn block_on<T>(future: impl Future<Output = anyhow::Result<T>>) -> an
     result.context("the command did not run")?
 }
 
-/// Not generic, so that the runtime's code is compiled once rather than for each command.
+/// The non-generic part of [`block_on`], so that the runtime's code is compiled once rather than for each
+/// command.
 fn run_to_its_end(future: std::pin::Pin<Box<dyn Future<Output = ()> + '_>>) -> anyhow::Result<()> {
     let runtime = crate::host::runtime::build();
     runtime.context("cannot start the runtime's threads")?.block_on(future);

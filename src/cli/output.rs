@@ -1,4 +1,4 @@
-//! The only place that prints: data on stdout, everything else on stderr.
+//! Prints the output of commands: data to stdout, and everything else to stderr.
 
 use std::io::{ErrorKind, Write as _};
 use std::process::ExitCode;
@@ -13,7 +13,7 @@ use crate::hint;
 /// process killed by SIGPIPE.
 const EXIT_BROKEN_PIPE: u8 = 141;
 
-/// Stdout is a closed pipe. The command exits silently.
+/// Error for a closed stdout pipe, on which the command exits without a message.
 #[derive(Debug, thiserror::Error)]
 #[error("standard output is closed")]
 struct StdoutClosed;
@@ -25,7 +25,7 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    /// Stdout and stderr of this process.
+    /// Output with corediscover's own exit code for usage errors.
     pub(super) fn standard() -> Self {
         Self { usage_code: EXIT_USAGE }
     }

@@ -1,5 +1,5 @@
-//! `corediscover reboot`: reboots this machine after updates when the cluster can spare it, and releases the
-//! reboot lock of a machine that does not come back.
+//! `corediscover reboot`: reboots this machine after an update, once the cluster can tolerate its absence.
+//! Can also release the reboot lock of a machine that has not come back.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ const SYSTEMCTL: [&str; 2] = ["systemctl", "reboot"];
 
 /// Files that Debian's package manager locks while it changes packages.
 const PACKAGE_LOCKS: [&str; 2] = ["/var/lib/dpkg/lock-frontend", "/var/lib/dpkg/lock"];
-/// Interval for polling the file and for retrying requests to the agent.
+/// Interval for polling the reboot-required file and for retrying requests to the agent.
 const PAUSE: Duration = Duration::from_secs(10);
 /// Timeout for the reboot command, which only initiates the shutdown.
 const COMMAND_TIME_MAX: Duration = Duration::from_mins(1);
@@ -124,8 +124,8 @@ fn is_locked(path: &Path) -> bool {
     fcntl_getlk(&file, &Flock::from(FlockType::WriteLock)).is_ok_and(|holder| holder.is_some())
 }
 
-/// Repeats a request until the agent grants it. Returns `false` once `is_wanted` does. Logs a rejection
-/// whenever its reason changes.
+/// Repeats a FleetLock request until the agent grants it, and returns `true`. Gives up and returns `false` as
+/// soon as `is_wanted` returns `false`. Logs a rejection whenever its reason changes.
 async fn is_granted(client: &Client, path: &str, is_wanted: impl Fn() -> bool) -> bool {
     let mut logged = String::new();
     while is_wanted() {

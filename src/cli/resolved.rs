@@ -76,7 +76,7 @@ enum RestartArg {
     Always,
 }
 
-/// The agent's DNS server and domain.
+/// Flags that locate the agent's DNS server and name its domain.
 #[derive(clap::Args)]
 struct TargetArgs {
     /// The agent's domain.
@@ -123,8 +123,8 @@ struct ApplyArgs {
     /// Also serve containers: the resolver listens on Docker's bridge, and Docker is configured to use it.
     #[arg(long)]
     docker: bool,
-    /// Address of Docker's bridge, on which the resolver listens too [default: the one that Docker has or will
-    /// create]
+    /// Address of Docker's bridge, on which the resolver also listens [default: the address that Docker uses
+    /// or will use].
     #[arg(long, value_name = "IP", requires = "docker")]
     bridge: Option<IpAddr>,
     /// When dockerd may be restarted.
@@ -137,7 +137,7 @@ struct RemoveArgs {
     /// Also undo `apply --docker`.
     #[arg(long)]
     docker: bool,
-    /// Do not wait for a necessary restart of the resolver; for use in systemd units, which would block it.
+    /// Do not wait for the resolver to restart. Use this inside systemd units, where waiting would deadlock.
     #[arg(long)]
     no_block: bool,
 }

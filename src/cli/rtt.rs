@@ -80,8 +80,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Ok(time) => time,
         Err(text) => {
             output.note(&format!(
-                "{text}\n{HINT_PREFIX}an agent publishes its coordinate within 15 s of starting, or during an upgrade, \
-                 one hour after the last server is upgraded"
+                "{text}\n{HINT_PREFIX}an agent publishes its coordinate within 15 s of starting; after an upgrade, \
+                 coordinates appear one hour after the last server was upgraded"
             ));
             return Ok(EXIT_FAILED);
         }

@@ -147,7 +147,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     }
 }
 
-/// The services that configuration files define.
+/// Reads the service definitions from configuration files, and prints any warnings.
 fn defined(files: &[PathBuf], output: &mut Output) -> anyhow::Result<Vec<Value>> {
     let fragment = read_paths(files, None)?;
     for warning in &fragment.warnings {

@@ -1,5 +1,5 @@
-//! This machine's settings file, whose path the units pass in an environment variable. Its settings take
-//! precedence over flags.
+//! Reads this machine's settings file, whose path the units pass in an environment variable. Its settings
+//! take precedence over flags.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -27,7 +27,7 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Draft> {
         .hint("correct that line, or remove it to use the flags in the unit")
 }
 
-/// The agent's settings in the file.
+/// Reads the file and converts it to agent configuration.
 pub(super) fn for_agent(path: &Path) -> anyhow::Result<Fragment> {
     let file = read(path)?;
     let addresses: Vec<String> = file.client.iter().map(ToString::to_string).collect();
@@ -61,7 +61,8 @@ pub(super) fn at_agent(given: String, file: Option<&Path>) -> anyhow::Result<Str
     })
 }
 
-/// Appends the agent flag that corresponds to one of the unit's environment variables to the unit's command.
+/// Appends `flag` and `value` to a unit's command line as an agent flag, which for `bootstrap` means after
+/// `--`. Used for settings that the unit passes in environment variables.
 pub(super) fn with_flag(mut words: Vec<String>, flag: &str, value: Option<&str>) -> Vec<String> {
     if let Some(value) = value {
         let is_bootstrap = words.get(1).is_some_and(|command| command == "bootstrap");

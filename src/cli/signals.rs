@@ -1,5 +1,5 @@
-//! Unix signals: SIGINT and SIGTERM stop the process, and SIGHUP reloads its configuration. A SIGINT (Ctrl-C)
-//! during shutdown exits immediately.
+//! Handles Unix signals. SIGINT and SIGTERM stop the process, and SIGHUP reloads its configuration. A SIGINT
+//! (Ctrl-C) during shutdown makes the process exit immediately.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -18,8 +18,8 @@ use crate::tasks::StopRequest;
 /// Exit code after a forced shutdown, as in Consul.
 const EXIT_AT_ONCE: i32 = 1;
 
-/// Makes a SIGINT that follows a stop signal exit the process immediately, even if it hangs. SIGTERM never
-/// does this, because process managers send one after the terminal's SIGINT.
+/// Makes a SIGINT that follows a stop signal exit the process immediately, even if shutdown hangs. SIGTERM
+/// never forces an exit, because process managers send it right after the terminal's SIGINT.
 fn end_at_once_when_asked_again() -> std::io::Result<()> {
     let asked = Arc::new(AtomicBool::new(false));
     // Register this handler first, so that the first SIGINT does not see the flag that it sets itself.
@@ -52,7 +52,7 @@ pub(crate) fn stop_request(on_hangup: impl Fn() + Send) -> anyhow::Result<impl F
 /// Signals that a command catches in order to forward them to its child process.
 pub(crate) struct ForwardedSignals {
     listeners: Vec<(Signal, unix::Signal)>,
-    /// Signals that were put back with `put_back`.
+    /// Signals requeued by `put_back`, which `next` returns first.
     waiting: VecDeque<Signal>,
 }
 
@@ -67,7 +67,7 @@ impl ForwardedSignals {
         Ok(passed)
     }
 
-    /// Catches these signals too, as [`ForwardedSignals::catch`].
+    /// Adds more signals to those that are caught; see [`ForwardedSignals::catch`].
     ///
     /// # Errors
     /// When a handler cannot be installed.

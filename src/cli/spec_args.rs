@@ -97,9 +97,9 @@ pub(super) struct SpecArgs {
 
 /// The outcome of reading a provisioning command's options.
 pub(super) enum Request {
-    /// `--print-spec`: the settings are printed, and nothing is left to do.
+    /// `--print-spec` was given and the spec has been printed, so nothing is left to do.
     Done,
-    /// Output is to be generated.
+    /// The command should generate its output.
     Make(RenderJob),
 }
 
@@ -110,7 +110,8 @@ pub(super) struct RenderJob {
 }
 
 impl SpecArgs {
-    /// Merges the flags, `more` (flags of one command) and the spec file; prints the result for `--print-spec`.
+    /// Merges the shared flags, the command's own settings in `more`, and the spec file. With `--print-spec`,
+    /// prints the result.
     pub(super) fn request(self, format: Format, more: Draft, output: &mut Output) -> anyhow::Result<Request> {
         let (print_spec, explains) = (self.print_spec, self.explain);
         let spec = self.into_spec(format, more).map_err(|error| match error.downcast_ref::<SpecError>() {
@@ -136,8 +137,8 @@ impl SpecArgs {
         Ok(flags.over(file).into_spec(format)?)
     }
 
-    /// The merged settings for commands with several formats, and whether to explain the output; `None` after
-    /// `--print-spec`.
+    /// Returns the merged settings and whether `--explain` was given, for commands that generate several
+    /// formats. Returns `None` if `--print-spec` was given.
     pub(super) fn into_draft(self) -> anyhow::Result<Option<(Draft, bool)>> {
         if self.print_spec {
             return Ok(None);
@@ -147,7 +148,8 @@ impl SpecArgs {
         Ok(Some((flags.over(file), explains)))
     }
 
-    /// Returns the flags, with `more` (flags of one command), and the spec file as two drafts.
+    /// Returns two drafts: one from the flags and the command's own settings in `more`, and one from the spec
+    /// file.
     fn drafts(self, more: Draft) -> anyhow::Result<(Draft, Draft)> {
         let file = match &self.spec_file {
             Some(path) => read_spec_file(path)?,
@@ -193,7 +195,7 @@ impl RenderJob {
         Ok(())
     }
 
-    /// Reminds the user on stderr if this output needs an etcd that it does not install.
+    /// Prints a note to stderr if the generated configuration needs a local etcd that it does not install.
     pub(super) fn note_etcd(&self, output: &mut Output) {
         if matches!(self.spec.etcd, Etcd::Local { .. }) {
             output.note(

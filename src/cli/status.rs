@@ -12,6 +12,7 @@ use super::reboot::REBOOT_LOCK;
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, explain, table};
 use crate::client::{Client, ClientError, Member};
 use crate::model::acl::{Announcement, TAG_ACL_POLICY};
+use crate::model::count::counted;
 use crate::model::doctor::acl_policy::{self, CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS};
 use crate::model::doctor::cluster::{Disagreement, IGNORED_PROTECTION, Peer, WAITS_FOR_ACLS, disagreements};
 use crate::model::doctor::gossip_port::CutOff;
@@ -107,8 +108,8 @@ pub(super) async fn read(client: &Client) -> Result<Status, ClientError> {
         services.insert(name, passing);
     }
     let mut status = assess(leader, voters, &members, services);
-    // Without a token, the agent does not report filtering. An empty list implies it, since the agent is
-    // itself a member.
+    // For a request without a token, the agent does not report that ACLs filtered the list. An empty list
+    // implies filtering, because the agent is itself a member.
     if hides_members || members.is_empty() {
         // A server that is hidden from the token must not be reported as dead.
         status.disagreements.retain(|found| !matches!(found, Disagreement::Voter { name: None, .. }));
@@ -185,7 +186,8 @@ fn ignored_protection(own: &Value) -> Option<String> {
     (!keys.is_empty()).then(|| keys.join(", "))
 }
 
-/// The members that may not enforce the cluster's ACLs. `own` is the response of `/v1/agent/self`.
+/// Returns problems with members that may not enforce the cluster's ACLs. `own` is the response of
+/// `/v1/agent/self`.
 fn acl_problems(members: &[Member], own: &Value) -> Vec<acl_policy::Problem> {
     let config = &own["DebugConfig"];
     let policy = Announcement::in_effect(config[CLUSTER_ACL_POLICY].as_str(), true).unwrap_or_default();
@@ -307,9 +309,9 @@ fn assess(
     }
 }
 
-/// The status of a member that is alive.
+/// Gossip status code of a member that is alive.
 const ALIVE: u8 = 1;
-/// The status of a member that has left.
+/// Gossip status code of a member that has left.
 const LEFT: u8 = 3;
 
 fn role(member: &Member, address: &String, leader: &str, voters: &[String], peers: &[Peer]) -> String {
@@ -362,10 +364,10 @@ impl Status {
 
     /// Adds advice about the risks of having fewer than three servers, unless an operator set that number.
     ///
-    /// Clients are not promoted automatically once there are three machines. The log does not record whether
-    /// the cluster was bootstrapped with one server for lack of machines or on purpose
-    /// (`-bootstrap-expect 1`, `fleet up --servers 1`), and a deliberate choice must be kept. So `status`,
-    /// `doctor` and `fleet up` print the command instead.
+    /// Clients are not promoted automatically when the cluster grows to three machines. The Raft log does not
+    /// record whether the cluster was bootstrapped with one server for lack of machines or on purpose
+    /// (`-bootstrap-expect 1`, `fleet up --servers 1`), and a deliberate choice must be respected. So
+    /// `status`, `doctor` and `fleet up` only suggest the command that adds servers.
     fn advise_more_servers(&mut self, report: &Value, members: &[Member]) {
         let wanted = report["Wanted"].as_u64().and_then(|wanted| usize::try_from(wanted).ok());
         if report["WantedByOperator"] == true || wanted.is_none_or(|wanted| wanted >= SERVERS_USUAL) {
@@ -388,7 +390,8 @@ impl Status {
     pub(super) fn text(&self) -> Result<String, std::fmt::Error> {
         let mut text = String::new();
         let leader = if self.leader.is_empty() { "none" } else { &self.leader };
-        writeln!(text, "Leader {leader}, {} voters, {} may fail", self.voters.len(), self.fault_tolerance)?;
+        let voters = counted(self.voters.len(), "voter");
+        writeln!(text, "Leader {leader}, {voters}, {} may fail", self.fault_tolerance)?;
         for line in self.servers.iter().chain(&self.advice) {
             writeln!(text, "{line}")?;
         }

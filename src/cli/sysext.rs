@@ -22,8 +22,8 @@ pub(crate) struct Args {
     /// Output directory; created if it does not exist.
     #[arg(long, value_name = "DIR", required_unless_present = "print_spec")]
     out: Option<PathBuf>,
-    /// The target system: `flatcar`, `ID=SYSEXT_LEVEL` from another system's os-release, or `_any` (needs systemd
-    /// 252).
+    /// Target system: `flatcar`, `ID=SYSEXT_LEVEL` with the values from another system's os-release, or
+    /// `_any` (needs systemd 252).
     #[arg(long, value_name = "SYSTEM", default_value = "flatcar")]
     system: Host,
     /// Do not copy this binary into the tree.

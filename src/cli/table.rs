@@ -14,7 +14,7 @@ pub(super) fn lay_out_apart<Row: AsRef<[String]>>(rows: &[Row], gap: usize) -> S
     aligned(rows.iter().map(AsRef::as_ref).collect(), gap)
 }
 
-/// Not generic, so that it is compiled once.
+/// The non-generic part of [`lay_out_apart`], so that it is compiled once.
 fn aligned(rows: Vec<&[String]>, gap: usize) -> String {
     let rows: Vec<Vec<String>> =
         rows.iter().map(|row| row.iter().map(|cell| visible(cell)).collect()).collect();

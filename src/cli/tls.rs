@@ -152,7 +152,7 @@ fn create_certificate(args: &CertArgs, output: &mut Output) -> anyhow::Result<u8
     save(&issued, &files, output)
 }
 
-/// Describes the certificate, with the names that peers use for this kind.
+/// Builds the parameters of a certificate, including the DNS names that peers expect for this `kind`.
 fn wanted(args: &CertArgs, kind: &str) -> Wanted {
     let name = format!("{kind}.{}.{}", args.dc, args.domain);
     let mut names = args.additional_dnsname.clone();

@@ -1,4 +1,4 @@
-//! Reads the ACL token from a file or an environment variable, which unlike command lines are hidden from
+//! Reads the ACL token from a file or an environment variable. Unlike command lines, both are hidden from
 //! other users.
 
 use std::path::{Path, PathBuf};

@@ -1,8 +1,8 @@
 //! `corediscover uninstall`: removes this machine from its cluster and deletes everything that was installed
 //! on it.
 //!
-//! The order matters: anything that could leave the machine in its cluster, or break name resolution in its
-//! containers, fails before anything is deleted. Every step is idempotent.
+//! The order of the steps matters. The steps whose failure would leave the machine in its cluster, or break
+//! name resolution in its containers, run before anything is deleted. Every step is idempotent.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -136,8 +136,8 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
 /// An agent that can leave its cluster.
 struct Leaving {
     client: Client,
-    /// Whether it is the only server of a cluster that continues, so that no other machine has all the data
-    /// yet.
+    /// Whether this is the only server of a cluster that has other members. If so, no other machine has a
+    /// full copy of the data yet.
     is_only: bool,
 }
 
@@ -205,8 +205,8 @@ fn prepare(args: &Args, output: &mut Output) -> anyhow::Result<Option<Leaving>> 
     Ok(Some(Leaving { client, is_only }))
 }
 
-/// Fails if ACLs hide some members, because this machine could hold the only copy of their cluster's KV
-/// entries.
+/// Fails if ACLs hide some members. Without the full list, it is unknown whether this machine holds the only
+/// copy of KV entries that other members still need.
 fn check_sight(found: &[Disagreement]) -> anyhow::Result<()> {
     if !found.contains(&Disagreement::Hidden) {
         return Ok(());
@@ -217,7 +217,7 @@ fn check_sight(found: &[Disagreement]) -> anyhow::Result<()> {
     ))
 }
 
-/// Where this machine's agent listens, according to its unit and the settings of `fleet apply`.
+/// Returns the local agent's HTTP address, according to its unit and the settings file.
 fn agent_address() -> Option<String> {
     let unit = unit_files::find(AGENT)?;
     let file = variable(&unit.texts(), VARIABLE).and_then(|path| settings_file::read(Path::new(&path)).ok());
@@ -243,7 +243,7 @@ fn tell_to_forget(output: &mut Output) {
     ));
 }
 
-/// The name of this machine's agent in its cluster, according to its unit.
+/// Returns the local agent's node name, according to its unit.
 fn node_name() -> String {
     let said = unit_files::find(AGENT).and_then(|unit| flag_in_unit(&unit.text, "node"));
     let is_id = said.as_deref() == Some("%m");
@@ -252,7 +252,7 @@ fn node_name() -> String {
     said.unwrap_or_else(|| rustix::system::uname().nodename().to_string_lossy().into_owned())
 }
 
-/// The agent's data directory, according to its unit.
+/// Returns the agent's data directory, according to its unit.
 fn data_dir() -> PathBuf {
     let said = unit_files::find(AGENT).and_then(|unit| flag_in_unit(&unit.text, "data-dir"));
     said.map_or_else(|| DATA.into(), PathBuf::from)
@@ -272,13 +272,14 @@ fn remove_units(units: &[&str], purge: bool, output: &mut Output) -> anyhow::Res
     }
     systemctl(&["daemon-reload"])?;
     if !units.is_empty() {
-        // Fails for units that have not failed, which does not matter.
+        // systemctl may report an error for units that are not in the failed state; ignore it.
         drop(systemctl(&[&["reset-failed"], units].concat()));
     }
     Ok(())
 }
 
-/// Removes the settings that `fleet` has written. They would take precedence over the flags of units that are installed later.
+/// Removes the settings that `fleet` wrote, which would otherwise override the flags of units that are
+/// installed later.
 fn remove_settings(output: &mut Output) -> anyhow::Result<()> {
     let folders = READERS.map(|unit| Path::new(UNITS).join(format!("{unit}.d")));
     remove(Path::new(NEW_FILE), output)?;

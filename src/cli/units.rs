@@ -51,7 +51,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     Ok(EXIT_FINE)
 }
 
-/// The files with these names, or all files if no name is given.
+/// Selects the files named in `only`, or all files if it is empty. Fails on an unknown name.
 fn chosen(files: Vec<UnitFile>, only: &[String]) -> anyhow::Result<Vec<UnitFile>> {
     if let Some(unknown) = only.iter().find(|name| !files.iter().any(|file| file.name == name.as_str())) {
         let names: Vec<&str> = files.iter().map(|file| file.name).collect();

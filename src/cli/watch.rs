@@ -154,8 +154,8 @@ async fn follow(
                 Duration::ZERO
             }
             Err(error) => {
-                // An error on the first query is fatal, since the arguments may be wrong. Only a watch with a
-                // handler waits for a leader.
+                // An error on the first query is fatal, since the arguments may be wrong. The exception is a
+                // watch with a handler, which keeps retrying while the cluster has no leader.
                 let waits = !matches!(target, Target::Output) && causes(&error).contains(NO_LEADER);
                 if !has_answered && !waits {
                     return Err(error);

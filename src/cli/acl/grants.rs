@@ -43,7 +43,7 @@ impl RoleArgs {
 }
 
 impl GrantArgs {
-    /// Parses the flags into grants.
+    /// Converts the flags to grants. Fails if an identity or `-var` is malformed.
     pub(super) fn read(&self) -> Result<Grants, String> {
         let services = self.service_identity.iter().map(|text| {
             let parts: Vec<&str> = text.split(':').collect();
@@ -93,7 +93,8 @@ impl Grants {
         *self == Self::default()
     }
 
-    /// Applies `given`. Each non-empty list in it replaces the current list, or extends it if `add` is set.
+    /// Merges `given` into these grants. Each non-empty list in `given` replaces the current list, or extends
+    /// it if `add` is set.
     pub(super) fn change(&mut self, given: Self, add: bool) {
         merge(&mut self.policies, given.policies, add);
         merge(&mut self.roles, given.roles, add);

@@ -88,7 +88,8 @@ impl Agent<'_> {
         self.get(&format!("/v1/acl/{}", T::ALL), what)
     }
 
-    /// Deletes the object in `found` and prints a confirmation.
+    /// Deletes the object whose ID [`Self::find`] returned, and prints a confirmation. If the lookup failed,
+    /// returns its exit code.
     pub(super) fn delete_found<T: Kind>(
         &self,
         found: Result<String, u8>,

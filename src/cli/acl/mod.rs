@@ -146,12 +146,12 @@ impl<'a> Agent<'a> {
         self.connection.query()
     }
 
-    /// Reads an object; `what` is the prefix of the error message.
+    /// Reads an object. `what` is the prefix of the error message.
     fn get<T: DeserializeOwned>(&self, path: &str, what: &str) -> anyhow::Result<T> {
         explain(self.try_get(path)?, what)
     }
 
-    /// Reads an object that may not exist.
+    /// Reads an object, and returns a request error unchanged so that the caller can handle a 404.
     fn try_get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<Result<T, ClientError>> {
         let query = self.query();
         block_on(async { Ok(self.client.get_json(path, &query).await) })

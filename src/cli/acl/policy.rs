@@ -23,7 +23,7 @@ enum PolicyCommand {
         #[arg(long, default_value = "", hide_default_value = true)]
         name: String,
         #[command(flatten)]
-        content: Content,
+        content: PolicyArgs,
     },
     /// Print a policy.
     Read {
@@ -39,7 +39,7 @@ enum PolicyCommand {
         #[command(flatten)]
         which: Selector,
         #[command(flatten)]
-        content: Content,
+        content: PolicyArgs,
         /// Clear the fields that are not given, instead of keeping them.
         #[arg(long)]
         no_merge: bool,
@@ -59,7 +59,7 @@ enum PolicyCommand {
 }
 
 #[derive(clap::Args)]
-struct Content {
+struct PolicyArgs {
     /// Description of the policy.
     #[arg(long)]
     description: Option<String>,
@@ -71,7 +71,7 @@ struct Content {
     valid_datacenter: Vec<String>,
 }
 
-impl Content {
+impl PolicyArgs {
     /// Overwrites the fields of `policy` for which a flag was given.
     fn apply(self, policy: &mut Policy) -> Result<(), String> {
         if let Some(rules) = self.rules {

@@ -56,7 +56,7 @@ pub(super) struct Variables {
     pub(super) name: String,
 }
 
-/// Where the permissions of a token or role come from. Only tokens have roles.
+/// The policies, roles and identities that are attached to a token or role. Only tokens have roles.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Grants {

@@ -26,7 +26,7 @@ enum TemplatedPolicyCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
-    /// Print a templated policy's variables; -meta adds its rules.
+    /// Print the variables of a templated policy; with -meta, also print its rules.
     Read {
         #[command(flatten)]
         common: CommonArgs,

@@ -24,22 +24,22 @@ const ANSWER_WAIT: Duration = Duration::from_secs(20);
 /// Status code of an alive member in the agent's responses.
 const ALIVE: u8 = 1;
 
-/// Facts reported by a responding agent.
+/// The state that a running agent reports about itself and its cluster.
 #[derive(Debug, Clone)]
 pub(super) struct Agent {
-    /// Its view of the cluster.
+    /// The agent's view of the cluster.
     pub(super) told: Told,
-    /// The members, with the fields that identify them.
+    /// The cluster's members, reduced to the fields that the identity check needs.
     pub(super) members: Vec<identity::Member>,
-    /// Its cluster ID.
+    /// ID of the agent's cluster.
     pub(super) cluster: Option<ClusterId>,
-    /// The address that it advertises.
+    /// The address that the agent advertises.
     pub(super) address: IpAddr,
-    /// Its node name.
+    /// The agent's node name.
     pub(super) node: String,
-    /// Its gossip port.
+    /// The agent's gossip port.
     pub(super) port: u16,
-    /// Its gossip encryption state.
+    /// State of gossip encryption.
     pub(super) gossip: Gossip,
 }
 
@@ -67,10 +67,10 @@ pub(super) async fn ask(client: anyhow::Result<Client>) -> Result<Agent, Untold>
     }
 }
 
-/// Whether the agent is healthy and only requires a token or a certificate.
+/// Whether the error only means that the agent requires a token or a certificate, and is otherwise healthy.
 fn is_refusal(error: &anyhow::Error) -> bool {
     let Some(error) = error.downcast_ref::<ClientError>() else { return false };
-    // This error is caused by the cluster, not by the token.
+    // The agent also returns 403 when no server is reachable to resolve the token, which is a cluster problem.
     let lacks_servers =
         matches!(error, ClientError::Status { body, .. } if body.contains("no server answers"));
     error.is_about_tls() || error.is_forbidden() && !lacks_servers

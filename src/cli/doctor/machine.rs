@@ -38,7 +38,7 @@ const ENGINE: &str = "dockerd";
 const ENGINE_PROGRAMS: [&str; 3] = ["/usr/bin/dockerd", "/usr/sbin/dockerd", "/usr/local/bin/dockerd"];
 /// The Docker daemon's unit.
 const ENGINE_UNIT: &str = "docker.service";
-/// Files other than its unit that configure where Docker listens.
+/// Files, besides `docker.service`, that can configure Docker's listen addresses.
 const ENGINE_FILES: [&str; 4] = [
     "/etc/docker/daemon.json",
     "/etc/default/docker",
@@ -49,7 +49,8 @@ const ENGINE_FILES: [&str; 4] = [
 /// State directories of cloud-init and coreos-cloudinit, which set up a machine from its user-data.
 const USER_DATA: [&str; 2] = ["/var/lib/cloud/instance", "/var/lib/coreos-cloudinit"];
 
-/// Whether Docker runs on a machine that was set up from user-data. Does not query the metadata service.
+/// Whether containers might be able to read the user-data, because Docker runs on a machine that was set up
+/// from user-data. Does not query the metadata service.
 pub(super) fn may_expose_user_data(docker: &Result<Docker, String>) -> bool {
     let runs = matches!(docker, Ok(Docker { engine: Engine::Answers { .. }, .. }));
     runs && USER_DATA.iter().any(|path| Path::new(path).exists())
@@ -133,7 +134,7 @@ pub(super) struct Disk {
     pub(super) unread: Option<String>,
 }
 
-/// Reads the identity from the disk.
+/// Reads the machine ID, the incarnation and the cluster ID from disk, and lists the machine's addresses.
 pub(super) async fn disk(settings: &Settings) -> Disk {
     let (path, data_dir) = (settings.machine_id_file.clone(), settings.data_dir.clone());
     let given = settings.machine_id.clone();
@@ -204,7 +205,7 @@ pub(super) async fn docker(settings: &Settings) -> Result<Docker, String> {
     Ok(Docker { host, socket, engine, installed, needed, has_group })
 }
 
-/// Probes the listeners that may belong to Docker for an API without TLS.
+/// Probes the listening sockets that may belong to Docker, to find out whether its API is exposed without TLS.
 pub(super) async fn open_docker(listeners: &Result<Vec<Listener>, String>) -> Result<OpenDocker, String> {
     let candidates = candidates(listeners.as_ref().map_err(Clone::clone)?);
     let looked = program::within("probe Docker's API", LOOK_WAIT, move || {
@@ -228,7 +229,8 @@ pub(super) async fn open_docker(listeners: &Result<Vec<Listener>, String>) -> Re
     looked.await.map_err(|error| causes(&error))
 }
 
-/// Whether the clock is synchronised, and how it compares with the clocks of etcd's other machines.
+/// Checks whether the clock is synchronised, and collects its offsets from the clocks of the other etcd
+/// members.
 pub(super) async fn clock(store: &Store) -> clock::Facts {
     let container = host_clock::is_container();
     let synchronised = if container {

@@ -17,7 +17,7 @@ use crate::model::provision::units::{AGENT, INSTALL, RESOLVED};
 use crate::model::resolved::RESOLVER;
 
 impl Settings {
-    /// Returns the settings for generating missing units. `docker` is whether Docker is installed.
+    /// Returns the settings for generating missing units. `docker` indicates whether Docker is installed.
     pub(super) fn known(&self, docker: bool) -> Known {
         Known { docker, resolver: unit_files::find(RESOLVER).is_some(), ..self.of_units() }
     }
@@ -60,8 +60,8 @@ impl Settings {
     }
 }
 
-/// Reads the `--join` and `--servers` flags of a gossip-bootstrapped cluster from the agent's data directory.
-/// Returns `None` if the data shows no such cluster.
+/// Reconstructs the `--join` and `--servers` flags from the agent's data directory, for a cluster that was
+/// bootstrapped through gossip. Returns `None` if the directory does not belong to such a cluster.
 ///
 /// Without these flags the new unit would wait for an etcd that does not exist. A server finds the initial
 /// servers in its bootstrap certificate. A client has only peer addresses, so it gets `--servers 1`, which
@@ -105,7 +105,7 @@ mod tests {
     use crate::model::provision::format::Format;
     use crate::model::provision::units::{AGENT, CONTAINERS, Place, REGISTRATOR, RESOLVED, unit_files_at};
 
-    /// The settings of a machine that has all units of `draft` except `missing`.
+    /// Returns the settings of a machine that has all units of `draft` except `missing`.
     fn without(missing: &str, draft: Draft) -> Settings {
         let mut settings = of(&draft.into_spec(Format::Units).unwrap());
         settings.units.retain(|(name, _)| *name != missing);
@@ -127,13 +127,13 @@ mod tests {
             join: ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(|peer| peer.parse().unwrap()).to_vec(),
             ..Draft::default()
         };
-        assert_eq!(written(REGISTRATOR, gossip), REGISTRATOR, "nothing about etcd");
+        assert_eq!(written(REGISTRATOR, gossip), REGISTRATOR, "the command should have no etcd flags");
         let encrypted = Draft {
             etcd: etcd("https://10.0.0.9"),
             etcd_files: TlsFiles { ca: Some("/etc/etcd/ca.pem".parse().unwrap()), ..TlsFiles::default() },
             ..Draft::default()
         };
-        assert_eq!(written(REGISTRATOR, encrypted), REGISTRATOR, "nothing that needs --etcd-ca");
+        assert_eq!(written(REGISTRATOR, encrypted), REGISTRATOR, "the command should not need --etcd-ca");
         let own = Draft {
             servers: Some("5".parse().unwrap()),
             datacenter: Some("ams".parse().unwrap()),
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn units_of_fleet_up_need_no_etcd() {
+    fn suggested_command_has_no_etcd_flag_after_fleet_up() {
         let spec = Spec {
             etcd: Etcd::Absent { join: vec!["10.0.0.1".parse().unwrap()] },
             dns_port: "5353".parse().unwrap(),

@@ -82,8 +82,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     Ok(if errors == 0 { EXIT_FINE } else { EXIT_FAILED })
 }
 
-/// Whether the suggested commands will be run in a root shell. Under sudo, this process is root but the shell
-/// is not.
+/// Whether the user will run the suggested commands in a root shell. Under sudo, this process runs as root
+/// but the user's shell does not.
 fn is_for_root() -> bool {
     let is_by_sudo = std::env::var("SUDO_UID").is_ok_and(|user| user != "0");
     rustix::process::geteuid().is_root() && !is_by_sudo

@@ -24,7 +24,8 @@ const ANSWER_WAIT: Duration = Duration::from_secs(30);
 const FIREWALL_WAIT: Duration = Duration::from_secs(10);
 /// Timeout for Docker to list its containers.
 const DOCKER_WAIT: Duration = Duration::from_secs(10);
-/// Part of our error message when `getent` finds no such name.
+/// Substring of the error from `program::run` when `getent` exits with a failure, as it does for an unknown
+/// name.
 const NO_SUCH_NAME: &str = "failed:";
 
 /// Results of querying systemd-resolved.
@@ -35,7 +36,7 @@ pub(super) struct Resolver {
     pub(super) is_plain: bool,
 }
 
-/// Queries the resolver and the agent.
+/// Looks up a test name through systemd-resolved and directly at the agent.
 pub(super) async fn ask(settings: &Settings) -> Result<Resolver, String> {
     let Some(agent) = settings.dns_target() else { return Err("the agent's DNS is disabled".to_owned()) };
     let target = Target { agent, domain: settings.domain.clone() };
@@ -45,7 +46,7 @@ pub(super) async fn ask(settings: &Settings) -> Result<Resolver, String> {
         .map_err(|error| causes(&error))
 }
 
-/// Resolves the name through the C library, as applications do.
+/// Resolves `consul.service.DOMAIN` through the C library, as applications do.
 pub(super) async fn library(settings: &Settings) -> Result<Answer, String> {
     let name = format!("consul.service.{}", settings.domain);
     match program::run("getent", &["ahosts", &name], ANSWER_WAIT).await {
@@ -55,7 +56,7 @@ pub(super) async fn library(settings: &Settings) -> Result<Answer, String> {
     }
 }
 
-/// Resolves the name inside a running container.
+/// Resolves the test name inside a running container.
 pub(super) async fn inside(
     settings: &Settings,
     docker: &Result<Docker, String>,
@@ -93,7 +94,8 @@ pub(super) async fn find_firewall() -> Firewall {
     looked.unwrap_or(Firewall::Iptables)
 }
 
-/// Returns the last error of the resolver's unit, if that unit should serve containers but does not.
+/// Returns the last error that our resolver unit logged, if it should have set up DNS for containers but has
+/// not.
 pub(super) async fn said(settings: &Settings, resolver: &Result<Resolver, String>) -> Option<String> {
     let is_served = |found: &Resolver| !found.status.containers.is_empty() && found.status.docker;
     if !settings.serves_containers() || resolver.as_ref().is_ok_and(is_served) {

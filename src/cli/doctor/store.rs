@@ -9,6 +9,7 @@ use crate::bootstrap::{Answered, Examined, ask_each};
 use crate::cli::bootstrap::{EtcdArgs, EtcdUrl, etcd};
 use crate::hint::causes;
 use crate::host::{interfaces, unit_files};
+use crate::model::count::counted;
 use crate::model::doctor::clock::Other;
 use crate::model::doctor::etcd::{Endpoint, Facts, Spaces};
 use crate::model::election::View;
@@ -18,10 +19,10 @@ use crate::model::fleet::shell::quote;
 const ANSWER_WAIT: Duration = Duration::from_secs(20);
 /// Timeout for reading the clocks of the other etcd members.
 const CLOCK_WAIT: Duration = Duration::from_secs(5);
-/// Names of etcd's unit: on old CoreOS, on its successors, on Debian.
+/// Names of etcd's unit on CoreOS, on its successors, and on Debian, respectively.
 const UNITS: [&str; 3] = ["etcd2.service", "etcd-member.service", "etcd.service"];
 
-/// Facts about etcd.
+/// The results of querying etcd.
 #[derive(Debug)]
 pub(super) struct Store {
     args: Option<EtcdArgs>,
@@ -32,7 +33,7 @@ pub(super) struct Store {
     clocks: Vec<Other>,
 }
 
-/// Gathers the facts.
+/// Queries each etcd endpoint, reads the bootstrap keys, and compares clocks.
 pub(super) async fn ask(settings: &Settings) -> Store {
     let Some(args) = settings.etcd.clone() else { return Store::none("etcd is not configured") };
     let (urls, tls) = match etcd(&args) {
@@ -118,7 +119,7 @@ impl Store {
         if is_open && certificate.key_ring.is_some() { args.endpoints().into_iter().next() } else { None }
     }
 
-    /// The clocks of other machines.
+    /// Returns the offsets of the other etcd members' clocks from the local clock.
     pub(super) fn clocks(&self) -> Vec<Other> {
         self.clocks.clone()
     }
@@ -143,7 +144,7 @@ impl Store {
                 Some(format!("the bootstrap certificate of cluster {}", certificate.cluster_id))
             }
             None if view.claims.is_empty() => None,
-            None => Some(format!("the claims of {} machines", view.claims.len())),
+            None => Some(format!("the claims of {}", counted(view.claims.len(), "machine"))),
         });
         let other = if examined.space == Space::V3 { Space::V2 } else { Space::V3 };
         let formed = examined.view.certificate.as_ref().is_some_and(|(certificate, _)| certificate.formed);

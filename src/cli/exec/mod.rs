@@ -63,7 +63,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     block_on(async {
         let mut signals = ForwardedSignals::catch(&[Signal::INT, Signal::TERM])?;
         let agent = keys.client.agent_self().await;
-        // The response is not used, so a permission error does not matter.
+        // This request only tests connectivity, so a permission error does not matter.
         if !agent.as_ref().is_err_and(ClientError::is_forbidden) {
             explain(agent, "Error querying Consul agent")?;
         }

@@ -53,7 +53,8 @@ pub(super) async fn add(
     Ok(())
 }
 
-/// Whether an engine serves the default socket. Does not connect, because socket activation would start Docker.
+/// Whether Docker or Podman is serving the default socket. Does not connect, because socket activation would
+/// start Docker.
 fn is_running() -> anyhow::Result<bool> {
     let socket = docker_socket::file(SOCKET_DEFAULT)?;
     Ok(match socket {

@@ -81,8 +81,8 @@ async fn ask(client: &Client, name: &str, args: &ConnectionArgs) -> anyhow::Resu
     })
 }
 
-/// Returns the instances that are missing from DNS and the number omitted, for `status`. Returns none if the
-/// agent is too old to report them.
+/// Returns the instances that are missing from DNS, and how many more the agent omitted, for `status`. The
+/// list is empty if the agent is too old to report them.
 pub(super) async fn hidden(client: &Client) -> Result<(Vec<Chain>, usize), ClientError> {
     match client.get_json::<Explanation>(PATH, &[("stale", "")]).await {
         Err(ClientError::Status { .. }) => Ok((Vec::new(), 0)),

@@ -4,7 +4,7 @@
 use crate::cli::table::visible;
 use crate::model::explain::{Chain, Explanation, Link, State};
 
-/// Maximum number of lines shown of a check's output.
+/// Maximum number of lines of check output that are shown.
 const OUTPUT_LINES_MAX: usize = 5;
 
 /// Renders a summary line, one line for each healthy instance, and a block for each instance with a problem.

@@ -134,8 +134,8 @@ fn api(settings: &InForce) -> String {
     SocketAddr::new(settings.spec().agent_address(), HTTP_PORT).to_string()
 }
 
-/// Writes the settings file on machines whose settings are unchanged but so far exist only in their units.
-/// This needs no restart.
+/// Creates the settings file on machines that need no change but still keep their settings only in their
+/// units. This needs no restart.
 fn take_over(fleet: &mut Fleet, agents: &[Agent], output: &mut Output) {
     let is_old = |number: &usize| agents[*number].new.is_none() && !agents[*number].state.has_file;
     let old: Vec<usize> = (0..agents.len()).filter(is_old).collect();
@@ -159,7 +159,7 @@ fn roll_out(
     if order.is_empty() {
         return Ok(());
     }
-    // Update agents that are down first: restarting them costs nothing, and the change may fix them.
+    // Update agents that are down first: restarting them does not affect quorum, and the change may fix them.
     let down = outside(fleet, agents, &all, Duration::ZERO);
     order.sort_by_key(|number| !down.contains(number));
     for (at, number) in order.iter().copied().enumerate() {

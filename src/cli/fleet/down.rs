@@ -41,7 +41,8 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let look = |_, machine: &Machine| -> anyhow::Result<Value> {
         machine.check_root()?;
-        // A hung agent reports no status; `uninstall` decides whether that matters.
+        // A hung agent reports no status. That is not an error here; `uninstall` decides later whether to
+        // proceed.
         Ok(machine.cluster_status().unwrap_or_default())
     };
     let statuses: Vec<Value> =
@@ -90,7 +91,7 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     Ok(fleet.code())
 }
 
-/// Lists the user's units that fleet started on the machine, which keep running.
+/// Reports the user's own units that `fleet` started on the machine, because they keep running.
 fn tell_units(machine: &Machine, output: &mut Output) {
     let units = machine.survey.units.iter().filter(|unit| unit.desired > Desired::Inactive);
     let names: Vec<&str> = units.map(|unit| unit.name.as_str()).collect();

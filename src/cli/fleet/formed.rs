@@ -28,7 +28,7 @@ pub(super) fn until_formed(
     let awaited: Vec<usize> = (0..fleet.machines.len()).filter(|number| !has_failed(number)).collect();
     let expected: Vec<Expected<'_>> = awaited.iter().map(|number| expected[*number]).collect();
     let outside = loop {
-        // An agent whose connection is lost meanwhile counts as outside the cluster.
+        // If the SSH connection is lost while waiting, the agent counts as not having joined.
         let status = |number: &usize| fleet.machines[*number].cluster_status().unwrap_or_default();
         let outside = outsiders(&on_all(&awaited, status, |_, _| {}), &expected);
         if outside.is_empty() || Instant::now() >= end {

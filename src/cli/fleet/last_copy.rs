@@ -51,7 +51,7 @@ fn fetch(machine: &Machine, leaving: &Leaving<'_>) -> anyhow::Result<Vec<u8>> {
     if leaving.status["leader"] == "" {
         return Err(fault(
             "no snapshot can be taken, because the cluster has no leader",
-            format!("start the servers that are down (`corediscover fleet doctor` names them); {WITHOUT}"),
+            format!("start the servers that are down (`corediscover fleet doctor` lists them); {WITHOUT}"),
         ));
     }
     let remedy = if leaving.status.is_null() {

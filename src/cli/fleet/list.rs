@@ -41,7 +41,6 @@ impl Args {
     }
 }
 
-/// Runs `list-machines`.
 pub(super) fn machines(machines: &MachineArgs, args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let fleet = Fleet::reach(machines, output)?;
     let row = |machine: &Machine| MachineRow {
@@ -67,7 +66,7 @@ fn sorted<'a, Units: Iterator<Item = &'a UnitRecord>>(
     units
 }
 
-/// Runs `list-units`: fleet's units, and those of corediscover itself.
+/// Runs `list-units`, which shows both the units submitted with `fleet` and corediscover's own units.
 pub(super) fn units(machines: &MachineArgs, args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let fleet = Fleet::reach(machines, output)?;
     let rows: Vec<UnitRow> = sorted(&fleet, |machine| machine.survey.all_units())
@@ -86,7 +85,6 @@ pub(super) fn units(machines: &MachineArgs, args: Args, output: &mut Output) -> 
     Ok(fleet.code())
 }
 
-/// Runs `list-unit-files`.
 pub(super) fn unit_files(machines: &MachineArgs, args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let fleet = Fleet::reach(machines, output)?;
     let mut rows: Vec<UnitFileRow> = Vec::new();

@@ -21,10 +21,10 @@ const USUAL_KEYS: [&str; 3] = ["id_ed25519", "id_ecdsa", "id_rsa"];
 /// The local user database. A static binary cannot use other NSS sources.
 const USERS: &str = "/etc/passwd";
 
-/// Environment variable that stands in for `--machines`.
+/// Environment variable that provides the default for `--machines`.
 const MACHINES_VARIABLE: &str = "COREDISCOVER_MACHINES";
 
-/// Environment variable that stands in for `--token-file`.
+/// Environment variable that provides the default for `--token-file`.
 const TOKEN_VARIABLE: &str = "CONSUL_HTTP_TOKEN_FILE";
 
 /// Which machines to use, and how to log in.
@@ -52,7 +52,7 @@ pub(super) struct MachineArgs {
     /// Add the keys of unknown hosts to the `known_hosts` file; a changed key is still rejected.
     #[arg(long, global = true)]
     accept_new: bool,
-    /// Timeout for each of connection, handshake and login.
+    /// Timeout that applies separately to connecting, the handshake and the login.
     #[arg(long, value_name = "DURATION", global = true, default_value = "10s")]
     timeout: String,
     /// File that contains the ACL token for the machines' agents; alternatively, set `CONSUL_HTTP_TOKEN`.
@@ -61,7 +61,7 @@ pub(super) struct MachineArgs {
 }
 
 /// The machines that the flags select.
-pub(super) struct Chosen {
+pub(super) struct SelectedMachines {
     /// Machines to connect to.
     pub(super) targets: Vec<Target>,
     /// Machines whose SSH address could not be determined, with the reasons.
@@ -69,8 +69,8 @@ pub(super) struct Chosen {
 }
 
 impl MachineArgs {
-    /// The machines that the flags select.
-    pub(super) fn targets(&self) -> anyhow::Result<Chosen> {
+    /// Returns the machines that the flags select.
+    pub(super) fn targets(&self) -> anyhow::Result<SelectedMachines> {
         if self.vagrant && self.listed() {
             let error = fault("--machines and --vagrant cannot be combined", "use only one of them");
             return Err(error.context(Usage("conflicting lists of machines")));
@@ -85,7 +85,7 @@ impl MachineArgs {
                 fault("no machines were given", advice).context(Usage("fleet needs a list of machines"))
             );
         };
-        Ok(Chosen { targets: Self::read(text)?, failed: Vec::new() })
+        Ok(SelectedMachines { targets: Self::read(text)?, failed: Vec::new() })
     }
 
     /// Builds a shell command line that runs another `fleet` command with the same flags.
@@ -123,7 +123,7 @@ impl MachineArgs {
     }
 
     /// Returns the machines given as positional arguments, or else those that the flags select.
-    pub(super) fn or_hosts(&self, command: &str, hosts: &[String]) -> anyhow::Result<Chosen> {
+    pub(super) fn or_hosts(&self, command: &str, hosts: &[String]) -> anyhow::Result<SelectedMachines> {
         if hosts.is_empty() {
             return self.targets();
         }
@@ -134,19 +134,19 @@ impl MachineArgs {
         }
         let parsed = parse_list(&hosts.join(",")).map_err(anyhow::Error::from);
         let targets = parsed.map_err(|error| error.context(Usage("invalid list of machines")))?;
-        Ok(Chosen { targets, failed: Vec::new() })
+        Ok(SelectedMachines { targets, failed: Vec::new() })
     }
 
     /// Looks up each name among the machines that the flags select. A name that is not found is parsed as a
     /// host.
-    pub(super) fn named(&self, hosts: &[String]) -> anyhow::Result<Chosen> {
+    pub(super) fn named(&self, hosts: &[String]) -> anyhow::Result<SelectedMachines> {
         let parsed = parse_list(&hosts.join(",")).map_err(anyhow::Error::from);
         let written = parsed.map_err(|error| error.context(Usage("invalid list of machines")))?;
         if !self.vagrant && self.list().is_none() {
-            return Ok(Chosen { targets: written, failed: Vec::new() });
+            return Ok(SelectedMachines { targets: written, failed: Vec::new() });
         }
         let listed = self.targets()?;
-        let mut chosen = Chosen { targets: Vec::new(), failed: Vec::new() };
+        let mut chosen = SelectedMachines { targets: Vec::new(), failed: Vec::new() };
         for (name, error) in listed.failed {
             if hosts.contains(&name) {
                 chosen.failed.push((name, error));
@@ -163,12 +163,12 @@ impl MachineArgs {
         Ok(chosen)
     }
 
-    /// Whether a flag selects machines.
+    /// Whether `--machines` or `--vagrant` was given on the command line.
     pub(super) fn are_named(&self) -> bool {
         self.vagrant || self.listed()
     }
 
-    /// The value of `--machines`. An empty variable counts as not set.
+    /// Returns the value of `--machines`, treating an empty value as unset.
     fn list(&self) -> Option<&str> {
         self.machines.as_deref().filter(|text| !text.is_empty())
     }
@@ -243,10 +243,10 @@ pub(super) fn time(flag: &str, text: &str, usage: &'static str) -> anyhow::Resul
 
 /// Reads the SSH settings of Vagrant's machines. Each is queried by name, because `vagrant ssh-config` stops
 /// at the first machine that is powered off.
-fn vagrant() -> anyhow::Result<Chosen> {
+fn vagrant() -> anyhow::Result<SelectedMachines> {
     const ADVICE: &str = "run this in the directory of the Vagrantfile, after `vagrant up`";
     let status = ask_vagrant(&["status", "--machine-readable"]).hint(ADVICE)?;
-    let mut chosen = Chosen { targets: Vec::new(), failed: Vec::new() };
+    let mut chosen = SelectedMachines { targets: Vec::new(), failed: Vec::new() };
     for name in vagrant_names(&status) {
         match ask_vagrant(&["ssh-config", &name]) {
             Ok(config) => chosen.targets.push(Target::of_vagrant(&name, config)),

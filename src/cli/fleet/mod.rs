@@ -1,4 +1,4 @@
-//! `corediscover fleet …`: installs the binary and units on machines over SSH. One file per group of commands.
+//! `corediscover fleet`: installs the binary and manages units on remote machines over SSH.
 
 mod apply;
 mod down;
@@ -14,7 +14,7 @@ mod whole;
 
 use clap::Subcommand;
 
-use self::machines::{Chosen, MachineArgs};
+use self::machines::{MachineArgs, SelectedMachines};
 use super::{EXIT_FAILED, EXIT_FINE, Output};
 use crate::fleet::{Machine, on_all, restore_at_signals};
 use crate::hint;
@@ -104,9 +104,13 @@ impl Fleet {
         Self::reach_these(&args.targets()?, args, output)
     }
 
-    /// As [`Fleet::reach`], for machines that were already selected.
-    fn reach_these(chosen: &Chosen, args: &MachineArgs, output: &mut Output) -> anyhow::Result<Self> {
-        let Chosen { targets, failed } = chosen;
+    /// Like [`Fleet::reach`], but for machines that were already selected.
+    fn reach_these(
+        chosen: &SelectedMachines,
+        args: &MachineArgs,
+        output: &mut Output,
+    ) -> anyhow::Result<Self> {
+        let SelectedMachines { targets, failed } = chosen;
         for (name, error) in failed {
             report_failure(name, error, output);
         }
@@ -179,7 +183,7 @@ impl Fleet {
             .collect()
     }
 
-    /// The exit code: success only if no machine failed.
+    /// Returns the exit code, which is success only if no machine failed.
     fn code(&self) -> u8 {
         if self.failed.is_empty() { EXIT_FINE } else { EXIT_FAILED }
     }

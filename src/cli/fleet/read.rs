@@ -45,7 +45,7 @@ pub(super) struct JournalArgs {
     lines: u32,
 }
 
-/// A unit on a machine, as JSON.
+/// The JSON output of `status` for one unit on one machine.
 #[derive(Serialize)]
 struct Row {
     unit: String,
@@ -56,7 +56,6 @@ struct Row {
     sub: String,
 }
 
-/// Runs `status`.
 pub(super) fn status(machines: &MachineArgs, args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
     let mut fleet = Fleet::reach(machines, output)?;
     if args.units.is_empty() {
@@ -100,8 +99,8 @@ pub(super) fn status(machines: &MachineArgs, args: StatusArgs, output: &mut Outp
     Ok(if fine { fleet.code() } else { EXIT_FAILED })
 }
 
-/// Finds the machines that have the units, as pairs of full unit name and machine index. If no machine has a
-/// unit, reports it and returns `false` as the second value.
+/// Returns a pair of full unit name and machine index for each machine that has one of the units. The second
+/// value is `false` if some unit was not found on any machine; each such unit is reported.
 fn find(fleet: &Fleet, units: &[String], output: &mut Output) -> (Vec<(String, usize)>, bool) {
     let known = fleet.known();
     let mut found = Vec::new();
@@ -121,7 +120,6 @@ fn find(fleet: &Fleet, units: &[String], output: &mut Output) -> (Vec<(String, u
     (found, fine)
 }
 
-/// Runs `cat`.
 pub(super) fn cat(machines: &MachineArgs, args: CatArgs, output: &mut Output) -> anyhow::Result<u8> {
     let fleet = Fleet::reach(machines, output)?;
     let (_, fine) = find(&fleet, &args.units, output);

@@ -1,6 +1,6 @@
 //! `fleet ssh`: runs a command or a shell on one machine.
 
-use super::machines::{Chosen, MachineArgs};
+use super::machines::{MachineArgs, SelectedMachines};
 use super::{Fleet, report_failure};
 use crate::cli::{EXIT_FAILED, Output, Usage};
 use crate::fleet::{Lost, Machine, Stream};
@@ -40,7 +40,7 @@ pub(super) fn run(machines: &MachineArgs, args: Args, output: &mut Output) -> an
         let chosen = machines.targets()?;
         let Some(name) = args.machine else {
             let error =
-                fault("no machine was given", "`corediscover fleet ssh MACHINE` or `… ssh --unit UNIT`");
+                fault("no machine was given", "use `corediscover fleet ssh MACHINE`, or pass --unit UNIT");
             return Err(error.context(Usage("fleet ssh needs a machine")));
         };
         let named: Vec<_> = chosen
@@ -49,8 +49,9 @@ pub(super) fn run(machines: &MachineArgs, args: Args, output: &mut Output) -> an
             .filter(|target| target.name == name || target.host == name)
             .cloned()
             .collect();
-        // Machine ids are only known after connecting, so an id needs a connection to every machine.
-        let chosen = if named.len() == 1 { Chosen { targets: named, failed: Vec::new() } } else { chosen };
+        // Machine IDs are known only after connecting, so selecting by ID requires connecting to every machine.
+        let chosen =
+            if named.len() == 1 { SelectedMachines { targets: named, failed: Vec::new() } } else { chosen };
         fleet = Fleet::reach_these(&chosen, machines, output)?;
         if chosen.targets.len() == 1 && fleet.machines.is_empty() {
             return Ok(EXIT_UNKNOWN);
@@ -111,7 +112,7 @@ fn one<'a>(name: &str, machines: &[&'a Machine]) -> anyhow::Result<&'a Machine> 
         [machine] => Ok(machine),
         [] => Err(fault(
             format!("no reachable machine is called `{name}` or runs a unit of that name"),
-            "`corediscover fleet list-machines` lists them",
+            "`corediscover fleet list-machines` lists the machines",
         )),
         several => {
             let names: Vec<&str> = several.iter().map(|machine| machine.target.name.as_str()).collect();

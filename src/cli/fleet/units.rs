@@ -73,15 +73,14 @@ struct RequestedUnit {
     file: Option<String>,
 }
 
-/// Steps for each machine: the unit, the step, and the message after it succeeds.
-type Work = BTreeMap<usize, Vec<(String, Step, Option<String>)>>;
+/// The steps to run, by machine index. Each step has the unit's name and the message to print on success.
+type StepsByMachine = BTreeMap<usize, Vec<(String, Step, Option<String>)>>;
 
-/// Runs `submit`.
 pub(super) fn submit(machines: &MachineArgs, args: SubmitArgs, output: &mut Output) -> anyhow::Result<u8> {
     let asked = args.units.iter().map(|unit| read(unit, true)).collect::<anyhow::Result<Vec<_>>>()?;
     let mut fleet = Fleet::reach(machines, output)?;
     let (wanted, mut fine) = wanted(&fleet.known(), asked, args.replace, output);
-    let mut work = Work::new();
+    let mut work = StepsByMachine::new();
     fine &= place(&fleet, &wanted, &mut work, output, |unit, _| {
         let said = if unit.asks.global {
             format!("Triggered global unit {} submit", unit.name)
@@ -93,7 +92,6 @@ pub(super) fn submit(machines: &MachineArgs, args: SubmitArgs, output: &mut Outp
     finish(&mut fleet, &work, fine, output)
 }
 
-/// Runs `start`.
 pub(super) fn start(machines: &MachineArgs, args: StartArgs, output: &mut Output) -> anyhow::Result<u8> {
     let asked = args.units.iter().map(|unit| read(unit, false)).collect::<anyhow::Result<Vec<_>>>()?;
     if let Some(template) = asked.iter().find(|asked| is_template(&asked.name)) {
@@ -120,7 +118,7 @@ pub(super) fn start(machines: &MachineArgs, args: StartArgs, output: &mut Output
             ));
         }
     }
-    let mut work = Work::new();
+    let mut work = StepsByMachine::new();
     fine &= place(&fleet, &wanted, &mut work, output, |unit, number| {
         let machine = &fleet.machines[number];
         let on = tables::place(&machine.place(), &View::default());
@@ -134,7 +132,6 @@ pub(super) fn start(machines: &MachineArgs, args: StartArgs, output: &mut Output
     finish(&mut fleet, &work, fine, output)
 }
 
-/// Runs `stop`.
 pub(super) fn stop(machines: &MachineArgs, args: NamesArgs, output: &mut Output) -> anyhow::Result<u8> {
     let no_block = args.no_block;
     change(machines, &args.units, output, Step::Stop { no_block }, "stop", |unit, on| {
@@ -142,7 +139,6 @@ pub(super) fn stop(machines: &MachineArgs, args: NamesArgs, output: &mut Output)
     })
 }
 
-/// Runs `restart`.
 pub(super) fn restart(machines: &MachineArgs, args: NamesArgs, output: &mut Output) -> anyhow::Result<u8> {
     let no_block = args.no_block;
     change(machines, &args.units, output, Step::Restart { no_block }, "restart", |unit, on| {
@@ -150,12 +146,12 @@ pub(super) fn restart(machines: &MachineArgs, args: NamesArgs, output: &mut Outp
     })
 }
 
-/// Runs `destroy`.
 pub(super) fn destroy(machines: &MachineArgs, args: DestroyArgs, output: &mut Output) -> anyhow::Result<u8> {
     change(machines, &args.units, output, Step::Destroy, "destroy", |unit, _| format!("Destroyed {unit}"))
 }
 
-/// Reads the unit file, if `unit` is a path. A missing type suffix is added unless the path exists without it.
+/// Interprets an argument as a unit file or a unit name, and reads the file if there is one. A missing suffix
+/// such as `.service` is added, unless the path exists without it.
 fn read(unit: &str, must_be_file: bool) -> anyhow::Result<RequestedUnit> {
     let mut path = Path::new(unit).to_owned();
     if !path.exists()
@@ -202,8 +198,8 @@ fn read(unit: &str, must_be_file: bool) -> anyhow::Result<RequestedUnit> {
     Ok(RequestedUnit { name, file: Some(text) })
 }
 
-/// Resolves the content of the named units. If a unit has no usable content, reports it and returns `false`
-/// as the second value.
+/// Determines each unit's content, from its local file or from the copy that was already submitted. The
+/// second value is `false` if some unit has no usable content; each such unit is reported.
 fn wanted(
     known: &[Known<'_>],
     asked: Vec<RequestedUnit>,
@@ -263,11 +259,12 @@ fn unreadable(text: &str) -> Option<anyhow::Error> {
     Some(fault(format!("line {}: {}", finding.line, finding.reason), finding.fix))
 }
 
-/// Selects machines for all units. Reports units that fit on no machine, and then returns `false`.
+/// Schedules the units and adds their steps to `work`. Returns `false` if some unit fits on no machine; each
+/// such unit is reported.
 fn place(
     fleet: &Fleet,
     wanted: &[Wanted],
-    work: &mut Work,
+    work: &mut StepsByMachine,
     output: &mut Output,
     step: impl Fn(&Wanted, usize) -> (Step, String),
 ) -> bool {
@@ -303,7 +300,7 @@ fn change(
     said: impl Fn(&str, &str) -> String,
 ) -> anyhow::Result<u8> {
     let mut fleet = Fleet::reach(machines, output)?;
-    let mut work = Work::new();
+    let mut work = StepsByMachine::new();
     let mut fine = true;
     for unit in units.iter().map(|unit| whole_name(unit)) {
         let unit = &unit;
@@ -343,7 +340,7 @@ fn change(
 }
 
 /// Runs the steps on all machines in parallel and reports the results.
-fn finish(fleet: &mut Fleet, work: &Work, fine: bool, output: &mut Output) -> anyhow::Result<u8> {
+fn finish(fleet: &mut Fleet, work: &StepsByMachine, fine: bool, output: &mut Output) -> anyhow::Result<u8> {
     let mut fine = fine;
     let numbers: Vec<usize> = work.keys().copied().collect();
     let done = fleet.on(

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::Fleet;
 use super::formed::{tell_members, until_formed, until_units_run};
-use super::machines::{Chosen, MachineArgs, time};
+use super::machines::{MachineArgs, SelectedMachines, time};
 use crate::cli::{EXIT_FAILED, Output};
 use crate::fleet::Machine;
 use crate::fleet::cluster_key::KEY_FILE;
@@ -32,7 +32,7 @@ use crate::model::provision::units::{
 use crate::model::version::VERSION;
 use anyhow::{Context as _, ensure};
 
-/// Name of a setting that only binaries with cluster key support contain.
+/// A setting name that is searched for in a binary to detect whether it supports cluster keys.
 const KEY_SETTING: &str = "encrypt_file";
 /// Path of the running binary.
 const OWN_BINARY: &str = "/proc/self/exe";
@@ -47,8 +47,8 @@ pub(super) struct Args {
     /// Number of servers that form the cluster [default: 3, or 1 if there are fewer than three machines].
     #[arg(long, value_name = "N")]
     servers: Option<Servers>,
-    /// corediscover binary to install on all machines, including existing members [default: this binary,
-    /// except that members keep theirs if it is newer or a machine is being added].
+    /// corediscover binary to install on all machines, including existing members. By default this binary is
+    /// installed, but existing members keep their own if theirs is newer or if a machine is being added.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Name of the datacenter [default: that of the existing cluster, or dc1].
@@ -223,9 +223,9 @@ fn expected<'a>(plan: &Plan, facts: &'a [Facts]) -> Vec<Expected<'a>> {
         .collect()
 }
 
-/// Converts a planning failure to an error. If a machine has to be reset, the hint ends with the command for
-/// that.
-fn refused(refusal: Refusal, machines: &MachineArgs, chosen: &Chosen) -> anyhow::Error {
+/// Converts a planning failure to an error. If a machine has to be reset, the hint includes the command that
+/// does so.
+fn refused(refusal: Refusal, machines: &MachineArgs, chosen: &SelectedMachines) -> anyhow::Error {
     let target = refusal.to_reset().and_then(|name| chosen.targets.iter().find(|target| target.name == name));
     let reset = target.map(|target| {
         format!(
@@ -270,7 +270,8 @@ fn reads_file(binary: &[u8]) -> bool {
     binary.windows(VARIABLE.len()).any(|bytes| bytes == VARIABLE.as_bytes())
 }
 
-/// Copies the other cluster's key to the machine that has to move there, for use by the suggested command.
+/// If the machines belong to two clusters, copies the target cluster's key to the machine that has to move,
+/// because the command suggested in the error reads that key.
 fn bring_next_key(
     fleet: &mut Fleet,
     refusal: &Refusal,
@@ -298,12 +299,13 @@ fn bring_next_key(
     Ok(())
 }
 
-/// Prints upgrade instructions if the machine that has to move to the other cluster lacks the command for that.
+/// If the machines belong to two clusters, and the binary of the machine that has to move is too old for the
+/// suggested `operator reset` command, prints how to upgrade it.
 fn upgrade_first(
     fleet: &mut Fleet,
     refusal: &Refusal,
     facts: &[Facts],
-    (machines, chosen): (&MachineArgs, &Chosen),
+    (machines, chosen): (&MachineArgs, &SelectedMachines),
     output: &mut Output,
 ) {
     let Refusal::Clusters { one, other, how, .. } = refusal else { return };

@@ -9,6 +9,7 @@ use super::machines::MachineArgs;
 use crate::cli::table::lay_out;
 use crate::cli::{EXIT_FAILED, Output};
 use crate::fleet::Machine;
+use crate::model::count::counted;
 use crate::model::fleet::examination::{has_error, text, together};
 use crate::model::fleet::overview::Instance;
 
@@ -65,9 +66,9 @@ fn overview(cluster: &Value, instances: &[Instance]) -> Result<String, std::fmt:
     let mut text = String::new();
     writeln!(
         text,
-        "Leader {}, {} voters, {} may fail",
+        "Leader {}, {}, {} may fail",
         leader.as_deref().unwrap_or("none"),
-        lines("voters").len(),
+        counted(lines("voters").len(), "voter"),
         cluster["fault_tolerance"].as_u64().unwrap_or_default()
     )?;
     for line in lines("servers").into_iter().chain(lines("advice")) {
@@ -138,7 +139,7 @@ mod tests {
         let plain = Instance { port: 0, container: String::new(), since: String::new(), ..instance.clone() };
         assert_eq!(
             overview(&cluster, &[instance, plain]).unwrap(),
-            "Leader 10.0.0.1:8300, 1 voters, 0 may fail\nOne server.\n\n\
+            "Leader 10.0.0.1:8300, 1 voter, 0 may fail\nOne server.\n\n\
              Machine  Address   Role    Status\ncore-1   10.0.0.1  leader  alive\n\n\
              Service  Machine  Port  Container  Since (UTC)       State\n\
              web      core-1   8080  web.1      2026-12-21 08:00  passing\n\

@@ -35,7 +35,7 @@ enum KvCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
         /// Export only keys that begin with this prefix.
-        #[arg(default_value = "")]
+        #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
     },
     /// Import KV entries from the JSON output of `kv export` or the API.
@@ -43,10 +43,10 @@ enum KvCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
         /// Prefix to import the entries under.
-        #[arg(long, default_value = "")]
+        #[arg(long, default_value = "", hide_default_value = true)]
         prefix: String,
         /// Entries to import: JSON text, `@file`, or `-` for standard input.
-        #[arg(default_value = "")]
+        #[arg(default_value = "", hide_default_value = true)]
         data: String,
     },
 }
@@ -70,8 +70,8 @@ struct Get {
     /// With -keys: print names only up to this separator.
     #[arg(long, default_value = "/")]
     separator: String,
-    /// The key or prefix.
-    #[arg(default_value = "")]
+    /// Key to read, or the prefix for -keys and -recurse.
+    #[arg(default_value = "", hide_default_value = true)]
     key: String,
 }
 
@@ -88,8 +88,8 @@ struct Delete {
     /// The modify index for -cas.
     #[arg(long)]
     modify_index: Option<u64>,
-    /// The key or prefix.
-    #[arg(default_value = "")]
+    /// Key to delete, or the prefix for -recurse.
+    #[arg(default_value = "", hide_default_value = true)]
     key: String,
 }
 
@@ -107,7 +107,7 @@ struct Entry {
 }
 
 #[derive(Serialize)]
-struct Exported {
+struct ExportedEntry {
     key: String,
     flags: u64,
     value: String,
@@ -248,9 +248,13 @@ fn export(connection: &ConnectionArgs, prefix: &str, output: &mut Output) -> any
     let (client, query) = (connection.client()?, connection.query());
     let listed = block_on(async { Ok(client.kv_list(key_of(prefix), &query).await) })?;
     let entries: Vec<Entry> = explain(listed, "Error! Failed reading keys")?;
-    let exported: Vec<Exported> = entries
+    let exported: Vec<ExportedEntry> = entries
         .into_iter()
-        .map(|entry| Exported { key: entry.key, flags: entry.flags, value: entry.value.unwrap_or_default() })
+        .map(|entry| ExportedEntry {
+            key: entry.key,
+            flags: entry.flags,
+            value: entry.value.unwrap_or_default(),
+        })
         .collect();
     let mut bytes = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"\t");

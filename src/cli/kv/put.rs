@@ -31,10 +31,10 @@ pub(super) struct Args {
     /// Decode the value from base64 before writing it.
     #[arg(long)]
     base64: bool,
-    /// The key.
+    /// Key to write.
     #[arg(default_value = "", hide_default_value = true)]
     key: String,
-    /// The value, `@file`, or `-` for standard input.
+    /// Value to write: text, `@file`, or `-` for standard input.
     #[arg(default_value = "", hide_default_value = true, allow_negative_numbers = true)]
     value: String,
 }

@@ -26,7 +26,7 @@ pub(in crate::cli) struct Keys<'a> {
 pub(super) struct Entry {
     pub(super) key: String,
     pub(super) flags: u64,
-    /// In base64.
+    /// The base64-encoded value.
     pub(super) value: Option<String>,
     /// The session that holds the lock; empty if there is none.
     pub(super) session: String,
@@ -103,7 +103,7 @@ impl Keys<'_> {
     }
 }
 
-/// Whether the error is transient.
+/// Whether the request may succeed on retry: the agent was unreachable or returned a 5xx status.
 fn is_transient(error: &ClientError) -> bool {
     error.is_unreachable() || error.code().is_some_and(|code| code >= 500)
 }

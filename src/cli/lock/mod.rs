@@ -34,8 +34,8 @@ use crate::model::duration;
 const EXIT_CHILD_FAILED: u8 = 2;
 /// Environment variable that tells the command that the lock is held, as in Consul.
 const HELD_VARIABLE: &str = "CONSUL_LOCK_HELD";
-/// Environment variable with the fencing token, which increases with each holder. Storage that rejects lower
-/// tokens is safe from a former holder that was suspended.
+/// Environment variable with the fencing token, which increases with each new holder. A storage system that
+/// rejects lower tokens is protected against writes from a former holder that was paused.
 const TOKEN_VARIABLE: &str = "COREDISCOVER_FENCING_TOKEN";
 /// Signals that are caught and passed on to the command.
 const PASSED: [Signal; 6] =
@@ -48,7 +48,8 @@ const FORWARDED: [Signal; 3] = [Signal::HUP, Signal::USR1, Signal::USR2];
 const UNRELATED: [Signal; 2] = [Signal::USR1, Signal::USR2];
 /// Path of the running binary, valid even after the file has been replaced.
 const OWN_PROGRAM: &str = "/proc/self/exe";
-/// The guard's name in `ps`. It differs from ours, so that killing `lock` by name does not kill the guard too.
+/// Process name of the guard, which stops the command if `lock` dies. The name differs from ours so that
+/// killing `lock` by name does not also kill the guard.
 const GUARD_NAME: &str = "command-guard";
 
 /// Arguments of `lock`.
@@ -92,12 +93,12 @@ pub(crate) struct Args {
 }
 
 /// Why the command stopped running.
-enum End {
-    /// It exited or could not be started; holds the error message, if any.
+enum CommandOutcome {
+    /// The command exited by itself or could not be started. Holds the error message, if any.
     Itself(Option<String>),
-    /// A signal stopped it.
+    /// The command was stopped by a signal to this process.
     Stopped,
-    /// It was terminated because another process may acquire the lock soon.
+    /// The command was terminated because the lock was lost or is about to expire.
     Lost(anyhow::Error),
 }
 
@@ -134,8 +135,9 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
     let query = args.connection.query().into_iter().filter(|(name, _)| *name != "stale").collect();
     let keys = Keys { client, query, retries: args.monitor_retry };
-    // If we are killed, the kernel sends the command its parent-death signal once for each of our threads, and many programs
-    // abort their shutdown at a second SIGTERM. So the thread that resolves the agent's name must not linger either.
+    // If this process is killed, the kernel sends the command its parent-death signal once per thread of this
+    // process, and many programs abort a graceful shutdown on a second SIGTERM. So use a single thread, and
+    // make the thread that resolves the agent's hostname exit as soon as it is idle.
     let runtime = Builder::new_current_thread().thread_keep_alive(Duration::ZERO).enable_all().build();
     runtime.context("cannot start the runtime")?.block_on(async {
         let signals = ForwardedSignals::catch(&PASSED)?;
@@ -148,7 +150,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         };
         let place = Contender::new(&keys, prefix, args.limit, &session.id);
         let reporter = Reporter { verbose: args.verbose == Some(true), output };
-        let holding = Holding { args: &args, place: &place, session: &session, signals, reporter };
+        let holding = LockedRun { args: &args, place: &place, session: &session, signals, reporter };
         let code = holding.run(&line(words, args.shell), time_max.map(Duration::from_nanos)).await;
         session.destroy().await;
         code
@@ -176,7 +178,7 @@ impl Reporter<'_> {
 }
 
 /// One use of a lock: acquire it, run the command, release it.
-struct Holding<'a> {
+struct LockedRun<'a> {
     args: &'a Args,
     place: &'a Contender<'a>,
     session: &'a Session<'a>,
@@ -184,7 +186,7 @@ struct Holding<'a> {
     reporter: Reporter<'a>,
 }
 
-impl Holding<'_> {
+impl LockedRun<'_> {
     async fn run(mut self, line: &Line, time_max: Option<Duration>) -> anyhow::Result<u8> {
         let (place, session) = (self.place, self.session);
         let mut keeping = pin!(session.keep());
@@ -226,16 +228,16 @@ impl Holding<'_> {
         self.give_back(end).await
     }
 
-    async fn give_back(mut self, end: End) -> anyhow::Result<u8> {
+    async fn give_back(mut self, end: CommandOutcome) -> anyhow::Result<u8> {
         let reporter = &mut self.reporter;
         let failure = match end {
-            End::Lost(error) => {
+            CommandOutcome::Lost(error) => {
                 reporter.output.note(&format!("Lock lost, the command was terminated: {}", causes(&error)));
                 drop(timeout(GRACE, self.place.release()).await);
                 return Ok(EXIT_FAILED);
             }
-            End::Itself(failure) => failure,
-            End::Stopped => None,
+            CommandOutcome::Itself(failure) => failure,
+            CommandOutcome::Stopped => None,
         };
         if let Some(failure) = &failure {
             reporter.output.note(failure);
@@ -262,11 +264,13 @@ async fn hold(
     lost: impl Future<Output = anyhow::Error>,
     signals: &mut ForwardedSignals,
     reporter: &mut Reporter<'_>,
-) -> End {
+) -> CommandOutcome {
     reporter.detail("Starting handler");
     let mut child = match start(line, token, args.pass_stdin == Some(true)) {
         Ok(child) => child,
-        Err(error) => return End::Itself(Some(format!("Error starting handler: {line}: {error}"))),
+        Err(error) => {
+            return CommandOutcome::Itself(Some(format!("Error starting handler: {line}: {error}")));
+        }
     };
     let mut lost = pin!(lost);
     loop {
@@ -275,14 +279,15 @@ async fn hold(
             error = &mut lost => {
                 reporter.detail("Lock lost, killing child");
                 child.end(Signal::TERM, GRACE).await;
-                return End::Lost(error);
+                return CommandOutcome::Lost(error);
             }
-            // Ctrl-C reaches the command too, and its exit is then no failure.
+            // Checked before the command's exit: Ctrl-C also reaches the command, and that exit is not a
+            // failure.
             signal = signals.next() => {
                 if STOPPING.contains(&signal) {
                     reporter.detail("Shutdown triggered, killing child");
                     child.end(signal, GRACE).await;
-                    return End::Stopped;
+                    return CommandOutcome::Stopped;
                 }
                 child.signal_group(signal);
             }
@@ -294,7 +299,7 @@ async fn hold(
                     Ok(status) => handler::failure(status),
                     Err(error) => Some(error.to_string()),
                 };
-                return End::Itself(failure.map(|failure| format!("Error running handler: {failure}")));
+                return CommandOutcome::Itself(failure.map(|failure| format!("Error running handler: {failure}")));
             }
         }
     }
@@ -312,7 +317,8 @@ pub(super) fn ending_with_us() -> Vec<String> {
     if Path::new(OWN_PROGRAM).exists() { words.map(str::to_owned).to_vec() } else { Vec::new() }
 }
 
-/// Starts the command. It exits with this process, because the session would no longer be renewed.
+/// Starts the command so that it is terminated if this process dies, because the session is then no longer
+/// renewed.
 fn start(line: &Line, token: Option<u64>, passes_stdin: bool) -> std::io::Result<Handler> {
     let signals = Signals { stopping: &STOPPING, others: &FORWARDED };
     let direct = line.command_with(std::env::var_os("PATH").as_deref(), signals);

@@ -1,7 +1,8 @@
-//! Consul's lock and semaphore protocols.
+//! Implements Consul's lock and semaphore protocols on top of the KV store.
 //!
-//! A lock is held by the session of the key `PREFIX/.lock`. For a semaphore, that key lists the holders, and
-//! each contender has a key `PREFIX/SESSION` that loses its session when the contender dies.
+//! A lock belongs to the session that has acquired the key `PREFIX/.lock`. For a semaphore, the value of that
+//! key lists the holders instead. Each contender also acquires its own key, `PREFIX/SESSION`. When a
+//! contender dies, its session ends and no longer holds that key, so the others can drop it from the list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,7 +36,7 @@ struct Holders {
     holders: BTreeMap<String, bool>,
 }
 
-/// The holders according to the keys under the prefix.
+/// A semaphore's current holder list, with the index needed to update it with check-and-set.
 struct State {
     /// The modify index of the list; 0 if it does not exist.
     index: u64,
@@ -59,8 +60,8 @@ impl<'a> Contender<'a> {
         Self { keys, folder, lock, own, limit, session }
     }
 
-    /// Waits for the lock and returns the fencing token. Returns `None` if ACLs hide the number of
-    /// recoveries, because a token without it could be lower than an earlier holder's.
+    /// Waits for the lock and returns the fencing token. Returns `None` if ACLs forbid reading the number of
+    /// recoveries, because a fencing token without that number could be lower than an earlier holder's.
     pub(super) async fn acquire(&self) -> anyhow::Result<Option<u64>> {
         let index = if self.limit == 1 { self.acquire_alone().await? } else { self.acquire_among().await? };
         let asking = self.keys.with_retries(|| self.keys.client.recoveries());
@@ -121,7 +122,7 @@ impl<'a> Contender<'a> {
         }
     }
 
-    /// Returns a unique index for this semaphore holder.
+    /// Returns a log index that is unique to this semaphore holder, for use in its fencing token.
     ///
     /// The index of the holder list is not unique, because two holders may be added before either reads it.
     /// So each holder writes its own key again. That write succeeds only while its session is alive, and

@@ -132,7 +132,7 @@ fn get(client: &Client, path: &str, what: &str) -> anyhow::Result<Value> {
     explain(answer, what)
 }
 
-/// One setting per line, in Consul's order.
+/// Formats the settings one per line, in Consul's order.
 fn settings(config: &Value) -> Result<String, std::fmt::Error> {
     let plain = |key: &str| match &config[key] {
         Value::String(text) => text.clone(),

@@ -29,13 +29,13 @@ pub(crate) struct Args {
 
 /// The content of an export file.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Exported {
+pub(super) struct ExportFile {
     /// KV entries in the format of `kv export`.
     pub(super) keys: Vec<Value>,
     pub(super) nodes: Vec<Node>,
 }
 
-/// A machine as registrations for `/v1/catalog/register`: one for the node and one for each of its services.
+/// An exported node, as requests for `/v1/catalog/register`: one for the node and one for each of its services.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Node {
     pub(super) name: String,
@@ -75,7 +75,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     Ok(EXIT_FINE)
 }
 
-async fn read(client: &Client, query: Query<'_>) -> Result<Exported, ClientError> {
+async fn read(client: &Client, query: Query<'_>) -> Result<ExportFile, ClientError> {
     let entries: Vec<Value> = client.kv_list("", query).await?;
     let keys = entries.iter().map(|entry| {
         json!({ "key": entry["Key"], "flags": entry["Flags"], "value": entry["Value"].as_str().unwrap_or_default() })
@@ -88,7 +88,7 @@ async fn read(client: &Client, query: Query<'_>) -> Result<Exported, ClientError
         let checks: Vec<Value> = client.get_json(&format!("/v1/health/node/{}", escape(name)), query).await?;
         nodes.push(exported_node(name, node, &services["Services"], &checks));
     }
-    Ok(Exported { keys: keys.collect(), nodes })
+    Ok(ExportFile { keys: keys.collect(), nodes })
 }
 
 fn exported_node(name: &str, node: &Value, services: &Value, checks: &[Value]) -> Node {

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::Value;
 
-use super::export::{Exported, FORMAT};
+use super::export::{ExportFile, FORMAT};
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::{EXIT_FINE, Output, block_on};
 use crate::client::Reply;
@@ -25,7 +25,7 @@ pub(crate) struct Args {
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let path = &args.file;
     let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let exported: Exported = FORMAT
+    let exported: ExportFile = FORMAT
         .decode(&bytes)
         .map_err(|error| error.about(path, "`corediscover operator export FILE` writes such a file"))?;
     // Check all values before writing the first one.

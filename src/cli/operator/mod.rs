@@ -34,7 +34,7 @@ enum OperatorCommand {
     Export(export::Args),
     /// Import a file from `operator export`; existing keys are kept.
     Import(import::Args),
-    /// Reset a stopped agent to a new machine, setting its old data aside.
+    /// Make a stopped agent start as a new machine; its old data is moved aside.
     Reset(reset::Args),
 }
 

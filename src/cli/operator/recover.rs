@@ -15,8 +15,8 @@ pub(crate) struct Args {
     /// ID of the cluster that lost quorum, as shown by `members -detailed`; required as confirmation.
     #[arg(long, value_name = "CLUSTER ID")]
     cluster: Option<String>,
-    /// Continue even if another server that could recover the cluster is unreachable or has been allowed to
-    /// recover it. On a client, recover without the KV entries because no server is left.
+    /// Continue even if another server that could recover the cluster is unreachable or has already been
+    /// allowed to recover it. On a client, use this when no server is left; the KV entries are then lost.
     #[arg(long)]
     force: bool,
 }

@@ -1,5 +1,5 @@
-//! `operator reset`: makes a stopped agent start as a new machine, for when its disk is a clone or it has to
-//! join another cluster.
+//! `operator reset`: makes a stopped agent start as a new machine. This is needed if its disk was cloned, or
+//! if it has to join another cluster.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;

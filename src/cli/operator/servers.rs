@@ -25,10 +25,10 @@ enum ServersCommand {
     Set {
         #[command(flatten)]
         connection: ConnectionArgs,
-        /// Number of servers: 3 tolerate the loss of one, 5 the loss of two.
+        /// Number of servers: use 3 to tolerate one failure, or 5 to tolerate two.
         count: u32,
     },
-    /// Replace a server with a client now, as currently proposed or as given by -old and -new.
+    /// Replace a server with a client now. Applies the current proposal unless -old or -new is given.
     Replace {
         #[command(flatten)]
         connection: ConnectionArgs,

@@ -1,6 +1,7 @@
 //! `corediscover registrator`: registers containers as services, with the flags of gliderlabs/registrator.
 //!
-//! As in the original, options come before the URI, and times are whole seconds unless the flag says otherwise.
+//! As in gliderlabs/registrator, options come before the URI, and durations are whole seconds except for
+//! `-retry-interval`.
 
 mod log;
 mod registry;
@@ -19,7 +20,7 @@ use crate::model::registration::naming::split_tags;
 use crate::model::registration::{Compat, Drain};
 use crate::registrator::{self, Deregister, RegistryUri, Settings};
 use crate::tasks::Tasks;
-use registry::{EtcdFlags, Opened};
+use registry::{EtcdFlags, OpenRegistry};
 
 /// The form of the command line, shown in usage errors.
 const FORM: &str =
@@ -60,7 +61,7 @@ pub(crate) struct Args {
     /// When to deregister the services of an exited container: `always`, or only `on-success`
     #[arg(long, value_name = "WHEN", default_value = "always")]
     deregister: String,
-    /// What to do with a container's services as soon as it is told to stop: `deregister` or `maintenance`
+    /// Action to take on a container's services as soon as it begins to stop: `deregister` or `maintenance`
     #[arg(long, value_name = "HOW", default_value = "", hide_default_value = true)]
     drain: String,
     /// Also remove services that gliderlabs/registrator has left behind
@@ -107,7 +108,7 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     }
     let settings = settings(args)?;
     let lifetime = (args.ttl > 0).then(|| Duration::from_secs(args.ttl));
-    let Opened { registry, adapter } = registry::open(uri, &args.etcd, lifetime)?;
+    let OpenRegistry { registry, adapter } = registry::open(uri, &args.etcd, lifetime)?;
     log::to_stderr()?;
     tracing::info!("Starting registrator v{} ...", env!("CARGO_PKG_VERSION"));
     if let Some(address) = &settings.address {
@@ -198,8 +199,8 @@ pub(super) fn settings(args: &Args) -> anyhow::Result<Settings> {
     })
 }
 
-/// An empty value counts as not given, as in the original: units contain `-ip ${ADDRESS}` with a variable that may be
-/// unset.
+/// Treats an empty value as unset, as gliderlabs/registrator does, because units contain `-ip ${ADDRESS}`
+/// with a variable that may be unset.
 fn given(text: &str) -> Option<String> {
     Some(text.trim().to_owned()).filter(|text| !text.is_empty())
 }

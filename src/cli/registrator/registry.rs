@@ -40,8 +40,8 @@ pub(super) struct EtcdFlags {
     etcd_user_file: Option<PathBuf>,
 }
 
-/// An open registry.
-pub(super) struct Opened {
+/// A registry client with its description.
+pub(super) struct OpenRegistry {
     pub(super) registry: Arc<dyn Registry>,
     /// Description for the log.
     pub(super) adapter: String,
@@ -58,7 +58,11 @@ pub(super) fn at_agent(uri: RegistryUri, address: Option<IpAddr>) -> RegistryUri
 }
 
 /// Opens the registry, which connects on first use. `lifetime` is the TTL of services in etcd.
-pub(super) fn open(uri: RegistryUri, etcd: &EtcdFlags, lifetime: Option<Duration>) -> anyhow::Result<Opened> {
+pub(super) fn open(
+    uri: RegistryUri,
+    etcd: &EtcdFlags,
+    lifetime: Option<Duration>,
+) -> anyhow::Result<OpenRegistry> {
     match uri {
         RegistryUri::Consul(address) => Ok(agent("consul", client(&address, false)?)),
         RegistryUri::ConsulTls(address) => Ok(agent("consul-tls", client(&address, true)?)),
@@ -66,19 +70,19 @@ pub(super) fn open(uri: RegistryUri, etcd: &EtcdFlags, lifetime: Option<Duration
             let client = client(&address, false)?;
             let adapter = format!("consulkv adapter: {}, {}", client.address(), layout.root());
             let registry = Arc::new(KeyRegistry::new(Arc::new(ConsulKeys::new(client)), layout));
-            Ok(Opened { registry, adapter })
+            Ok(OpenRegistry { registry, adapter })
         }
         RegistryUri::Etcd(endpoints, layout) => {
             let store = EtcdStore::open(&endpoints, &layout, etcd, lifetime)?;
             let adapter = format!("etcd adapter: {}, {}", store.endpoints, layout.root());
-            Ok(Opened { registry: Arc::new(KeyRegistry::new(Arc::new(store), layout)), adapter })
+            Ok(OpenRegistry { registry: Arc::new(KeyRegistry::new(Arc::new(store), layout)), adapter })
         }
     }
 }
 
-fn agent(scheme: &str, client: Client) -> Opened {
+fn agent(scheme: &str, client: Client) -> OpenRegistry {
     let adapter = format!("{scheme} adapter: {}", client.address());
-    Opened { registry: Arc::new(Consul::new(client)), adapter }
+    OpenRegistry { registry: Arc::new(Consul::new(client)), adapter }
 }
 
 /// Builds a client for this address. An empty address falls back to `CONSUL_HTTP_ADDR`, then to the local
@@ -91,7 +95,7 @@ fn client(address: &str, is_encrypted: bool) -> anyhow::Result<Client> {
     TlsArgs::of_environment().client(address, token::of_environment()?)
 }
 
-/// The registrator's keys in etcd.
+/// The registrator's key store, backed by etcd.
 struct EtcdStore {
     keys: PlainKeys,
     endpoints: String,

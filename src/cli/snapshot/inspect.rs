@@ -42,7 +42,7 @@ struct Stat {
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Inspected<'a> {
+struct SnapshotReport<'a> {
     meta: &'a Meta,
     stats: Vec<Stat>,
     #[serde(rename = "StatsKV")]
@@ -71,7 +71,7 @@ pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
 
 fn shown(args: &Args, file: &SnapshotFile) -> Result<String, String> {
     let keys = if args.kvdetails { by_prefix(&file.catalog, args) } else { Vec::new() };
-    let inspected = Inspected {
+    let inspected = SnapshotReport {
         meta: &file.meta,
         stats: stats(&file.catalog, file.state.len()),
         offset: file.state.len(),
@@ -91,7 +91,7 @@ fn size(row: &impl Serialize) -> usize {
     rmp_serde::to_vec_named(row).map_or(0, |bytes| bytes.len())
 }
 
-/// Name and size of each key.
+/// Returns the key and encoded size of each KV entry under `prefix`.
 fn keys(catalog: &Catalog, prefix: &str) -> Vec<(String, usize)> {
     let query = ServerQuery::Keys(KvQuery::List { prefix: prefix.to_owned() });
     match catalog.server_query(&query).rows.into_keys() {
@@ -132,14 +132,14 @@ fn by_prefix(catalog: &Catalog, args: &Args) -> Vec<Stat> {
     all
 }
 
-fn json(inspected: &Inspected<'_>) -> serde_json::Result<String> {
+fn json(inspected: &SnapshotReport<'_>) -> serde_json::Result<String> {
     let mut bytes = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"   ");
     inspected.serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, formatter))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned() + "\n")
 }
 
-fn pretty(inspected: &Inspected<'_>) -> String {
+fn pretty(inspected: &SnapshotReport<'_>) -> String {
     let Meta { id, size, index, term, version } = inspected.meta;
     let mut text = format!(
         " ID           {id}\n Size         {size}\n Index        {index}\n Term         {term}\n Version      {version}\n"
@@ -166,7 +166,7 @@ fn bytes(size: usize) -> String {
     let Some((shift, unit)) = units.into_iter().find(|(shift, _)| size >> shift > 0) else {
         return format!("{size}B");
     };
-    // In tenths, rounded.
+    // The size in tenths of the unit, rounded to the nearest.
     let tenths = (size * 10 + (1 << (shift - 1))) >> shift;
     match tenths % 10 {
         0 => format!("{}{unit}", tenths / 10),

@@ -1,4 +1,4 @@
-//! The `consul` block of the template configuration: how to connect to the agent.
+//! Parses the `consul` block of the template configuration, which describes how to connect to the agent.
 
 use std::path::PathBuf;
 
@@ -43,7 +43,6 @@ impl AgentDraft {
         Ok(())
     }
 
-    /// Builds the API client.
     pub(super) fn client(&self) -> anyhow::Result<Client> {
         let address = if self.address.is_empty() { Address::default() } else { self.address.parse()? };
         let address = if self.is_encrypted() { address.with_tls() } else { address };
@@ -137,7 +136,7 @@ mod tests {
             assert_eq!(draft(&keys).client().unwrap().address().to_string(), address);
         }
         let error = draft(&[("address", json!("a b"))]).client().unwrap_err();
-        assert!(error.to_string().contains("is not an address of an agent"), "{error}");
+        assert!(error.to_string().contains("is not a valid agent address"), "{error}");
     }
 
     #[test]

@@ -18,7 +18,7 @@ const TERA_ENDING: &str = "tera";
 
 /// Defaults for all templates.
 #[derive(Debug, Clone)]
-pub(super) struct Common {
+pub(super) struct TemplateDefaults {
     pub(super) left_delimiter: String,
     pub(super) right_delimiter: String,
     pub(super) wait: Option<Wait>,
@@ -95,7 +95,11 @@ impl Block {
     }
 
     /// Validates the block and returns its settings. A destination is required unless `is_preview` is set.
-    pub(super) fn settings(self, common: &Common, is_preview: bool) -> anyhow::Result<TemplateSettings> {
+    pub(super) fn settings(
+        self,
+        common: &TemplateDefaults,
+        is_preview: bool,
+    ) -> anyhow::Result<TemplateSettings> {
         let source = match (self.source.is_empty(), self.contents.is_empty()) {
             (false, true) => Source::File(PathBuf::from(&self.source)),
             (true, false) => Source::Text(self.contents),
@@ -177,10 +181,10 @@ fn language(item: Item<'_>) -> Converted<Language> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Block, Common};
+    use super::{Block, TemplateDefaults};
     use crate::render::Source;
 
-    const COMMON: Common = Common {
+    const COMMON: TemplateDefaults = TemplateDefaults {
         left_delimiter: String::new(),
         right_delimiter: String::new(),
         wait: None,

@@ -21,7 +21,8 @@ const EXIT_UNKNOWN: u8 = 255;
 #[derive(Default)]
 pub(super) struct Child {
     handler: Option<Handler>,
-    /// Whether the first process is a shell, so that signals must go to all processes to reach the program.
+    /// Whether the child is a shell, in which case signals must go to all its processes to reach the actual
+    /// program.
     has_shell: bool,
 }
 
@@ -50,7 +51,8 @@ impl Child {
     }
 
     /// Waits for the child to exit and returns its exit code. Never completes if there is no child. Call
-    /// [`Child::end`] afterwards to stop any processes left behind when a signal killed the first one.
+    /// [`Child::end`] afterwards, because a child that was killed by a signal may have left its own children
+    /// running.
     pub(super) async fn ended(&mut self) -> anyhow::Result<u8> {
         let Some(handler) = &mut self.handler else { return std::future::pending().await };
         let status = handler.wait().await.context("cannot wait for the child process")?;
@@ -96,7 +98,7 @@ impl Child {
         if is_stopped { Ok(()) } else { self.start(process, variables) }
     }
 
-    /// Stops the child. Stops waiting for it if the `impatient` signal arrives.
+    /// Stops the child and waits for it to exit. Returns early if the `impatient` signal arrives.
     pub(super) async fn end(
         &mut self,
         process: &Process,

@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde_json::{Map, Value};
 
 use super::agent::AgentDraft;
-use super::block::{Block, Common};
+use super::block::{Block, TemplateDefaults};
 use super::flags::{Args, CONFIG};
 use super::keys::{KEYS, TEMPLATE_KEYS};
 use super::process::Process;
@@ -74,7 +74,7 @@ pub(super) struct Draft {
     asking: Asking,
     is_asked_again: bool,
     blocks: Vec<Block>,
-    common: Common,
+    common: TemplateDefaults,
     once: bool,
     dry: bool,
     diff: bool,
@@ -83,7 +83,7 @@ pub(super) struct Draft {
 
 impl Default for Draft {
     fn default() -> Self {
-        let common = Common {
+        let common = TemplateDefaults {
             left_delimiter: String::new(),
             right_delimiter: String::new(),
             wait: None,
@@ -110,7 +110,7 @@ impl Default for Draft {
 }
 
 impl Draft {
-    /// Checks the values of flags.
+    /// Validates the flag values without reading any configuration.
     ///
     /// # Errors
     /// When a value is invalid; the error names the flag.
@@ -249,7 +249,7 @@ impl Draft {
     fn take_file(&mut self, name: &str, text: &str) -> anyhow::Result<()> {
         let (object, lines) = parse(text).with_context(|| format!("cannot parse {name}"))?;
         let value = Value::Object(object);
-        let (mut notes, mut templates) = (Notes::default(), Vec::new());
+        let (mut notes, mut templates) = (Diagnostics::default(), Vec::new());
         notes.read(KEYS, "", Item { value: &value, lines: &lines }, &mut |key, item| {
             if key == "template" {
                 templates.extend(item.elements());
@@ -314,7 +314,7 @@ impl Draft {
     }
 }
 
-/// Fuzz target: parses arbitrary input as a configuration file.
+/// Fuzz target that parses arbitrary input as a configuration file.
 #[cfg(any(test, feature = "fuzz"))]
 pub(crate) fn fuzz_template_config(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
@@ -339,13 +339,13 @@ fn parse(text: &str) -> anyhow::Result<(Map<String, Value>, Lines)> {
 
 /// The errors and ineffective keys found in a file.
 #[derive(Default)]
-struct Notes {
+struct Diagnostics {
     /// Errors with their line numbers.
     errors: Vec<(usize, String)>,
     without_effect: Vec<&'static str>,
 }
 
-impl Notes {
+impl Diagnostics {
     /// Walks the keys of a group and passes the supported ones to `take`.
     fn read<'a>(
         &mut self,

@@ -1,4 +1,4 @@
-//! The `exec` block: a command, its environment, and how it is notified of changes.
+//! Parses the `exec` block, which configures a command, its environment, and how it is notified of changes.
 
 use std::time::Duration;
 

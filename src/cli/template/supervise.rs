@@ -32,13 +32,13 @@ const PASSED: [Signal; 8] = [
 ];
 
 /// A renderer that is ready to run, with its settings.
-struct Prepared {
+struct PreparedRenderer {
     draft: Draft,
     renderer: Renderer,
     variables: Vec<(String, String)>,
 }
 
-impl Prepared {
+impl PreparedRenderer {
     /// At startup, invalid templates are skipped so that the others can run. On a reload they are an error,
     /// and the running configuration is kept.
     fn new(draft: Draft, spawner: &Spawner, is_start: bool) -> anyhow::Result<Self> {
@@ -61,11 +61,11 @@ fn print(bytes: &[u8]) -> anyhow::Result<()> {
 }
 
 /// Why the renderer stopped.
-enum End {
+enum StopReason {
     /// Exit with this code.
     Exit(u8),
     /// The configuration was reloaded.
-    Reloaded(Box<Prepared>),
+    Reloaded(Box<PreparedRenderer>),
 }
 
 /// Runs until a one-shot run is complete, a stop signal arrives, or the child exits. Returns the exit code.
@@ -80,7 +80,7 @@ pub(super) async fn run(args: &Args, draft: Draft, level: &Level) -> anyhow::Res
 
 async fn follow(args: &Args, draft: Draft, level: &Level, spawner: &Spawner) -> anyhow::Result<u8> {
     let is_only_parsed = draft.parse_only;
-    let mut prepared = Prepared::new(draft, spawner, true)?;
+    let mut prepared = PreparedRenderer::new(draft, spawner, true)?;
     if is_only_parsed {
         return Ok(EXIT_FINE);
     }
@@ -91,27 +91,27 @@ async fn follow(args: &Args, draft: Draft, level: &Level, spawner: &Spawner) -> 
     let read_again = |signals: &mut ForwardedSignals| {
         let draft = Draft::read(args)?;
         let wanted = draft.log_level()?;
-        let prepared = Prepared::new(draft, spawner, false)?;
+        let prepared = PreparedRenderer::new(draft, spawner, false)?;
         signals.catch_also(&prepared.draft.own_signals())?;
         level.set(wanted);
         anyhow::Ok(prepared)
     };
     loop {
         match supervise(prepared, &mut child, &mut signals, &read_again).await? {
-            End::Exit(code) => return Ok(code),
-            End::Reloaded(new) => prepared = *new,
+            StopReason::Exit(code) => return Ok(code),
+            StopReason::Reloaded(new) => prepared = *new,
         }
     }
 }
 
 /// Runs the templates. A child left running from before a reload is restarted once all files are rendered.
 async fn supervise(
-    prepared: Prepared,
+    prepared: PreparedRenderer,
     child: &mut Child,
     signals: &mut ForwardedSignals,
-    read_again: &dyn Fn(&mut ForwardedSignals) -> anyhow::Result<Prepared>,
-) -> anyhow::Result<End> {
-    let Prepared { draft, mut renderer, variables } = prepared;
+    read_again: &dyn Fn(&mut ForwardedSignals) -> anyhow::Result<PreparedRenderer>,
+) -> anyhow::Result<StopReason> {
+    let PreparedRenderer { draft, mut renderer, variables } = prepared;
     let mut progress = renderer.progress();
     let mut seen = Progress::default();
     let at_work = renderer.at_work();
@@ -120,10 +120,10 @@ async fn supervise(
     // When to notify the child of changed files.
     let mut tell_at = None;
     loop {
-        // Only with `once`. Check for pending progress first, because the last files may still have to start
-        // the child.
+        // The renderer finishes only with `once`. Handle pending progress before exiting, because rendering
+        // the last files may still have to start the child.
         if !is_rendering && !child.is_running() && !progress.has_changed().unwrap_or(false) {
-            return Ok(End::Exit(EXIT_FINE));
+            return Ok(StopReason::Exit(EXIT_FINE));
         }
         tokio::select! {
             biased;
@@ -131,7 +131,7 @@ async fn supervise(
                 if Some(signal) == draft.kill_signal {
                     tracing::info!("cleaning up");
                     child.end(&draft.exec, signals, draft.kill_signal).await;
-                    return Ok(End::Exit(EXIT_INTERRUPTED));
+                    return Ok(StopReason::Exit(EXIT_INTERRUPTED));
                 }
                 if Some(signal) == draft.reload_signal {
                     tracing::info!("reloading the configuration");
@@ -143,12 +143,12 @@ async fn supervise(
                                 _ = at_work.lock() => {}
                                 _ = &mut rendering, if is_rendering => {}
                             }
-                            return Ok(End::Reloaded(Box::new(new)));
+                            return Ok(StopReason::Reloaded(Box::new(new)));
                         }
                         Err(error) => tracing::error!("{}; keeping the current configuration", causes(&error)),
                     }
                 } else if signal == Signal::TERM && !child.is_running() {
-                    return Ok(End::Exit(EXIT_FINE));
+                    return Ok(StopReason::Exit(EXIT_FINE));
                 } else {
                     child.signal(signal);
                 }
@@ -159,7 +159,7 @@ async fn supervise(
                 if code != EXIT_FINE {
                     tracing::error!("child process exited with code {code}");
                 }
-                return Ok(End::Exit(code));
+                return Ok(StopReason::Exit(code));
             }
             () = until(tell_at) => {
                 tell_at = None;
@@ -181,8 +181,8 @@ async fn supervise(
                         child.restart(&draft.exec, &variables, signals, draft.kill_signal).await?;
                     }
                 } else if now.is_complete && now.changes > seen.changes && child.is_running() {
-                    // Until rendering is complete, the child from before a reload is left alone. Further
-                    // changes do not postpone the notification.
+                    // A child that was started before a reload is not notified until rendering is complete.
+                    // Further changes do not postpone a pending notification.
                     tell_at.get_or_insert_with(|| Instant::now() + random_below(draft.exec.splay));
                 }
                 seen = now;

@@ -13,7 +13,7 @@ use crate::render::Wait;
 
 /// The default maximum wait is this multiple of the minimum.
 const MAX_FACTOR: u32 = 4;
-/// The bits of a file's mode that are permissions.
+/// Largest valid file mode, with all permission bits set.
 const MODE_MAX: i64 = 0o7777;
 
 /// Parses a signal name such as `SIGHUP`; an empty string means none.

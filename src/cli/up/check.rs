@@ -1,4 +1,4 @@
-//! `up --check`: the conditions for calling a cluster ready.
+//! `up --check`: verifies that the local cluster is ready and that a new service reaches all its machines.
 
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
@@ -10,6 +10,8 @@ use tokio::time::Instant;
 
 use super::super::status::Status;
 use super::{dns_probe, machine};
+
+use crate::model::count::counted;
 
 /// The service that is registered at the first machine and must become visible on all.
 const PROBE_SERVICE: &str = "corediscover-check";
@@ -87,7 +89,7 @@ async fn find(address: Ipv4Addr) -> anyhow::Result<()> {
     dns_probe::has_address(address, &format!("{PROBE_SERVICE}.service.consul")).await?;
     let rows = machine::client(address)?.health_service(PROBE_SERVICE, &[("passing", "")]).await?;
     if rows.len() != 1 {
-        bail!("HTTP at {address} lists {} passing instances of {PROBE_SERVICE}", rows.len());
+        bail!("the HTTP API at {address} lists {} passing instances of {PROBE_SERVICE}, not 1", rows.len());
     }
     Ok(())
 }
@@ -111,10 +113,10 @@ impl Report {
         // Writing to a string cannot fail.
         let _infallible = writeln!(
             text,
-            "ok: {} machines, {} servers, leader {leader}, ready after {:.1} s; a new service was visible \
+            "ok: {}, {}, leader {leader}, ready after {:.1} s; a new service was visible \
              through DNS and HTTP on all machines after {} ms",
-            self.machines,
-            self.status.voters.len(),
+            counted(self.machines, "machine"),
+            counted(self.status.voters.len(), "server"),
             self.ready.as_secs_f64(),
             self.propagated.as_millis()
         );

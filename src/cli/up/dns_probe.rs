@@ -1,10 +1,12 @@
-//! A minimal DNS client over UDP (RFC 1035 §4), with which `up --check` tests whether a name has an A record.
+//! A minimal DNS client over UDP (RFC 1035 §4). `up --check` uses it to test whether a name has an A record.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use tokio::net::UdpSocket;
+
+use crate::model::count::counted;
 
 /// Timeout of one query.
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
@@ -29,11 +31,11 @@ pub(super) async fn has_address(server: Ipv4Addr, name: &str) -> anyhow::Result<
         .with_context(|| format!("DNS at {server} does not answer"))?
         .with_context(|| format!("cannot send a query to DNS at {server}"))?;
     if answer.len() < 12 {
-        bail!("DNS at {server} sent a truncated answer of {} bytes", answer.len());
+        bail!("DNS at {server} sent a truncated answer of {}", counted(answer.len(), "byte"));
     }
     let (code, answers) = (answer[3] & 0xf, u16::from_be_bytes([answer[6], answer[7]]));
     if code != 0 || answers == 0 {
-        bail!("DNS at {server} has no A record for {name} (rcode {code}, {answers} answers)");
+        bail!("DNS at {server} has no A record for {name} (rcode {code}, answer count {answers})");
     }
     Ok(())
 }

@@ -29,7 +29,7 @@ pub(super) const PORT_PROXY: u16 = 8080;
 /// Port of the proxy's statistics.
 const PORT_STATISTICS: u16 = 1936;
 
-/// Where the machines find each other during bootstrap.
+/// The store through which the machines discover each other during bootstrap.
 pub(super) enum Coordinator {
     /// A file that the machines share.
     Embedded(PathBuf),
@@ -80,7 +80,7 @@ struct Process {
     log: PathBuf,
 }
 
-/// All child processes.
+/// The running child processes of the local cluster.
 pub(super) struct Cluster {
     processes: Vec<Process>,
 }
@@ -158,7 +158,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Fails if a child process has exited, with the last lines of its log.
+    /// Fails if a child process has exited. The error includes the last lines of its log.
     pub(super) fn check_running(&mut self) -> anyhow::Result<()> {
         for process in &mut self.processes {
             let ended = process.child.try_wait().with_context(|| format!("cannot watch {}", process.name))?;

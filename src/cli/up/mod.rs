@@ -19,11 +19,12 @@ use tokio::time::Instant;
 use super::status::{self, Status};
 use super::{EXIT_FAILED, EXIT_FINE, Output, Usage, block_on, signals};
 use crate::hint::fault;
+use crate::model::count::counted;
 use machine::{Cluster, Coordinator};
 
 /// Maximum number of machines; more would need gigabytes of memory.
 const MACHINES_MAX: u8 = 50;
-/// Number of servers, if there are that many machines.
+/// Number of servers; a smaller cluster consists only of servers.
 const SERVERS: u8 = 3;
 /// Interval for polling the cluster's state.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -31,7 +32,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const PRINT_INTERVAL: Duration = Duration::from_millis(500);
 /// Time after which the machines' logs are shown if the cluster is not ready.
 const LATE: Duration = Duration::from_secs(20);
-/// Timeout of `--check`. An idle computer is expected to need about 5 s.
+/// Timeout of `--check`, which is expected to take about 5 s on an idle computer.
 const CHECK_DEADLINE: Duration = Duration::from_mins(1);
 
 /// Arguments of `up`.
@@ -104,8 +105,8 @@ fn asked_to_stop(is_check: bool) -> anyhow::Result<u8> {
     Ok(EXIT_FINE)
 }
 
-/// Combines the results of the run and of stopping the machines. The run's error takes precedence, because
-/// the other may be a consequence of it.
+/// Combines the result of the run with the result of stopping the machines. The run's error takes precedence,
+/// because a failure to stop may be a consequence of it.
 fn ended(result: anyhow::Result<u8>, stopped: anyhow::Result<()>) -> anyhow::Result<u8> {
     let code = result?;
     stopped.map(|()| code)
@@ -218,7 +219,10 @@ fn addresses(base: Ipv4Addr, machines: u8) -> anyhow::Result<Vec<Ipv4Addr>> {
     let [a, b, c, d] = base.octets();
     let Some(last) = d.checked_add(machines - 1).filter(|last| *last < u8::MAX) else {
         return Err(fault(
-            format!("--base {base} leaves too few addresses for {machines} machines in 127.{b}.{c}.0/24"),
+            format!(
+                "--base {base} leaves too few addresses for {} in 127.{b}.{c}.0/24",
+                counted(machines, "machine")
+            ),
             format!("use a lower address, such as --base 127.{b}.{c}.1"),
         ));
     };

@@ -7,7 +7,7 @@ use super::super::Output;
 use super::super::status::Status;
 use super::machine::PORT_PROXY;
 
-/// The last state shown, so that only changes are printed.
+/// Prints the cluster's state, and remembers the last output so that only changes are printed.
 pub(super) struct Screen {
     json: bool,
     last: String,

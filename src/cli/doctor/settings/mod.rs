@@ -1,5 +1,5 @@
-//! This machine's paths, addresses and ports. Flags take precedence over the installed units, which take
-//! precedence over the defaults.
+//! Determines the paths, addresses and ports that `doctor` checks. Flags take precedence over the installed
+//! units, which take precedence over the defaults.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -20,6 +20,7 @@ use crate::host::machine_id::MACHINE_ID_FILE;
 use crate::host::program;
 use crate::host::unit_files::{self, UnitFile};
 use crate::model::address::AddressSource;
+use crate::model::count::counted;
 use crate::model::doctor::address::Advertise;
 use crate::model::doctor::command_line;
 use crate::model::doctor::other_cluster::Place;
@@ -185,7 +186,7 @@ impl Settings {
                     let source = match (file, unit.drop_ins.len()) {
                         (Some(file), _) => format!("from {file}, with the remaining settings from {path}"),
                         (None, 0) => format!("from {path}"),
-                        (None, count) => format!("from {path} and {count} drop-ins"),
+                        (None, count) => format!("from {path} and {}", counted(count, "drop-in")),
                     };
                     source + &unread
                 })
@@ -430,11 +431,11 @@ fn advertise(text: &str) -> anyhow::Result<Advertise> {
         return Ok(Advertise::Fixed(address));
     }
     let source: AddressSource =
-        text.parse().map_err(|error| fault(error, "or give an IP address of this machine"))?;
+        text.parse().map_err(|error| fault(error, "alternatively, give an IP address of this machine"))?;
     Ok(Advertise::Source(source))
 }
 
-/// The address at which programs on this machine reach a listener.
+/// Returns the address at which local programs can reach a listener that is bound to `address`.
 fn reachable(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V4(v4) if v4.is_unspecified() => Ipv4Addr::LOCALHOST.into(),

@@ -7,7 +7,7 @@ use crate::model::doctor::ports::Protocol;
 use crate::model::provision::etcd::Etcd;
 use crate::model::provision::units::{Manager, UnitFile as Text, unit_files};
 
-/// The settings of a machine that was provisioned with `spec`.
+/// Returns the settings of a machine that was provisioned with `spec`.
 pub(in super::super) fn of(spec: &Spec) -> Settings {
     let files = unit_files(spec, Manager::Systemd).unwrap().into_iter();
     let files = files.map(|Text { name, text }| {
