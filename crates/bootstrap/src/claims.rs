@@ -1,4 +1,5 @@
-//! The interface of a store for claims. All implementations must pass the same test suite.
+//! The `ClaimStore` trait: a store, such as etcd, for machines' claims and the bootstrap certificate. All
+//! implementations must pass the same test suite.
 
 use std::time::Duration;
 
@@ -10,11 +11,8 @@ use corediscover_model::names::MachineId;
 /// A claim to be written.
 #[derive(Debug, Clone, Copy)]
 pub struct NewClaim<'a> {
-    /// The machine that makes the claim.
     pub machine_id: &'a MachineId,
-    /// The machine's address.
     pub address: &'a str,
-    /// Further details of the claim.
     pub details: &'a ClaimDetails,
     /// The revision of the claim to replace; `None` to create a new one.
     pub replaces: Option<Revision>,
@@ -41,8 +39,8 @@ pub trait ClaimStore: Send + Sync {
     /// Renews the claim's lease. Returns `false` if there is no lease or it has expired.
     async fn renew(&self) -> Result<bool>;
 
-    /// Writes the certificate if the stored one has the revision `replaces`, or if there is none and `replaces` is
-    /// `None`. `false` if that condition is not met.
+    /// Writes the certificate if the stored one has the revision `replaces`, or if none is stored and
+    /// `replaces` is `None`. Returns `false` if that condition is not met.
     async fn write_certificate(&self, certificate: &Certificate, replaces: Option<Revision>) -> Result<bool>;
 
     /// Removes the claim immediately. Does nothing if there is no claim.

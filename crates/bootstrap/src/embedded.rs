@@ -26,7 +26,7 @@ const FORMAT: Format = Format::new(1);
 /// How often a watch polls for a new revision. Changes are rare, and all readers are on this machine.
 const WATCH_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Time since a fixed moment, the same for all users of a store.
+/// Returns the time since an epoch that all users of a store share.
 pub type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

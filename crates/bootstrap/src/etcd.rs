@@ -3,9 +3,13 @@
 //!
 //! By default a machine uses v3 if the version of the etcd *cluster* is 3.0 or later, and v2 otherwise. All
 //! members report the same version, so all machines choose the same API. To detect machines with a different
-//! setting, a machine also reads the other key space when it connects, and before it writes a certificate for
-//! a cluster that has not formed yet. Each side writes its certificate and then checks for the other side's
-//! before it continues, so at most one of the two clusters can form (I1).
+//! setting, a machine also reads the other key space when it connects, and before every write of a certificate for
+//! a cluster that has not formed yet. If it finds claims or a certificate there, it reports an error and does not
+//! write.
+//!
+//! The check and the write are not atomic, so both sides may create a certificate. But an initial server starts Raft
+//! only after a further write, which binds it to the certificate. On at least one side, the check before that write
+//! finds the other side's certificate, so at most one of the two clusters can form (I1).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -19,7 +19,6 @@ use super::version::{Space, Version};
 /// The state of one endpoint.
 #[derive(Debug, Clone)]
 pub struct Answered {
-    /// The endpoint's URL.
     pub url: String,
     /// The endpoint's version, or the error.
     pub version: Result<String, String>,

@@ -63,7 +63,6 @@ const RELEASE_DEADLINE: Duration = Duration::from_secs(2);
 /// Settings of a machine that forms or joins a cluster.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The machine's id.
     pub machine_id: MachineId,
     /// The machine's address for other machines.
     pub address: String,
@@ -71,15 +70,15 @@ pub struct Settings {
     pub name: String,
     /// Number of initial servers.
     pub expect: usize,
-    /// The machine's data directory.
     pub data_dir: PathBuf,
-    /// The model's timeouts.
+    /// Timeouts of the bootstrap state machine.
     pub patience: Patience,
     /// The configured encryption key for a cluster that this machine forms. If `None`, a new key is generated.
     pub key: Option<ClusterKey>,
 }
 
-/// Runs until the stop token is cancelled or an error occurs that a restart may solve.
+/// Runs bootstrap and then the agent, until the stop token is cancelled or an error occurs that a restart may
+/// fix.
 ///
 /// # Errors
 /// If the disk cannot be written, another machine has the same machine-id, or the agent fails.
@@ -195,9 +194,9 @@ impl Driver {
         }
     }
 
-    /// Writes the state durably. Before the cluster has formed, the state contains commitments to other
-    /// machines, so an error stops the process. Afterwards it only avoids some requests after a restart, and
-    /// a full disk must not stop a running agent.
+    /// Writes the state durably. Until the cluster has formed, the state records commitments to other
+    /// machines, so a write error stops the process. After that, the state only saves a few requests after a
+    /// restart, so a full disk must not stop the running agent.
     fn persist(&mut self, local: LocalState) -> anyhow::Result<()> {
         let is_history = local.record.as_ref().is_some_and(|record| record.formed);
         match self.disk.save(&local) {

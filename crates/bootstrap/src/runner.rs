@@ -21,8 +21,8 @@ pub trait AgentRunner: Send + Sync {
     /// Starts the agent and returns once it is listening. Only one agent runs at a time.
     async fn start(&self, plan: Plan) -> anyhow::Result<AgentHandle>;
 
-    /// Archives the Raft state that belongs to a closed list of initial servers. Called while no agent runs;
-    /// may be called repeatedly.
+    /// Archives the Raft state of a bootstrap attempt whose list of initial servers was closed. Called while
+    /// no agent runs; may be called repeatedly.
     async fn archive(&self, cluster_id: &ClusterId) -> anyhow::Result<()>;
 
     /// Queries machines for the formed cluster that they belong to; `None` if no responding machine belongs

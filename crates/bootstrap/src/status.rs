@@ -12,7 +12,8 @@ use tracing::{debug, info, warn};
 
 /// Interval of repeated messages while no agent runs.
 const REMIND_INTERVAL: Duration = Duration::from_secs(30);
-/// Interval of repeated messages while the agent runs, when only new machines need the store.
+/// Interval of repeated messages while the agent runs. It is longer, because by then only new machines need
+/// the store.
 const REMIND_INTERVAL_RUNNING: Duration = Duration::from_mins(10);
 
 /// The current reason for waiting, and when the wait began.

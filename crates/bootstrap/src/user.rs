@@ -51,7 +51,7 @@ impl User {
 pub(super) fn explained(said: &str, user: Option<&User>, prefix: &str) -> Option<anyhow::Error> {
     let denied = said.contains("permission denied");
     let Some(user) = user else {
-        // Some versions let an unnamed user in and then deny everything.
+        // Some etcd versions accept an anonymous connection and then deny every request.
         return (denied || said.contains("user name is empty")).then(|| {
             fault(
                 "etcd has authentication enabled, but no user was specified",

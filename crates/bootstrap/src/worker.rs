@@ -30,7 +30,7 @@ pub(super) enum StoreCommand {
     SwapCertificate { revision: Revision, certificate: Certificate },
 }
 
-/// One machine's side of the connection to the store.
+/// The task that performs all of this machine's store operations.
 pub(super) struct StoreWorker {
     store: Arc<dyn ClaimStore>,
     machine_id: MachineId,
@@ -140,7 +140,7 @@ impl StoreWorker {
         Ok(looked)
     }
 
-    /// Reads the store; reports the content if it has changed or if it is `wanted` anyway.
+    /// Reads the store, and sends its content as an event if it has changed or if `wanted` is set.
     async fn look(
         &mut self,
         events: &mpsc::Sender<Event>,

@@ -1,9 +1,10 @@
 //! Claims in etcd through its v2 HTTP API, for the etcd 2 of old CoreOS versions.
 //!
-//! The API has neither transactions nor leases. So a claim consists of two keys with a time to live. The `machines`
-//! key decides which machine has the claim, and its `createdIndex` gives the order. The `incarnations` key is written
-//! first, because it has no effect alone. It repeats the address, so that keys of different writers are never
-//! combined. The certificate is one key without a time to live and is only changed with `prevIndex`.
+//! The API has neither transactions nor leases, so a claim consists of two keys with a TTL. The `machines`
+//! key determines which machine holds the claim, and its `createdIndex` orders the claims. The `incarnations`
+//! key is written first, because it has no effect on its own. Its value repeats the address, so that readers
+//! never combine the keys of two different writers. The certificate is a single key without a TTL, and is
+//! only updated with `prevIndex`.
 
 mod answer;
 mod http;
@@ -169,7 +170,7 @@ impl EtcdV2 {
         self.ttl.as_millis().div_ceil(1000).max(1).to_string()
     }
 
-    /// Removes those keys of the claim that still have our values.
+    /// Removes each key of the claim, unless another writer has changed its value.
     async fn take_back(&self, held: &HeldClaim) -> Result<()> {
         self.remove(&held.machine_key, &held.address).await?;
         self.remove(&held.details_key, &held.details).await?;
@@ -303,8 +304,8 @@ impl Changes for V2Changes {
                         return Ok(());
                     }
                 }
-                // etcd has discarded older events. The caller reads everything, which includes all changes up to this
-                // index.
+                // etcd has discarded older events. The caller now rereads all keys, which covers every change
+                // up to this index.
                 ParsedResponse::Refused(fault) if fault.code == INDEX_CLEARED => {
                     self.seen = reply.index.unwrap_or(fault.index);
                     return Ok(());

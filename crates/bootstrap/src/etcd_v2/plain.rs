@@ -8,7 +8,7 @@ use super::{Condition, EtcdV2, answer, http};
 use crate::keys::Pair;
 
 impl EtcdV2 {
-    /// All keys below `folder`.
+    /// Reads all keys below the directory `folder`.
     pub(crate) async fn read_plain(&self, folder: &str) -> Result<Vec<Pair>> {
         let folder = folder.trim_end_matches('/');
         let path = format!("{}?recursive=true&quorum=true", http::path_of(folder));

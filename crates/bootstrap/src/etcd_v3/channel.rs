@@ -15,8 +15,8 @@ pub(super) async fn connect(url: &str, options: ConnectOptions) -> Result<Client
     Client::connect_with_balanced_channel([url], Some(options), OneEndpoint).await
 }
 
-/// The library sends the endpoint, with TLS and timeouts configured, after it has built the channel and before the first
-/// request. So the first request creates the real channel.
+/// A channel builder for a single endpoint. The library only supplies the endpoint, with TLS and timeouts
+/// configured, after it has built the channel, so the real channel is created by the first request.
 struct OneEndpoint;
 
 impl BalancedChannelBuilder for OneEndpoint {

@@ -163,7 +163,9 @@ impl EtcdV3 {
     }
 
     /// Runs a call on each endpoint in turn until one responds. A write whose outcome is unknown may be
-    /// repeated on another endpoint. That is safe, because all our writes are conditional.
+    /// repeated on another endpoint. That is safe for claims and the certificate, whose writes are
+    /// conditional. `put_plain` and `delete_plain` are unconditional: they are idempotent, but a repeat can
+    /// undo a concurrent write to the same key.
     async fn call<T, F: Future<Output = Result<T, Error>>>(
         &self,
         what: &str,
