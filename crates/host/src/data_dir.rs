@@ -5,9 +5,9 @@ use std::path::Path;
 use super::disk::{Disk, HostDisk};
 use crate::hint::fault;
 
-/// An agent of any release has written one of these files once it has been a server or has seen other
-/// members. Directories are no evidence: provisioning scripts create them, and Consul has a `raft` directory
-/// too.
+/// Files that identify a corediscover data directory. In every release, an agent has written one of them once
+/// it has been a server or has seen other members. Directories prove nothing: provisioning scripts create
+/// them, and Consul has a `raft` directory too.
 const OUR_FILES: [&str; 3] = ["peers.json", "raft/owner.json", "replica/discovery.snapshot"];
 /// Files of a Consul server.
 const CONSUL_FILES: [&str; 2] = ["raft/raft.db", "raft/peers.info"];

@@ -2,8 +2,8 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the soft limit to the hard limit, and returns it. Service managers start processes with a low soft
-/// limit for the sake of programs that use `select`.
+/// Raises the soft limit to the hard limit, and returns the new limit. Service managers start processes with
+/// a low soft limit for the sake of programs that use `select`.
 pub fn raise_limit() -> u64 {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current != maximum

@@ -1,7 +1,8 @@
 //! Stops a whole command when the process that started it is killed.
 //!
-//! The kernel's parent-death signal reaches only one process, and is not followed by SIGKILL. A guard is a second process
-//! that reads a pipe from us. The pipe closes when we die, for whatever reason, and the guard then stops the command.
+//! The kernel's parent-death signal reaches only one process, and is not followed by SIGKILL. A guard is a
+//! second process that reads from a pipe whose write end this process holds. The pipe closes when this
+//! process exits for any reason, and the guard then stops the command.
 
 use std::io::{PipeWriter, Write as _};
 use std::os::unix::process::CommandExt as _;

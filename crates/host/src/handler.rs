@@ -63,7 +63,8 @@ impl Line {
         self.command_with(std::env::var_os("PATH").as_deref(), Signals::default())
     }
 
-    /// Whether a shell may stay the parent of the command's programs. `path` is the `PATH` that the command will have.
+    /// Whether a shell may remain running as the parent of the command's programs. `path` is the command's
+    /// `PATH`.
     pub fn keeps_shell(&self, path: Option<&OsStr>) -> bool {
         matches!(self, Self::Shell { shell, script } if shell::stays(shell, script, path))
     }

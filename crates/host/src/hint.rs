@@ -45,7 +45,7 @@ pub fn advise_if_none(error: anyhow::Error, advice: impl fmt::Display) -> anyhow
     if advised { error } else { advise(error, advice) }
 }
 
-/// The error and its causes in one line, without hints; for programs.
+/// The error and its causes on one line, without hints; for machine-readable output.
 pub fn causes(error: &anyhow::Error) -> String {
     let texts = error.chain().map(ToString::to_string).filter(|text| !text.starts_with(HINT_PREFIX));
     texts.collect::<Vec<_>>().join(": ")

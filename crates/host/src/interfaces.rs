@@ -7,7 +7,8 @@ use anyhow::Context as _;
 
 use crate::hint::advise;
 
-/// The addresses of all active interfaces with the interfaces' names, including loopback.
+/// The IP addresses of all interfaces, each with its interface name. Includes loopback and interfaces that
+/// are down.
 ///
 /// # Errors
 /// The operating system's error.
@@ -38,7 +39,7 @@ pub fn not_bound(address: IpAddr, error: std::io::Error, advice: &str) -> anyhow
     advise(error.into(), format!("this machine has no address {address}; it has {}", own.join(", ")))
 }
 
-/// The first IPv4 address of an active interface, and its prefix length.
+/// The first IPv4 address of an interface, whether it is up or down, and its prefix length.
 ///
 /// # Errors
 /// The operating system's error.

@@ -7,7 +7,6 @@ use corediscover_model::names::MachineId;
 
 use crate::hint::{WithHint as _, fault};
 
-/// The file with the machine's id.
 pub const MACHINE_ID_FILE: &str = "/etc/machine-id";
 /// The file with the id of the current boot.
 const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";

@@ -1,4 +1,4 @@
-//! Reads the permissions of the files that the units run and that the agent stores.
+//! Reads the permissions of the executables that the systemd units run and of the files that the agent stores.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

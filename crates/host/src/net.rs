@@ -191,7 +191,6 @@ impl Listener {
 pub enum Datagrams {
     /// On this machine.
     Host {
-        /// The socket.
         socket: UdpSocket,
         /// Whether this is an IPv6 socket, which represents IPv4 addresses as `::ffff:10.0.0.1`.
         is_v6: bool,

@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 
 /// Identifies the processes of a command even after their parent has exited.
 const MARKER_VARIABLE: &str = "COREDISCOVER_COMMAND_ID";
-/// Linux has no notification for the exit of a whole process group.
+/// Interval of polling for exited processes. Linux has no notification for the exit of a whole process group.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
-/// How often SIGKILL is repeated for processes that were forked in the meantime.
+/// Maximum number of rounds of SIGKILL, which is repeated for processes that were forked in the meantime.
 const KILL_ROUNDS: usize = 16;
-/// How long killed processes may take to exit. One that waits for a broken disk never does.
+/// How long killed processes may take to exit. A process that is blocked on a broken disk never exits.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The processes of one command.

@@ -40,7 +40,8 @@ pub async fn compute<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
 /// Runs a future that may compute for long between its awaits, as [`compute`] runs a closure. While the future waits, it
 /// occupies no thread.
 pub async fn compute_each_poll<T>(future: impl Future<Output = T>) -> T {
-    // Not the semaphore of `compute`: the future may call that, and would then wait for a permit that it holds itself.
+    // Separate from the semaphore of `compute`: the future may call `compute`, and would then wait for a
+    // permit that it already holds.
     static RUNNING: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores()));
     let is_multi_thread = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
     let mut future = std::pin::pin!(future);
@@ -55,7 +56,7 @@ pub async fn compute_each_poll<T>(future: impl Future<Output = T>) -> T {
             return output;
         }
         drop(permit);
-        // The future has registered this task's waker, so the task continues when the future can.
+        // The future has registered this task's waker, so this task is woken when the future can make progress.
         let mut was_woken = false;
         std::future::poll_fn(|_| {
             if std::mem::replace(&mut was_woken, true) { Poll::Ready(()) } else { Poll::Pending }

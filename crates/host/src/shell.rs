@@ -1,7 +1,8 @@
 //! Starts shell command strings in a way that lets signals reach the program rather than just the shell.
 //!
-//! dash, which is `/bin/sh` on Debian and Ubuntu, stays the parent of even a single program, and dies of any signal that is
-//! meant for that program. So plain words are started without it, and other commands get traps that keep it waiting.
+//! dash, which is `/bin/sh` on Debian and Ubuntu, remains the parent even of a single program, and is killed
+//! by any signal that is meant for that program. So a command without shell syntax is started directly, and
+//! other commands are prefixed with traps that make the shell wait for the program.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -12,11 +13,11 @@ use std::process::Command;
 use rustix::fs::{Access, access};
 use rustix::process::Signal;
 
-/// Shells that read no startup files, so that leaving them out changes nothing else. Others, such as bash and zsh, replace
-/// themselves with a single program anyway.
+/// Shells that read no startup files, so that bypassing them has no side effects. Other shells, such as bash
+/// and zsh, `exec` a single program anyway.
 const MINIMAL_SHELLS: [&str; 3] = ["sh", "dash", "ash"];
-/// Builtins that some systems also install as programs. Other builtins are not found in `PATH`, and go to the shell for
-/// that reason.
+/// Builtins that some systems also install as programs. Other builtins need no entry: they are not found in
+/// `PATH`, so the shell runs them anyway.
 const BUILTINS: [&str; 22] = [
     "alias", "bg", "cd", "command", "echo", "false", "fc", "fg", "getopts", "hash", "jobs", "kill", "printf",
     "pwd", "read", "test", "time", "true", "type", "ulimit", "umask", "wait",
@@ -27,9 +28,10 @@ const SIGNAL_BASE: i32 = 128;
 /// The signals that a long-running command may be sent.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Signals<'a> {
-    /// Signals that stop the command: a shell waits for the running program, and exits with its status.
+    /// Signals that stop the command. The shell waits for the running program, and exits with its status.
     pub stopping: &'a [Signal],
-    /// Signals such as a reload: a shell continues if the running program survives them. Takes precedence over `stopping`.
+    /// Other signals, such as a reload. The shell continues if the running program survives them. Takes
+    /// precedence over `stopping`.
     pub others: &'a [Signal],
 }
 
@@ -38,9 +40,9 @@ pub struct Signals<'a> {
 enum Start<'a> {
     /// Without a shell.
     Direct(Vec<&'a str>),
-    /// By a shell that replaces itself. Only a shell can run a script without `#!`.
+    /// Through a shell with `exec`. Only a shell can run a script without `#!`.
     Exec,
-    /// By a shell that may stay the parent.
+    /// Through a shell that may remain the parent.
     Shell,
 }
 
@@ -88,7 +90,7 @@ fn start<'a>(shell: &str, script: &'a str, path: Option<&OsStr>) -> Start<'a> {
     }
 }
 
-/// Splits a command in which nothing has a special meaning to a shell. The result has at least one word.
+/// Splits a command into words; `None` if it contains shell syntax. The result has at least one word.
 fn plain_words(script: &str) -> Option<Vec<&str>> {
     let is_plain = |letter: char| letter.is_alphanumeric() || "/._-:@%+,= \t".contains(letter);
     let script = script.trim_matches([' ', '\t', '\n']);

@@ -94,7 +94,7 @@ impl Spawner {
         self.start(name, async move { stop.run_until_cancelled(task).await.unwrap_or(Ok(())) });
     }
 
-    /// Not generic, so that it is compiled once.
+    /// The non-generic part of [`Spawner::start`], which is compiled only once.
     fn start_boxed(&self, name: &'static str, task: BoxFuture<'static, anyhow::Result<()>>) {
         let (stop, unfinished) = (self.stop.clone(), Arc::clone(&self.unfinished));
         unfinished.lock().push(name);

@@ -1,9 +1,9 @@
 //! Aligns timer deadlines so that each timer wakes the process only once.
 //!
-//! Tokio buckets timers that are more than [`COARSE`] away by multiples of `COARSE` since the start of its
-//! runtime. It wakes up at the last multiple before a deadline to re-bucket the timer, and again at the
-//! deadline. On an idle server these wake-ups would be most of the work. So a delay that need not be exact
-//! ends at such a multiple, together with other timers, and periodic work shares common ticks.
+//! Tokio groups timers that are more than [`COARSE`] away into buckets, at multiples of `COARSE` since the
+//! start of its runtime. It wakes up twice for such a timer: at the last multiple before the deadline, to
+//! move the timer to a finer bucket, and at the deadline. On an idle server these wake-ups would be most of
+//! the work. So inexact delays are rounded to such a multiple, and periodic work runs on shared ticks.
 
 use std::time::Duration;
 

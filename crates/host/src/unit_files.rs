@@ -26,9 +26,7 @@ pub const FOLDERS: [&str; 8] = [
 /// A unit file with its drop-ins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnitFile {
-    /// The path of the unit file.
     pub path: PathBuf,
-    /// The content of the unit file.
     pub text: String,
     /// Paths and contents of the drop-ins, in the order in which systemd reads them.
     pub drop_ins: Vec<(PathBuf, String)>,

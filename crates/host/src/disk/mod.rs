@@ -70,7 +70,8 @@ pub trait Disk: Debug + Send + Sync {
     /// Whether blocking operations may run on other threads. False in simulations, which must be deterministic.
     fn threads(&self) -> bool;
 
-    /// Time to wait for the next write with its sync, for disks that only simulate the duration.
+    /// The simulated duration of the next write and its sync, which the caller must sleep for. Zero on a real
+    /// disk.
     #[cfg(any(test, feature = "simulation"))]
     fn delay(&self) -> std::time::Duration {
         std::time::Duration::ZERO

@@ -1,4 +1,5 @@
-//! Streams the log to clients of `/v1/agent/monitor`. Nothing is formatted while there are no clients.
+//! Streams the log to clients of `/v1/agent/monitor`. No lines are formatted for streaming while there are no
+//! clients.
 
 use std::io::{self, Write};
 use std::task::{Context, Poll};

@@ -7,7 +7,8 @@ use futures_util::future::BoxFuture;
 use hyper_util::client::legacy::connect::{HttpConnector, dns};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
-/// The adapter from the libraries' traits to [`super::resolve`]. They replace port 0 with the port of the URL.
+/// Adapts [`super::resolve`] to the libraries' resolver traits. It returns port 0, which the libraries
+/// replace with the URL's port.
 #[derive(Debug, Clone, Copy)]
 pub struct Resolver;
 

@@ -1,5 +1,6 @@
-//! Queries DNS for the addresses of a name. hickory makes each query. The order of search domains and servers is glibc's:
-//! hickory's own server pool stops at the first SERVFAIL, and one silent server uses up its timeout for all servers.
+//! Queries DNS for the addresses of a name. hickory sends each query, but this module iterates over search
+//! domains and servers in glibc's order. hickory's own server pool is unsuitable: it stops at the first
+//! SERVFAIL, and one unresponsive server uses up the timeout for all servers.
 
 use std::io::{Error, ErrorKind, Result};
 use std::net::{IpAddr, SocketAddr};
@@ -70,7 +71,7 @@ pub(super) async fn find(host: &str, configurations: &[ResolvConf]) -> Result<Ve
     Err(last.map_or_else(|| Error::new(ErrorKind::InvalidInput, "it is not a valid host name"), Error::from))
 }
 
-/// Takes the labels as they are, because hickory's parsers reject some that glibc accepts, such as `web_1`.
+/// Builds a name from raw labels, because hickory's parsers reject some that glibc accepts, such as `web_1`.
 fn parse(name: &str) -> Option<Name> {
     let is_printable = name.bytes().all(|byte| byte.is_ascii_graphic() && !b":%[]/".contains(&byte));
     is_printable.then(|| Name::from_labels(name.split('.').map(str::as_bytes)).ok())?
@@ -94,7 +95,8 @@ async fn query_servers(name: &Name, configuration: &ResolvConf) -> Option<Outcom
 /// Queries one server for A and AAAA records at the same time.
 async fn query(name: &Name, server: SocketAddr, configuration: &ResolvConf) -> Outcome {
     let failure = |error: NetError| match error {
-        // A server that does not recurse for us sends an empty response without an SOA record; the next server may know more.
+        // A server that does not recurse for us sends an empty response without an SOA record, so try the
+        // next server.
         NetError::Dns(DnsError::NoRecordsFound(none))
             if none.response_code == ResponseCode::NoError && none.soa.is_none() =>
         {

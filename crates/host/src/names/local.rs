@@ -1,4 +1,5 @@
-//! The addresses that are known without DNS. They have port 0; `SocketAddr` is used because it can hold an IPv6 zone.
+//! Resolves names that need no DNS query: literals, `/etc/hosts`, `localhost` and the machine's host name.
+//! The results have port 0; `SocketAddr` is used because it can hold an IPv6 zone.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 

@@ -1,5 +1,5 @@
-//! A simulated network, clock and processes, on which tests run whole agents through the simulations of the
-//! [`histories`] crate.
+//! A simulated network, clock and processes. Tests use them with the [`histories`] crate to run whole agents
+//! in randomised simulations.
 
 mod log;
 pub mod network;

@@ -68,7 +68,7 @@ struct State {
 pub struct Net(Arc<Mutex<State>>);
 
 impl Net {
-    /// A network whose delays and losses follow from `seed`.
+    /// Creates a network whose delays and losses are determined by `seed`.
     pub fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(State {
             chance: Chance::new(seed),
@@ -312,7 +312,7 @@ impl Listener {
         }
     }
 
-    /// The address that it listens on.
+    /// The listener's address.
     pub fn address(&self) -> SocketAddr {
         self.at
     }

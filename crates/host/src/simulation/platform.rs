@@ -1,4 +1,4 @@
-//! Randomness and clock of a simulated process; it has no other threads.
+//! The RNG and clock of a simulated process, which is single-threaded.
 
 use super::running;
 use crate::platform::Platform;

@@ -21,11 +21,11 @@ use tokio::time::Instant;
 /// A log entry that a process has applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
-    /// The process that applied it.
+    /// The process that applied the entry.
     pub process: u64,
-    /// Its index in the log.
+    /// The entry's index in the log.
     pub index: u64,
-    /// The term of the leader that wrote it.
+    /// The term of the leader that wrote the entry.
     pub term: u64,
     /// The cluster of the state machine; `None` before the cluster has formed.
     pub cluster: Option<ClusterId>,
@@ -189,7 +189,7 @@ pub fn process() -> Option<u64> {
     PROCESS.get()
 }
 
-/// Runs a future as a part of a process, together with everything that Raft starts in it.
+/// Runs a future as part of a simulated process. Tasks that Raft starts from it belong to the same process.
 pub fn within<F: Future>(process: u64, future: F) -> Within<F> {
     Within { process, future: Box::pin(future) }
 }

@@ -60,7 +60,8 @@ impl Identity {
         Ok(Self { chain: vec![certificate], key: PrivatePkcs8KeyDer::from(key).into(), origin })
     }
 
-    /// Why the certificate is not valid at this time: `expired at …` or `is not valid before …`.
+    /// Returns why the certificate is not valid at `now` (`expired at …` or `is not valid before …`); `None`
+    /// if it is valid.
     pub fn not_valid_at(&self, now: Timestamp) -> Option<String> {
         let (_, certificate) = x509_parser::parse_x509_certificate(self.chain.first()?).ok()?;
         let time = |time: ASN1Time| Timestamp::from_second(time.timestamp()).ok();

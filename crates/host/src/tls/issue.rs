@@ -30,9 +30,7 @@ const DER_SEQUENCE: u8 = 0x30;
 
 /// A certificate and its private key, PEM-encoded.
 pub struct Issued {
-    /// The certificate.
     pub certificate: String,
-    /// Its private key.
     pub key: String,
 }
 
@@ -162,7 +160,7 @@ fn der(tag: u8, content: &[u8]) -> Vec<u8> {
     let length = &length[zeros.min(length.len() - 1)..];
     let mut bytes = vec![tag];
     if content.len() >= 0x80 {
-        bytes.push(0x80 | u8::try_from(length.len()).expect("a number has at most eight bytes"));
+        bytes.push(0x80 | u8::try_from(length.len()).expect("a usize has at most 8 bytes"));
     }
     bytes.extend_from_slice(length);
     bytes.extend_from_slice(content);
