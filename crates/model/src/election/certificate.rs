@@ -37,9 +37,9 @@ impl InitialMember {
 /// The bootstrap certificate: the JSON value of `<prefix>/cluster`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
-    /// The cluster's id.
     pub cluster_id: ClusterId,
-    /// 1 for the first list; each replacement of a stalled bootstrap attempt adds one.
+    /// The number of the bootstrap attempt. Starts at 1, and increases whenever the list of initial servers
+    /// is replaced.
     pub epoch: u64,
     /// The expected number of initial servers.
     pub expect: usize,
@@ -75,7 +75,8 @@ pub enum Impossible {
     /// The cluster has formed, so its list cannot change any more.
     #[error("the cluster has formed")]
     Formed,
-    /// A majority of the list is bound. It may commit at any time, so it cannot be closed.
+    /// A majority of the initial servers is bound to the list. They may commit a log entry at any time, so
+    /// the list cannot be closed.
     #[error("{bound} of {members} initial servers are bound, which is a majority")]
     MayCommit {
         /// Number of bound machines.
@@ -104,7 +105,8 @@ impl Certificate {
         self.initial.iter().filter(|member| view.is_alive(&member.incarnation))
     }
 
-    /// Whether this list can still be closed: not formed, and no majority is bound.
+    /// Checks that this list can still be closed: the cluster has not formed, and no majority is bound to the
+    /// list.
     pub fn can_be_closed(&self) -> Result<(), Impossible> {
         if self.formed {
             return Err(Impossible::Formed);
@@ -176,8 +178,8 @@ pub fn form(certificate: &Certificate) -> Certificate {
 
 /// *replace*: closes a stalled list and opens the next one, with a new cluster id.
 ///
-/// Safe, because a list without a bound majority cannot commit: unbound machines do not run Raft for it, and after this
-/// compare-and-swap no machine can bind to it.
+/// This is safe because a list cannot commit a log entry unless a majority is bound to it: unbound machines
+/// do not run Raft for it, and after this compare-and-swap no machine can bind to it.
 ///
 /// # Errors
 /// When the list may commit, or not enough machines have a claim.
@@ -251,9 +253,9 @@ pub fn succeed(stored: &Certificate, successor: &ClusterId) -> Certificate {
     }
 }
 
-/// Whether `successor` and the cluster of `own` succeed the same cluster: two survivors have each formed a
-/// successor, and the agent has joined the other one. Clusters that `own` has closed are excluded, because
-/// they are older.
+/// Whether `successor` and the cluster of `own` were both recovered from the same cluster. That happens if
+/// two surviving servers each formed a successor, and the agent then joined the other server's. A cluster
+/// that `own` has closed does not count, because it is older.
 pub fn has_twin(own: &Certificate, successor: &ClusterId, predecessors: &[ClusterId]) -> bool {
     !own.closed.contains(successor) && own.closed.iter().any(|closed| predecessors.contains(closed))
 }

@@ -106,7 +106,6 @@ impl fmt::Display for Incarnation {
 /// The cluster that a machine already belongs to, or is bound to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterTag {
-    /// The cluster's id.
     pub id: ClusterId,
     /// Whether the machine knows that the cluster has formed. If not, the cluster may have been closed since.
     pub formed: bool,

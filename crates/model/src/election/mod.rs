@@ -6,8 +6,8 @@
 //! * [`gossip_birth`]: bootstrap without etcd, in which servers agree on one certificate over gossip.
 //! * [`record`]: the state that a machine keeps on disk, and the plan for its agent.
 //!
-//! The central invariant (I1): a list of initial servers can either still commit or is permanently closed,
-//! never both.
+//! The central invariant (I1): a list of initial servers is only closed (replaced by another) if it can never
+//! commit a log entry. So at most one list can form a cluster.
 
 pub mod birth;
 pub mod certificate;

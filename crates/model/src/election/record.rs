@@ -24,7 +24,6 @@ pub struct LocalState {
 /// The cluster that a disk belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// The cluster's id.
     pub cluster_id: ClusterId,
     /// The machine's role when it joined. Its current role is known only from the Raft log (I3).
     pub role: RecordedRole,
@@ -67,7 +66,6 @@ impl Record {
 /// Settings for starting the agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// The agent's role.
     pub role: Role,
     /// Addresses to join.
     pub join: Vec<String>,

@@ -1,4 +1,4 @@
-//! The reasons why a machine waits, as log messages for the operator.
+//! The reasons why a machine waits during bootstrap, and the messages that report them to the operator.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use super::certificate::Certificate;
 use super::claim::{Claim, ClaimDetails};
 use crate::names::{ClusterId, MachineId};
 
-/// The reason why a machine waits.
+/// The reason why a machine cannot form or join a cluster yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Waiting {
     /// The store cannot be reached.
@@ -15,22 +15,14 @@ pub enum Waiting {
         reason: String,
     },
     /// Another machine has a claim with our machine-id. If that machine is down, the claim expires.
-    OtherClaim {
-        /// The machine-id.
-        machine_id: MachineId,
-        /// The other claim.
-        other: ClaimDetails,
-    },
-    /// Another program wrote our key.
-    Stranger {
-        /// The machine-id.
-        machine_id: MachineId,
-    },
+    OtherClaim { machine_id: MachineId, other: ClaimDetails },
+    /// Another program wrote the store's key for this machine-id.
+    Stranger { machine_id: MachineId },
     /// Fewer machines than expected have a claim.
     Machines {
         /// Number of machines with a claim.
         have: usize,
-        /// Expected number.
+        /// Expected number of initial servers.
         expect: usize,
     },
     /// Known peers are being probed for an existing cluster.
@@ -45,14 +37,15 @@ pub enum Waiting {
     },
     /// The initial servers are forming the cluster.
     Birth {
-        /// Their certificate.
+        /// The bootstrap certificate.
         certificate: Certificate,
         /// Number of initial servers with a claim.
         alive: usize,
     },
-    /// A majority of the initial servers is bound, but most are down. Only they can form the cluster.
+    /// A majority of the initial servers is bound to the certificate, so it cannot be replaced, but too few
+    /// of them are running to form the cluster.
     Stuck {
-        /// Their certificate.
+        /// The bootstrap certificate.
         certificate: Certificate,
         /// The initial servers without a claim.
         missing: Vec<MachineId>,
@@ -71,33 +64,44 @@ pub enum Waiting {
 impl fmt::Display for Waiting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Store { reason } => write!(f, "the store cannot be reached: {reason}"),
+            Self::Store { reason } => write!(f, "cannot reach the bootstrap store: {reason}"),
             Self::OtherClaim { machine_id, other } => write!(
                 f,
-                "machine-id {machine_id} is claimed by {} (boot {}); waiting for that claim to expire",
+                "this machine's machine-id {machine_id} is already claimed by {} (boot id {}); \
+                 bootstrap continues when that claim expires",
                 other.name, other.boot_id
             ),
             Self::Stranger { machine_id } => write!(
                 f,
-                "another program wrote the key of machine-id {machine_id}; waiting until it is removed"
+                "another program wrote the key for machine-id {machine_id} in the bootstrap store; \
+                 bootstrap continues when that key is removed"
             ),
             Self::Machines { have, expect } => {
-                write!(f, "have {have} of {expect} machines, waiting for {}", expect.saturating_sub(*have))
+                write!(
+                    f,
+                    "have {have} of {expect} machines, waiting for {} more to bootstrap the cluster",
+                    expect.saturating_sub(*have)
+                )
             }
             Self::Probe { peers } => {
-                write!(f, "the store is empty; asking {peers} known peers for an existing cluster")
+                write!(
+                    f,
+                    "the store has no bootstrap certificate; checking whether any of {peers} known peers \
+                     belongs to a cluster"
+                )
             }
             Self::Restore { member } => {
                 let cluster = member.details.cluster.as_ref().map_or("?", |cluster| cluster.id.as_str());
                 write!(
                     f,
-                    "the store is empty, but {} belongs to cluster {cluster}; waiting for its leader to write the certificate again",
+                    "the store has no bootstrap certificate, but {} belongs to cluster {cluster}; \
+                     this machine joins when that cluster's leader has restored the certificate",
                     member.details.name
                 )
             }
             Self::Birth { certificate, alive } => write!(
                 f,
-                "founding cluster {}: {} of {} first servers are ready, {alive} running",
+                "bootstrapping cluster {}: {} of {} initial servers have confirmed, {alive} are running",
                 certificate.cluster_id,
                 certificate.bound.len(),
                 certificate.initial.len()
@@ -106,8 +110,9 @@ impl fmt::Display for Waiting {
                 let missing: Vec<&str> = missing.iter().map(MachineId::as_str).collect();
                 write!(
                     f,
-                    "cluster {} needs {} of its first servers, but these are missing: {}; start them with their old disks \
-                     (if the disks are lost, stop all machines, run `corediscover operator reset` on each, and remove the certificate key)",
+                    "cluster {} needs {} of its initial servers to form, but these are not running: {}; \
+                     start them with their existing data directories (if those are lost, stop all machines, run \
+                     `corediscover operator reset` on each, and delete the bootstrap certificate from the store)",
                     certificate.cluster_id,
                     certificate.majority(),
                     missing.join(", ")
@@ -117,8 +122,9 @@ impl fmt::Display for Waiting {
                 let tie = if *formed { "belongs" } else { "is assigned" };
                 write!(
                     f,
-                    "this machine {tie} to cluster {own}, but the store names cluster {stored}; the machine stays in its \
-                     own cluster (to move it, use `corediscover operator export` and `operator reset`)"
+                    "this machine {tie} to cluster {own}, but the bootstrap certificate in the store is for \
+                     cluster {stored}; the machine stays in cluster {own} (to move it, use \
+                     `corediscover operator export` and `corediscover operator reset`)"
                 )
             }
         }

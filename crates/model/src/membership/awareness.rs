@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-/// Worst score (memberlist's value): all probe times are then nine times as long.
+/// The worst score, as in memberlist. All probe intervals and timeouts are then nine times as long.
 const SCORE_MAX: u32 = 8;
 
 /// How long a process counts as starved after it has run late.

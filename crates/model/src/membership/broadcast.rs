@@ -123,7 +123,7 @@ impl Broadcasts {
         for place in sent.into_iter().rev() {
             self.count_sending(place);
         }
-        // The limit falls when members are forgotten, so there may be several such levels.
+        // The limit decreases when members are removed, so several levels may be at or above it.
         while let Some((told, level)) = self.levels.last_key_value()
             && *told >= limit
         {

@@ -1,10 +1,10 @@
 //! Applies claims (SWIM's alive, suspect and dead messages) from other members to the member list.
 //!
-//! Of two claims about a member at one address, the higher incarnation takes precedence. At equal
-//! incarnations the later state in the order alive, suspect, failed, left, pruned does. So all members
-//! converge, whatever the order in which claims arrive. Two exceptions protect live members: only a member
-//! itself can raise its incarnation, and a claim that a locally alive member is dead makes it at most a
-//! suspect.
+//! Of two claims about a member at the same address, the one with the higher incarnation takes precedence. At
+//! equal incarnations, the later state in the order alive, suspect, failed, left, pruned takes precedence. So
+//! all members converge, whatever the order in which claims arrive. Two rules protect live members: only a
+//! member itself can raise its incarnation, and a claim that a member is dead raises only a suspicion if that
+//! member is alive in the local list.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -87,7 +87,7 @@ impl Swim {
             {
                 None
             }
-            // It crashed while it was leaving, and has started again.
+            // The member crashed while it was leaving, and has restarted.
             _ if known.leaving && !leaving => Some(Change::Updated),
             _ if known.tags != tags => Some(Change::Updated),
             State::Suspect => Some(Change::Cleared),

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::pace::MEMBERS_WITHOUT_PAUSE;
 
-/// Probes start at multiples of this period, or of its half or quarter, when the process wakes up for other
-/// periodic work anyway.
+/// The period to which probes are aligned (or to its half or quarter), because the process wakes up at these
+/// times for other periodic work anyway.
 pub const TICK: Duration = Duration::from_millis(1024);
 
 /// Suspicion timeouts: how long a suspect has to refute. `least` applies when enough other members confirm
@@ -25,13 +25,14 @@ pub struct Patience {
 /// 0.3 s of gossip.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// How often the ring neighbour is probed. Another member is probed as often, half an interval later.
+    /// Interval between probes of the ring neighbour. Round-robin probes have the same interval, offset by
+    /// half.
     pub probe_interval: Duration,
-    /// How often the ring neighbour is probed in a large cluster while no member is suspected; every eighth
-    /// time, another member is probed too. Wake-ups are nearly all the work of an idle agent, and this
-    /// interval keeps it below 0.05 % of a core.
+    /// Interval between probes of the ring neighbour in a large cluster while no member is suspected. Every
+    /// eighth probe is accompanied by a round-robin probe. Wake-ups are nearly all the work of an idle agent,
+    /// and this interval keeps its CPU usage below 0.05 % of a core.
     pub calm_probe_interval: Duration,
-    /// How long before time 0 the last [`TICK`] was.
+    /// The time from the last [`TICK`] until time 0 of the state machine.
     pub tick_offset: Duration,
     /// Timeout of a direct probe, after which indirect probes start. A LAN responds in 1 ms; the rest allows
     /// for scheduling delays on a busy machine.
@@ -42,8 +43,8 @@ pub struct Config {
     pub gossip_interval: Duration,
     /// Receivers of one gossip round. With 50 ms a change reaches 1,000 members in about 0.3 s.
     pub gossip_fanout: usize,
-    /// A claim is retransmitted this many times log2 of the cluster size, up to a limit. Serf uses 4 times
-    /// log10, which too often misses a member in clusters of fewer than ten.
+    /// A claim is retransmitted `retransmit_factor * log2(cluster size)` times, up to a limit. Serf uses
+    /// `4 * log10(cluster size)`, which too often misses a member in clusters of fewer than ten.
     pub retransmit_factor: u32,
     /// Number of confirmations that reduce a suspicion to its minimum timeout.
     pub confirmations: u32,
@@ -79,7 +80,8 @@ pub struct Config {
     /// How long a pruned member is remembered without being shown, so that an exchange with an outdated member does not bring it
     /// back.
     pub pruned_kept: Duration,
-    /// How long a name must have been failed before another machine may take it (Consul's dead node reclaim).
+    /// How long a member must have been failed before another machine may take its name (Consul's dead node
+    /// reclaim).
     pub name_kept: Duration,
     /// How long a member announces "leaving" before it announces "left".
     pub leaving_time: Duration,
@@ -96,9 +98,9 @@ impl Config {
         (now + longest).saturating_sub(u64::try_from(surplus).map_or(Duration::ZERO, Duration::from_nanos))
     }
 
-    /// The push/pull interval in a stable cluster of this size: as in Serf, one more interval for each
-    /// doubling. An exchange carries all members, and a member that is missing a live member notices that at
-    /// the next ping.
+    /// The push/pull interval in a stable cluster of this size. As in Serf, it grows by one `sync_interval`
+    /// each time the size doubles, because an exchange carries all members. The longer interval is harmless:
+    /// a member whose list lacks a live member notices that at the next ping.
     pub(super) fn calm_sync_interval(&self, members: usize) -> Duration {
         let doublings = members.div_ceil(MEMBERS_WITHOUT_PAUSE).next_power_of_two().ilog2();
         self.sync_interval * (doublings + 1)

@@ -16,12 +16,7 @@ pub enum Input {
     /// The time of [`super::Swim::next_deadline`] has come.
     Tick,
     /// A datagram was received.
-    Datagram {
-        /// The source address.
-        from: SocketAddr,
-        /// The payload.
-        bytes: Vec<u8>,
-    },
+    Datagram { from: SocketAddr, bytes: Vec<u8> },
     /// Another agent connected and sent one frame. Produces one [`Output::Reply`].
     StreamRequest {
         /// The caller's number for the connection.
@@ -107,12 +102,13 @@ pub enum JoinFailure {
     ),
     /// The target requires an encryption key that this agent does not have.
     #[error(
-        "the agent there belongs to a cluster whose key this machine does not have: give it that key with -encrypt-file"
+        "the remote agent belongs to a cluster whose key this machine does not have: pass that encryption \
+         key to this agent with -encrypt-file"
     )]
     KeyNeeded,
     /// The target does not use encryption, but this agent requires it.
     #[error(
-        "the agent there has no cluster key: give it the key, or let this one talk to it with \
+        "the remote agent has no encryption key: give it the cluster's key, or configure this agent with \
          encrypt_verify_incoming = false"
     )]
     NoKey,
@@ -217,21 +213,21 @@ pub enum Event {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// Two machines have the same name; the existing member keeps it.
-    #[error("a living member at {0} has this name")]
+    #[error("its node name is already used by the member at {0}")]
     NameTaken(SocketAddr),
     /// Another machine has the name of this agent.
-    #[error("it has this agent's own name")]
+    #[error("it has the same node name as this agent")]
     OwnName,
     /// The cluster has reached the maximum number of members.
-    #[error("the cluster is full")]
+    #[error("the cluster has reached the maximum number of members")]
     Full,
     /// An unspecified address, or port 0.
-    #[error("the address is not reachable")]
+    #[error("it advertises an unspecified IP address or port 0")]
     Address,
     /// Two clusters are never merged.
     #[error("it is in another cluster")]
     OtherCluster,
     /// The cluster requires encryption, and the agent lacks the key.
-    #[error("it does not have the cluster's key")]
+    #[error("it does not have the cluster's encryption key")]
     NoKey,
 }

@@ -1,9 +1,10 @@
 //! Limits gossip about joins and tag changes in a large cluster, where hundreds of them may happen at once.
 //!
-//! Gossip costs every member [`SENDINGS_MAX`](super::swim::SENDINGS_MAX) copies of each claim, so N joins
-//! cost N² times that. A client in a large cluster therefore sends such a claim to the servers, which gossip
-//! it only while such claims are few. The other members notice from a ping's digest that their list differs
-//! and fetch a server's list (`sync`), which delivers all changes for the cost of one exchange.
+//! Gossip makes every member send [`SENDINGS_MAX`](super::swim::SENDINGS_MAX) copies of each claim, so the
+//! traffic for N joins grows with N². A client in a large cluster therefore sends its join or tag change to
+//! the servers, which gossip it only while such changes are rare. The other members notice from the digest in
+//! a ping that their member list differs, and fetch a server's list (`sync`), which delivers all changes in
+//! one exchange.
 //!
 //! Suspicions, refutations, departures and all claims of servers are always gossiped.
 
@@ -49,7 +50,8 @@ impl RecentChanges {
 }
 
 impl Swim {
-    /// Whether this member relies on the servers to start gossiping such claims. That requires a live server.
+    /// Whether this member leaves the gossip about joins and tag changes to the servers. That requires a live
+    /// server.
     fn leaves_it_to_servers(&self) -> bool {
         self.is_large() && !self.tags.are_of_a_server() && self.members.servers().next().is_some()
     }

@@ -36,12 +36,10 @@ impl MemberList {
         self.failed.values().map(|member| &**member)
     }
 
-    /// The member with this name.
     pub fn get(&self, name: &str) -> Option<&Member> {
         self.all.get(name).map(|member| &**member)
     }
 
-    /// The number of members.
     pub fn len(&self) -> usize {
         self.all.len()
     }

@@ -90,7 +90,7 @@ impl Record {
         }
     }
 
-    /// Whether other parts of the agent see no difference.
+    /// Whether both records look the same to the rest of the agent.
     pub(super) fn looks_like(&self, other: &Self) -> bool {
         let seen = |record: &Self| (record.address, record.incarnation, record.status());
         seen(self) == seen(other) && self.tags == other.tags

@@ -27,11 +27,10 @@ pub struct Note(Vec<u8>);
 
 /// The note given is longer than [`NOTE_BYTES_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a note has at most {NOTE_BYTES_MAX} bytes, this one has {0}")]
+#[error("the round-trip note is {0} bytes long; the limit is {NOTE_BYTES_MAX}")]
 pub struct NoteTooLong(pub usize);
 
 impl Note {
-    /// The content.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }

@@ -1,9 +1,9 @@
 //! Selects the encryption key for each outgoing packet, and decides which plaintext packets are accepted.
 //!
-//! A member's tags list its keys, so it is sent packets that it can decrypt. A reply uses the key of the
-//! request. The first packet to an unknown agent is encrypted with the primary key, or is plaintext while
-//! agents without a key are allowed, because release 0.1 responds to nothing else. If the agent replies that
-//! a key is needed, the next key of the keyring is tried.
+//! A member's tags list its keys, so other members can choose a key that it can decrypt. A reply uses the key
+//! of the request. The first packet to an unknown agent is encrypted with the primary key. While agents
+//! without a key are allowed, that packet is plaintext instead, because release 0.1 only responds to
+//! plaintext. If the agent replies that a key is needed, the next key in the keyring is tried.
 //!
 //! Members send their keyring to members whose tags show an older one, until all have the latest.
 
@@ -36,7 +36,6 @@ const STRANGERS_MAX: usize = 1024;
 /// The gossip encryption settings.
 #[derive(Debug, Clone)]
 pub struct Secrets {
-    /// The keyring.
     pub ring: Arc<KeyRing>,
     /// Whether plaintext packets from agents without a key are accepted.
     pub hears_plain: bool,

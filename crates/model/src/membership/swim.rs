@@ -31,9 +31,9 @@ use crate::pace::MEMBERS_WITHOUT_PAUSE;
 
 /// Timer lateness in this process that is treated as normal jitter.
 const LATENESS_TOLERATED: Duration = Duration::from_millis(20);
-/// Maximum number of times that a member transmits a claim; clusters of up to 63 members need no more. Each
-/// member receives as many copies as it sends, whatever the cluster size: with 18, one of a thousand members
-/// misses a claim once in 60,000 changes.
+/// Maximum number of times that a member transmits a claim; the limit only takes effect above 63 members.
+/// Each member receives as many copies as it sends, whatever the cluster size. With 18 copies, only one in
+/// 60,000 changes misses any member of a cluster of a thousand.
 pub(super) const SENDINGS_MAX: u32 = 18;
 /// Interval between scans for failed and left members to reap.
 const REAP_INTERVAL: Duration = Duration::from_mins(1);

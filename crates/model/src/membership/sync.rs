@@ -216,7 +216,7 @@ impl Swim {
         bytes
     }
 
-    /// The connection is established, so the process exists.
+    /// Handles an established connection. For a probe, it shows that the target's process exists.
     pub(super) fn stream_connected(&mut self, exchange: u64) {
         if let Some(Exchange::Ping { sequence }) = self.exchanges.get(&exchange) {
             self.note_evidence(*sequence, Evidence::Stalled);
@@ -263,8 +263,8 @@ impl Swim {
 
     pub(super) fn stream_failed(&mut self, exchange: u64, failure: StreamFailure) {
         match self.exchanges.remove(&exchange) {
-            // A server that hundreds of agents join resets connections beyond its limit, just like a process
-            // that has exited.
+            // A server that hundreds of agents are joining resets connections beyond its limit. That must not
+            // be taken as evidence that its process has exited.
             Some(Exchange::Ping { sequence }) if self.is_large() && self.was_connected(sequence) => {}
             Some(Exchange::Ping { sequence }) if failure == StreamFailure::Refused => {
                 self.note_evidence(sequence, Evidence::Refused);
@@ -375,7 +375,7 @@ impl Swim {
             self.doubt_living(&entry.name, entry.address, entry.incarnation);
             return;
         }
-        // Neither list has it as alive: the later state takes precedence.
+        // The member is dead in both lists, so the later state takes precedence.
         let rank = |state: State| match state {
             State::Alive | State::Suspect => 0,
             State::Failed => 1,

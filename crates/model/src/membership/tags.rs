@@ -49,7 +49,6 @@ impl TagMap {
         ends.chunks_exact(2).map(move |pair| (next(pair[0]), next(pair[1])))
     }
 
-    /// Whether there are no tags.
     pub fn is_empty(&self) -> bool {
         self.0.ends.is_empty()
     }
@@ -188,9 +187,9 @@ impl Visitor<'_> for &mut Writer {
 
 /// The tags given are too long to be gossiped.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("tags take {bytes} bytes when encoded, at most {TAGS_BYTES_MAX} fit")]
+#[error("the encoded gossip tags are {bytes} bytes long; the limit is {TAGS_BYTES_MAX}")]
 pub struct TagsTooLong {
-    /// Their encoded size.
+    /// The encoded size of the tags.
     pub bytes: usize,
 }
 
@@ -200,7 +199,6 @@ pub struct TagsTooLong {
 pub struct Tags(TagMap);
 
 impl Tags {
-    /// The tags.
     pub fn as_map(&self) -> &TagMap {
         &self.0
     }

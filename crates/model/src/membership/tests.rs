@@ -330,7 +330,7 @@ fn tags_reach_all_members_and_have_a_size_limit() {
 
     let long = BTreeMap::from([("key".to_owned(), "v".repeat(510))]);
     let error = Tags::try_from(long).unwrap_err();
-    assert_eq!(error.to_string(), "tags take 520 bytes when encoded, at most 512 fit");
+    assert_eq!(error.to_string(), "the encoded gossip tags are 520 bytes long; the limit is 512");
 }
 
 #[test]

@@ -55,7 +55,6 @@ pub struct UserEvent {
     /// The Lamport time: later than that of every event that the sender had received.
     pub time: u64,
     pub name: String,
-    /// Any bytes.
     pub payload: Vec<u8>,
     /// Restricts the event to nodes with a matching name.
     pub node_filter: String,

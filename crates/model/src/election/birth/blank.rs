@@ -1,5 +1,5 @@
-//! Bootstrap steps for a machine whose disk belongs to no cluster: freezing the list of initial servers,
-//! binding to it, and replacing a list that cannot complete.
+//! Bootstrap steps for a machine whose data directory belongs to no cluster: choosing the initial servers
+//! (*freeze*), committing to that list (*bind*), and replacing a list that cannot form a cluster (*replace*).
 
 use std::time::Duration;
 
@@ -81,7 +81,7 @@ impl Birth {
         Some(self.watch_birth(now, random, view, (stored, revision), actions))
     }
 
-    /// Replaces a list whose majority has been missing for long enough.
+    /// Replaces the list of initial servers if a majority of them has had no claim for the stall timeout.
     pub(super) fn watch_birth(
         &mut self,
         now: Duration,

@@ -9,7 +9,8 @@ use crate::election::waiting::Waiting;
 use crate::protocol;
 
 impl Birth {
-    /// Writes our claim if it is missing or outdated. Returns the obstacle, if there is one.
+    /// Writes our claim if it is missing or outdated. Returns the reason to wait if another claim or key is
+    /// in the way.
     pub(super) fn claim(&mut self, now: Duration, view: &View, actions: &mut Vec<Action>) -> Option<Waiting> {
         let replaces = match view.claim_of(&self.me.machine_id) {
             // There is Raft state but no record, so wait for the agent to report its cluster.
@@ -72,7 +73,8 @@ impl Birth {
                 now
             }
         };
-        // A member of a cluster gives up only if the clone has the same data directory, and so the same Raft node id.
+        // A machine that belongs to a cluster exits only if the clone has a copy of its data directory, and
+        // so the same Raft node id.
         let may_end = self.local.record.is_none() || other.incarnation == self.me.incarnation;
         if may_end && now.saturating_sub(since) >= self.patience.other_claim {
             self.refused = true;

@@ -20,7 +20,6 @@ pub struct Machine {
     pub incarnation: Incarnation,
     /// The kernel's boot id.
     pub boot_id: String,
-    /// The node's name.
     pub name: String,
     /// Version of this program.
     pub version: String,
@@ -112,9 +111,8 @@ pub enum Action {
     CreateCertificate(Certificate),
     /// Write the certificate only if the stored one still has this revision.
     SwapCertificate {
-        /// The revision it was read at.
+        /// The revision at which the stored certificate was read.
         revision: Revision,
-        /// The new certificate.
         certificate: Certificate,
     },
     /// Write this state to disk before executing the following actions.

@@ -319,7 +319,7 @@ impl Birth {
             formed: certificate.formed,
             certificate: Some(certificate.without_keys()),
         };
-        // A cluster that is turning encryption off does not hand out its keys.
+        // While a cluster is disabling encryption, new machines do not get its keys.
         let keys = certificate.key_ring.clone().filter(|ring| ring.plain() != PlainText::Allowed);
         self.enter(record, keys, actions);
     }

@@ -30,7 +30,11 @@ impl GossipBirth {
             if matches!(request, BirthRequest::Withdraw { .. }) && !self.record.born {
                 self.free(actions);
                 self.learn_clusters(now, actions);
-                return self.refuse(certificate, "its proposer has withdrawn it".to_owned(), actions);
+                return self.refuse(
+                    certificate,
+                    "the proposer has withdrawn the certificate".to_owned(),
+                    actions,
+                );
             }
             if matches!(request, BirthRequest::Proclaim { .. }) {
                 self.be_born(actions);
@@ -61,36 +65,51 @@ impl GossipBirth {
                 if self.is_proposing(&certificate.cluster_id) {
                     self.drop_proposal(now, random, actions);
                 }
-                self.refuse(&certificate, "this server was asked to settle it".to_owned(), actions)
+                self.refuse(
+                    &certificate,
+                    "this server had not accepted the certificate when another server asked for its decision"
+                        .to_owned(),
+                    actions,
+                )
             }
             BirthRequest::Withdraw { certificate, .. } => {
-                self.refuse(&certificate, "its proposer has withdrawn it".to_owned(), actions)
+                self.refuse(&certificate, "the proposer has withdrawn the certificate".to_owned(), actions)
             }
-            // Only a certificate that all servers have accepted is proclaimed, so this cannot be for us.
+            // A proposer only announces a certificate that all its servers have accepted. This server has not
+            // accepted it, so the request was meant for another server.
             BirthRequest::Proclaim { .. } => BirthReply::NotMe,
         }
     }
 
     fn objection(&self, certificate: &Certificate, proposer: &Incarnation) -> Option<String> {
         if let Some(cluster_id) = &self.record.cluster {
-            return Some(format!("it belongs to cluster {cluster_id}"));
+            return Some(format!("this server already belongs to cluster {cluster_id}"));
         }
         if self.raft_state {
-            return Some("it has Raft state".to_owned());
+            return Some("this server already has Raft state".to_owned());
         }
         if let Some(accepted) = &self.record.accepted {
-            return Some(format!("it has accepted cluster {}", accepted.cluster_id));
+            return Some(format!(
+                "this server has already accepted the proposal for cluster {}",
+                accepted.cluster_id
+            ));
         }
         if certificate.epoch <= self.record.refused_through {
-            return Some(format!("it refuses all up to number {}", self.record.refused_through));
+            return Some(format!(
+                "this server rejects all proposals up to epoch {}",
+                self.record.refused_through
+            ));
         }
         if let Some(expect) = self.me.expect
             && expect != certificate.expect
         {
-            return Some(format!("it expects {expect} servers, not {}", certificate.expect));
+            return Some(format!(
+                "this server has -bootstrap-expect {expect}, but the proposal lists {} servers",
+                certificate.expect
+            ));
         }
         if self.proposal.is_some() && self.me.node_id < proposer.node_id() {
-            return Some("its own proposal takes precedence".to_owned());
+            return Some("this server's own proposal takes precedence".to_owned());
         }
         None
     }

@@ -11,7 +11,6 @@ use crate::names::{ClusterId, MachineId};
 pub struct SeenServer {
     /// The Raft node id.
     pub node_id: u64,
-    /// The node name.
     pub name: String,
     /// Identifies the server's data directory.
     pub incarnation: Incarnation,
@@ -45,7 +44,7 @@ pub struct BirthRecord {
     /// Whether all servers on the accepted certificate have accepted it.
     #[serde(default)]
     pub born: bool,
-    /// No other certificate with this number (epoch) or a lower one will be accepted.
+    /// This server rejects any further certificate whose epoch is at most this number.
     #[serde(default)]
     pub refused_through: u64,
     /// The formed cluster that this disk belongs to.
@@ -67,12 +66,11 @@ pub enum BirthRequest {
     },
     /// Confirm that you have accepted this certificate, or reject it permanently.
     Settle {
-        /// The certificate.
         certificate: Certificate,
         /// The receiver.
         to: Incarnation,
     },
-    /// The proposer gives up its own proposal, which can therefore never succeed.
+    /// The proposer withdraws its proposal, so no cluster can be formed with this certificate.
     Withdraw {
         /// The withdrawn certificate.
         certificate: Certificate,
@@ -81,7 +79,6 @@ pub enum BirthRequest {
     },
     /// All servers have accepted the certificate.
     Proclaim {
-        /// The certificate.
         certificate: Certificate,
         /// The receiver.
         to: Incarnation,
@@ -98,16 +95,18 @@ pub enum BirthReply {
         /// Whether this server knows that all others have accepted it too.
         born: bool,
     },
-    /// The certificate is rejected, and the rejection is on disk. The certificate can never succeed.
+    /// The certificate is rejected, and the rejection is on disk. It needs every server's acceptance, so no
+    /// cluster can be formed with it.
     Refused {
         /// The certificate's cluster.
         cluster_id: ClusterId,
         /// The highest epoch that this server rejects. A new proposal needs a higher one.
         refused_through: u64,
-        /// The reason, for log messages.
+        /// The reason for the rejection, in words. The receiver does not interpret it.
         because: String,
     },
-    /// The requested incarnation is not at this address. This says nothing about its decision.
+    /// The server at this address is not the requested incarnation. This is neither an acceptance nor a
+    /// rejection.
     NotMe,
 }
 
@@ -116,7 +115,7 @@ pub enum BirthReply {
 pub enum GossipEvent {
     /// The process started; the first event.
     Started,
-    /// This server has tried once to reach every server that it was configured to join or knew before. Those
+    /// This server has tried once to reach every server in its join addresses or its saved peers. The servers
     /// that responded are reported in `Seen`.
     Looked,
     /// The other servers that are alive according to gossip.
@@ -125,14 +124,12 @@ pub enum GossipEvent {
     Request {
         /// Identifies the request. The reply has the same number.
         number: u64,
-        /// The request.
         request: BirthRequest,
     },
     /// Another server's reply.
     Reply {
         /// The server that sent it.
         from: Incarnation,
-        /// The reply.
         reply: BirthReply,
     },
     /// The cluster id was found in this server's own Raft log.
@@ -156,7 +153,6 @@ pub enum GossipAction {
     Send {
         /// The receiver.
         to: InitialMember,
-        /// The request.
         request: BirthRequest,
     },
     /// Run Raft for this certificate. If the log is empty, initialise it with exactly this list.

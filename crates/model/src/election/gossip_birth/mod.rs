@@ -1,10 +1,10 @@
 //! Bootstraps a cluster without etcd: servers that see each other through gossip agree on one certificate.
 //!
-//! A server with `-bootstrap-expect` proposes a certificate that names that many servers. Each of them
-//! accepts at most one certificate, and writes the acceptance to disk. The proposer accepts last, which
-//! completes the bootstrap. A certificate needs every server's acceptance, so one rejection makes it fail
-//! permanently. A server that has accepted and then receives no result asks the others to settle: each one
-//! confirms its acceptance or rejects permanently.
+//! A server with `-bootstrap-expect N` proposes a certificate that lists N servers. Each of them accepts at
+//! most one certificate, and writes its acceptance to disk. The proposer accepts last, which completes the
+//! bootstrap. A certificate needs the acceptance of every listed server, so a single rejection invalidates it
+//! permanently. If a server has accepted but does not learn the outcome, it sends the other servers a
+//! `Settle` request, to which each one either confirms its acceptance or rejects the certificate permanently.
 //!
 //! Before proposing, a server queries its join addresses for an existing cluster, because its own disk may be
 //! new.
@@ -36,9 +36,9 @@ const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 /// Backoff after a failed proposal. Jitter of up to the same length is added, so that two proposers do not
 /// keep colliding.
 const PROPOSAL_PAUSE: Duration = Duration::from_secs(1);
-/// How long a `-bootstrap` server, which needs no other server's agreement, waits for the servers that it
-/// sees to report their cluster before it forms one alone. Longer than a starting agent needs to read its
-/// log.
+/// Delay before a server that needs no other server's agreement (`-bootstrap`) forms a cluster alone. It
+/// gives the servers that it sees through gossip time to report an existing cluster, and is longer than a
+/// starting agent needs to read its log.
 const SOLO_BOOTSTRAP_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -361,7 +361,7 @@ impl GossipBirth {
         if !self.is_free() {
             let accepted = self.record.accepted.as_ref().filter(|_| !self.record.born)?;
             return Some(format!(
-                "accepted cluster {}, waiting for the other servers to accept it",
+                "accepted the proposal to bootstrap cluster {}; waiting for the other servers to accept it too",
                 accepted.cluster_id
             ));
         }
@@ -369,29 +369,38 @@ impl GossipBirth {
             self.seen.values().filter_map(|server| server.cluster.as_ref()).collect();
         if clusters.len() > 1 {
             let clusters: Vec<&str> = clusters.into_iter().map(ClusterId::as_str).collect();
-            return Some(format!("members of several clusters answer: {}", clusters.join(", ")));
+            return Some(format!(
+                "cannot choose a cluster to join: the servers found through gossip belong to different clusters ({})",
+                clusters.join(", ")
+            ));
         }
         if self.alone {
             return None;
         }
         let Some(expect) = self.me.expect else {
-            return Some("waiting for a cluster, or for a server with -bootstrap-expect".to_owned());
+            return Some(
+                "waiting to join a cluster, or for a server with -bootstrap-expect to form one".to_owned(),
+            );
         };
         if let Some((other, theirs)) = self.seen.values().find_map(|server| {
             server.expect.filter(|theirs| *theirs != expect).map(|theirs| (server, theirs))
         }) {
             return Some(format!(
-                "server {} has -bootstrap-expect {theirs}, this one {expect}: set the same number on all",
+                "cannot bootstrap the cluster: server {} has -bootstrap-expect {theirs}, but this server has {expect}; \
+                 set the same value on all servers",
                 other.name
             ));
         }
         let have = self.seen.len() + 1;
         if have < expect {
-            return Some(format!("have {have} of {expect} servers, waiting for {}", expect - have));
+            return Some(format!(
+                "found {have} of {expect} expected servers; waiting for {} more to bootstrap the cluster",
+                expect - have
+            ));
         }
         let first = self.seen.values().find(|server| server.expect.is_some());
         if let Some(first) = first.filter(|first| first.node_id < self.me.node_id) {
-            return Some(format!("waiting for {} to propose", first.name));
+            return Some(format!("waiting for server {} to start the cluster bootstrap", first.name));
         }
         None
     }

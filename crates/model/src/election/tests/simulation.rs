@@ -172,7 +172,8 @@ impl Histories for BootstrapSimulation {
         }
         if let Some(whole_disk) = setup.clone {
             world.add_host("clone-of-m0", "m0");
-            // After the store was emptied, nothing distinguishes two copies of one disk. Nothing is guaranteed for these.
+            // Once the store has been emptied, two copies of one disk are indistinguishable, so that case has
+            // no guarantee and is not simulated.
             if whole_disk && !self.emptied {
                 world.hosts[setup.machines].disk = world.hosts[0].disk.clone();
             }

@@ -106,21 +106,21 @@ pub(super) fn tell_gossip_action(action: &GossipAction) -> String {
     match action {
         GossipAction::Persist(record) => {
             let accepted = record.accepted.as_ref().map_or("nothing accepted".to_owned(), |accepted| {
-                let born = if record.born { " (born)" } else { "" };
+                let born = if record.born { " (bootstrapped)" } else { "" };
                 format!("accepted {}{born}", accepted.cluster_id)
             });
             let cluster = record.cluster.as_ref().map_or(String::new(), |id| format!(", member of {id}"));
-            format!("remembers: {accepted}, refuses through {}{cluster}", record.refused_through)
+            format!("remembers: {accepted}, rejects through epoch {}{cluster}", record.refused_through)
         }
         GossipAction::Reply { reply, .. } => match reply {
-            BirthReply::Accepted { cluster_id, born: false } => format!("answers: {cluster_id} accepted"),
+            BirthReply::Accepted { cluster_id, born: false } => format!("replies: {cluster_id} accepted"),
             BirthReply::Accepted { cluster_id, born: true } => {
-                format!("answers: {cluster_id} accepted and born")
+                format!("replies: {cluster_id} accepted and bootstrapped")
             }
             BirthReply::Refused { cluster_id, because, .. } => {
-                format!("answers: {cluster_id} refused, {because}")
+                format!("replies: {cluster_id} rejected, {because}")
             }
-            BirthReply::NotMe => "answers: not the requested incarnation".to_owned(),
+            BirthReply::NotMe => "replies: not the requested incarnation".to_owned(),
         },
         GossipAction::Send { to, request } => {
             let (verb, certificate) = match request {
@@ -131,7 +131,7 @@ pub(super) fn tell_gossip_action(action: &GossipAction) -> String {
             };
             format!("asks {} to {verb} {}", to.machine_id, certificate.cluster_id)
         }
-        GossipAction::Born(certificate) => format!("founds {}", describe(certificate)),
+        GossipAction::Born(certificate) => format!("bootstraps {}", describe(certificate)),
         GossipAction::Join(cluster_id) => format!("joins {cluster_id}"),
         GossipAction::Wait(text) => format!("waits: {text}"),
     }

@@ -388,7 +388,7 @@ impl World {
             Write::Create(_) | Write::Swap(..) => Event::CertificateWritten { won: won && heard },
         });
         if !heard {
-            process.events.push_back(Event::StoreLost { reason: "no answer".to_owned() });
+            process.events.push_back(Event::StoreLost { reason: "no response".to_owned() });
         }
     }
 
@@ -400,7 +400,7 @@ impl World {
             Write::Claim { .. } => Event::ClaimWritten { won: false },
             Write::Create(_) | Write::Swap(..) => Event::CertificateWritten { won: false },
         });
-        process.events.push_back(Event::StoreLost { reason: "no answer in time".to_owned() });
+        process.events.push_back(Event::StoreLost { reason: "no response in time".to_owned() });
         let number = process.number;
         self.late.push((host, number, write));
     }
