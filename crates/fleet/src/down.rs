@@ -12,7 +12,7 @@ impl Machine {
     /// own binary has no `uninstall` command.
     ///
     /// # Errors
-    /// If the machine has to stay in its cluster, or a step fails.
+    /// If the machine cannot leave its cluster, or a step fails.
     pub fn uninstall(&self, program: &[u8], flags: &[&str]) -> anyhow::Result<String> {
         // This fails on releases that lack the command.
         let can = self.run_as_root(&[self.program(), "uninstall", "--help"], &[])?.code == 0;

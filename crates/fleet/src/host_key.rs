@@ -26,7 +26,7 @@ static ADDING: Mutex<()> = Mutex::new(());
 /// Magic bytes of OpenSSH's binary key revocation list (KRL).
 const BINARY_LIST: &[u8] = b"SSHKRL\n";
 
-/// The `known_hosts` files for a machine, with their content when they were read.
+/// The `known_hosts` files that apply to a machine, with their content as of connection time.
 pub(super) struct KnownFiles<'a> {
     /// The user's files, then the system's.
     files: Vec<(PathBuf, String)>,
@@ -140,8 +140,8 @@ impl<'a> KnownFiles<'a> {
             }
             Verdict::Changed(place) => Err(fault(
                 format!(
-                    "THE HOST KEY OF {name} HAS CHANGED: it is now {kind} {print}, and line {} of {} has another \
-                     one{invalid}. Someone may be intercepting the connection; nothing was sent",
+                    "THE HOST KEY OF {name} HAS CHANGED: it is now {kind} {print}, but line {} of {} has a different \
+                     key{invalid}. Someone may be intercepting the connection; nothing was sent",
                     place.line,
                     file(place.file)
                 ),
@@ -212,7 +212,7 @@ impl<'a> KnownFiles<'a> {
 fn revoked(name: &str, key: &[u8], place: &str) -> anyhow::Error {
     let (kind, print) = (kind_of(key).unwrap_or_default(), fingerprint(key));
     fault(
-        format!("THE HOST KEY OF {name} IS REVOKED: {kind} {print}, by {place}"),
+        format!("THE HOST KEY OF {name} IS REVOKED: {kind} {print} is listed in {place}"),
         "give the machine a new host key; this one must no longer be used",
     )
 }

@@ -24,7 +24,7 @@ pub struct Keys {
 }
 
 /// The keys to try on a machine.
-pub(super) struct Choice {
+pub(super) struct KeySelection {
     /// The keys in files, in the order in which to try them.
     pub(super) identities: Vec<Identity>,
     /// Whether the SSH agent is restricted to these keys.
@@ -49,19 +49,20 @@ pub(super) struct CertificateFile {
     pub(super) path: PathBuf,
     /// The content of the file.
     pub(super) text: String,
-    /// The certificate in it.
+    /// The decoded certificate.
     pub(super) blob: Vec<u8>,
 }
 
 impl Keys {
-    /// `named` are the files that the user gave, `usual` the default files if there are none.
+    /// Creates the key set. `named` are the key files that the user specified, and `usual` are the default
+    /// files to try otherwise.
     pub fn new(named: Vec<PathBuf>, usual: Vec<PathBuf>, has_agent: bool) -> Self {
         Self { named, usual, has_agent, passphrases: Mutex::default() }
     }
 
     /// Selects the keys for a machine: those that the user specified, else those in the SSH configuration,
     /// else the defaults. A jump host may need keys other than the specified ones.
-    pub(super) fn choose(&self, route: &Route, is_jump: bool) -> Choice {
+    pub(super) fn choose(&self, route: &Route, is_jump: bool) -> KeySelection {
         let configured = route.identities.iter().map(PathBuf::from);
         let named = !is_jump && !self.named.is_empty();
         let files: Vec<PathBuf> = match (named, route.identities.is_empty()) {
@@ -70,7 +71,7 @@ impl Keys {
             (false, true) => self.named.iter().chain(&self.usual).cloned().collect(),
         };
         let identities = files.iter().map(|path| Identity::read(path, &route.certificates)).collect();
-        Choice { identities, only: named || route.only_identities, named }
+        KeySelection { identities, only: named || route.only_identities, named }
     }
 
     /// Returns the passphrase of a key file. The first thread that needs it prompts the user while the others

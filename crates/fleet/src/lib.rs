@@ -51,16 +51,15 @@ const PROGRAMS: [&str; 3] = [BINARY_PATH, "/usr/bin/corediscover", LINK_PATH];
 
 /// A machine with an open connection.
 pub struct Machine {
-    /// The machine as the user named it.
+    /// The machine's entry in the user's list.
     pub target: Target,
-    /// The connection to it.
     pub connection: Connection,
-    /// The machine's facts.
+    /// The machine's state, read right after connecting.
     pub survey: Survey,
 }
 
 impl Machine {
-    /// Connects to a machine and reads its facts.
+    /// Connects to a machine and reads its state.
     ///
     /// # Errors
     /// If it cannot be reached, has an unexpected host key, or rejects the login.
@@ -79,7 +78,7 @@ impl Machine {
         Ok(Self { target: target.clone(), connection, survey })
     }
 
-    /// The machine's name in tables.
+    /// The name, machine-id and address that identify the machine in tables.
     pub fn place(&self) -> Place {
         Place {
             name: self.target.name.clone(),
@@ -109,7 +108,7 @@ impl Machine {
         self.connection.run(&self.words_as_root(words), input)
     }
 
-    /// Puts sudo before `words` if we are not root.
+    /// Prefixes the command with sudo unless the SSH user is root.
     fn words_as_root<'a>(&self, words: &[&'a str]) -> Vec<&'a str> {
         let sudo: &[&str] = if self.survey.user == 0 { &[] } else { &["sudo", "-n", "--"] };
         sudo.iter().chain(words).copied().collect()
@@ -130,7 +129,7 @@ impl Machine {
         match answer.code {
             0 => Ok(()),
             127 => Err(fault(
-                format!("{user} is not root, and there is no sudo"),
+                format!("{user} is not root, and sudo is not installed"),
                 "log in as root (--user root), or install sudo there",
             )),
             _ => Err(fault(

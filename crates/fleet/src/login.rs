@@ -46,7 +46,7 @@ pub(super) fn log_in(session: &Session, route: &Route, keys: &Keys, is_jump: boo
     };
     if !has_key_login(&methods) {
         return Err(fault(
-            format!("{user} cannot log in with a key there, only by {methods}"),
+            format!("{user} cannot log in with a key; the machine allows only {methods}"),
             format!(
                 "allow key-only login on that machine, with `PubkeyAuthentication yes` and `AuthenticationMethods \
                  {BY_KEY}` in /etc/ssh/sshd_config; {} there shows both",
@@ -123,7 +123,7 @@ impl Login<'_> {
         for identity in identities {
             let mut name = format!("{} (agent)", identity.comment());
             if kind_of(identity.blob()).and_then(|kind| kind.strip_suffix(SUFFIX)) == Some("ssh-rsa") {
-                // The SSH library requests a SHA-1 signature for them, which no machine accepts.
+                // For RSA certificates, the SSH library requests a SHA-1 signature, which no machine accepts.
                 self.unfit.push(format!("{name}: RSA certificates work only with the key's file"));
                 continue;
             }
@@ -153,7 +153,7 @@ impl Login<'_> {
             Err(error) => {
                 return Err(fault(
                     format!("cannot read the key {file}: {error}"),
-                    "give the file of a private key with --identity",
+                    "specify a private key file with --identity",
                 ));
             }
         };
@@ -164,7 +164,7 @@ impl Login<'_> {
             }
             return Err(fault(
                 format!("{file} is not a private key"),
-                "give the private key with --identity: the file without .pub",
+                "pass the private key (the file without .pub) to --identity",
             ));
         };
         if identity.public.as_deref().and_then(kind_of).is_some_and(|kind| kind.starts_with("sk-")) {
@@ -224,7 +224,7 @@ impl Login<'_> {
         doubt.map_or_else(String::new, |doubt| format!(" ({doubt})"))
     }
 
-    /// Whether no more keys may be tried; if so, counts one as untried.
+    /// Whether the limit of attempts has been reached. If so, counts the current key as untried.
     fn is_enough(&mut self) -> bool {
         let is_enough = self.tried.len() >= TRIES_MAX;
         self.left += usize::from(is_enough);
@@ -257,7 +257,8 @@ impl Login<'_> {
         end.map_or(Ok(true), |code| Err(self.end(code == ErrorCode::Session(NO_ANSWER))))
     }
 
-    /// The error for a machine that closed the connection or stopped responding at the last key.
+    /// Returns the error for a machine that closed the connection or stopped responding while a key was being
+    /// tried.
     fn end(&mut self, is_silent: bool) -> anyhow::Error {
         self.ended = true;
         let (count, tried) = (self.tried.len(), self.tried.join(", "));

@@ -64,7 +64,7 @@ impl Connection {
         (["sh", "-c", WITH_TOKEN, "sh"].iter().chain(words).copied().collect(), input)
     }
 
-    /// Like [`Connection::look`], but passes our token, for commands that query the machine's agent.
+    /// Like [`Connection::look`], but passes the ACL token, for commands that query the machine's agent.
     ///
     /// # Errors
     /// See [`Connection::look`].
@@ -138,7 +138,7 @@ impl Machine {
     }
 }
 
-/// A command with this variable in its environment.
+/// Prefixes the command with `env` so that it runs with `variable` set.
 pub(super) fn with_variable<'a>(variable: Option<&'a str>, words: &[&'a str]) -> Vec<&'a str> {
     let before = variable.into_iter().flat_map(|variable| ["env", variable]);
     before.chain(words.iter().copied()).collect()

@@ -23,9 +23,9 @@ struct SavedModes {
 }
 
 /// Guard that restores the terminal's modes when dropped.
-pub(super) struct Changed(());
+pub(super) struct ModesGuard(());
 
-impl Changed {
+impl ModesGuard {
     /// Changes the terminal's modes with `change`. `when` decides whether pending input is discarded.
     pub(super) fn new(
         terminal: impl AsFd,
@@ -46,7 +46,7 @@ impl Changed {
     }
 }
 
-impl Drop for Changed {
+impl Drop for ModesGuard {
     fn drop(&mut self) {
         drop(restore());
     }
@@ -82,7 +82,7 @@ fn watch() -> anyhow::Result<()> {
             // Start a new line, so that the shell's prompt does not follow ours.
             let _gone = rustix::io::write(&terminal, b"\r\n").is_err();
         }
-        // Then let the signal terminate the process as usual, so that the shell sees the reason.
+        // Re-raise the signal, so that the shell sees that it terminated the process.
         let only: SigSet = [signal].into_iter().collect();
         let _ends_us = only.thread_unblock().and_then(|()| raise(signal)).is_err();
     };

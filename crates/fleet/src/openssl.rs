@@ -3,9 +3,9 @@
 /// From OpenSSL's `crypto.h`; openssl-sys does not declare it.
 const OPENSSL_INIT_NO_LOAD_CONFIG: u64 = 0x80;
 
-/// Keeps the static binary from reading the machine's `openssl.cnf`. That file can name providers, which are shared
-/// libraries, and loading one crashes a program that has its own glibc. Call this before the first use of libssh2:
-/// OpenSSL decides once whether it reads the file.
+/// Keeps the static binary from reading the machine's `openssl.cnf`. That file can name providers, which are
+/// shared libraries, and loading one crashes a binary that links glibc statically. Call this before the first
+/// use of libssh2, because OpenSSL decides only once whether to read the file.
 #[expect(unsafe_code, reason = "no safe wrapper has this option")]
 pub(crate) fn init() -> anyhow::Result<()> {
     if cfg!(target_feature = "crt-static") {

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use corediscover_host::hint::{WithHint as _, fault};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex};
 
-use super::modes::Changed;
+use super::modes::ModesGuard;
 
 /// The terminal of this process, even if standard input is redirected.
 const TERMINAL: &str = "/dev/tty";
@@ -22,7 +22,7 @@ pub(super) fn ask(what: &str) -> anyhow::Result<String> {
         .open(TERMINAL)
         .with_context(|| format!("{what} is encrypted, and there is no terminal to ask for its passphrase"))
         .hint(format!("add the key to an SSH agent: `ssh-add {what}`"))?;
-    let silenced = Changed::new(&terminal, OptionalActions::Flush, |modes| {
+    let silenced = ModesGuard::new(&terminal, OptionalActions::Flush, |modes| {
         modes.local_modes.remove(LocalModes::ECHO);
         modes.local_modes.insert(LocalModes::ECHONL);
         // Disable Ctrl-Z, because suspending this program would leave the shell with echo turned off.

@@ -100,7 +100,7 @@ pub struct Lost;
 const LOST_ADVICE: &str = "this is normal after a reboot or power-off; otherwise check on the machine whether the command \
                            has finished, or run it again";
 
-/// One of a program's outputs.
+/// An output stream of a remote program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stream {
     /// Standard output.
@@ -198,7 +198,7 @@ impl Connection {
         sink: &mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<i32> {
         let begun = Instant::now();
-        let unblocked = Unblocked::new(&self.session);
+        let unblocked = NonBlockingGuard::new(&self.session);
         let mut buffer = vec![0; CHUNK_BYTES];
         let mut input_open = true;
         loop {
@@ -247,8 +247,8 @@ fn still_runs(channel: &mut Channel) -> bool {
     channel.wait_close().is_err_and(|error| error.code() == ErrorCode::Session(WOULD_BLOCK))
 }
 
-/// Checks the reply to a request on a channel; `denial` describes a negative one. Without a reply the outcome is unknown,
-/// because sshd starts a command before it replies.
+/// Checks the reply to a channel request; `denial` is the error message if the request was denied. If no
+/// reply arrives, the outcome is unknown, because sshd starts a command before it replies.
 pub(super) fn granted(reply: Result<(), ssh2::Error>, denial: &'static str) -> anyhow::Result<()> {
     match reply {
         Err(error) if error.code() == ErrorCode::Session(DENIED) => Err(error).context(denial),
@@ -273,16 +273,16 @@ pub(super) fn exit_code(channel: &mut Channel) -> anyhow::Result<i32> {
 }
 
 /// Makes the session non-blocking as long as this value exists.
-pub(super) struct Unblocked<'a>(&'a Session);
+pub(super) struct NonBlockingGuard<'a>(&'a Session);
 
-impl<'a> Unblocked<'a> {
+impl<'a> NonBlockingGuard<'a> {
     pub(super) fn new(session: &'a Session) -> Self {
         session.set_blocking(false);
         Self(session)
     }
 }
 
-impl Drop for Unblocked<'_> {
+impl Drop for NonBlockingGuard<'_> {
     fn drop(&mut self) {
         self.0.set_blocking(true);
     }
@@ -384,7 +384,7 @@ mod tests {
     fn quoted_arguments_survive_every_shell() {
         let words = ["printf", "%s|", "a\nb", "it's!", r"\x2d\\", "ü", "", "$HOME `x`"];
         let line = command_line(&words);
-        // tcsh and fish read these differently in quotes.
+        // tcsh and fish treat these characters specially inside quotes.
         assert!(!line.contains(['\n', '!']) && !line.contains(r"\\") && !line.contains(r"\'"), "{line}");
         let output = Command::new("sh").args(["-c", &line]).output().unwrap();
         assert_eq!(String::from_utf8(output.stdout).unwrap(), "a\nb|it's!|\\x2d\\\\|ü||$HOME `x`|");

@@ -52,12 +52,12 @@ pub struct Settings {
     pub token: Secret,
 }
 
-/// An SSH connection after the login.
+/// An authenticated SSH connection.
 pub struct Connection {
     pub(super) session: Session,
     /// The underlying transport.
     pub(super) transport: Transport,
-    /// The machine's address, if the connection goes straight to it or the user wrote an address.
+    /// The machine's address, if the connection is direct or the host was given as an IP address.
     pub address: Option<IpAddr>,
     /// The user on the machine.
     pub user: String,
@@ -77,7 +77,7 @@ impl Connection {
     }
 
     /// Connects through the jump hosts `before` or, if there are none, as the SSH configuration specifies.
-    /// `depth` is the number of machines that are reached through this one.
+    /// `depth` is the number of hops between this machine and the destination.
     pub(super) fn open_after(
         before: &[Target],
         target: &Target,

@@ -9,8 +9,8 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{OptionalActions, Winsize, isatty, tcgetwinsize};
 
 use super::Connection;
-use super::modes::Changed;
-use super::remote::{Unblocked, directions, exit_code, granted, ready};
+use super::modes::ModesGuard;
+use super::remote::{NonBlockingGuard, directions, exit_code, granted, ready};
 
 /// Terminal type if `TERM` is not set.
 const TERMINAL_DEFAULT: &str = "xterm";
@@ -23,7 +23,7 @@ impl Connection {
     /// Runs a login shell until it exits, and returns its exit code. `terminal` is the terminal type (`TERM`).
     ///
     /// # Errors
-    /// If there is no terminal here, or the connection is lost.
+    /// If standard input is not a terminal, or the connection is lost.
     pub fn shell(
         &self,
         terminal: Option<&str>,
@@ -33,7 +33,7 @@ impl Connection {
         if !isatty(&stdin) {
             return Err(fault(
                 "a shell needs a terminal, but standard input is not one",
-                "give the command to run there: `corediscover fleet ssh MACHINE COMMAND`",
+                "specify a command to run instead: `corediscover fleet ssh MACHINE COMMAND`",
             ));
         }
         let mut size = window();
@@ -44,8 +44,8 @@ impl Connection {
         granted(reply, "the machine refused to allocate a terminal")?;
         granted(channel.shell(), "the machine refused to start a shell")?;
         // Pass on every key, including Ctrl-C.
-        let raw = Changed::new(&stdin, OptionalActions::Now, rustix::termios::Termios::make_raw)?;
-        let unblocked = Unblocked::new(&self.session);
+        let raw = ModesGuard::new(&stdin, OptionalActions::Now, rustix::termios::Termios::make_raw)?;
+        let unblocked = NonBlockingGuard::new(&self.session);
         let mut buffer = vec![0; CHUNK_BYTES];
         let mut typed: Vec<u8> = Vec::new();
         loop {

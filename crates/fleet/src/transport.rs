@@ -15,7 +15,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{SockRef, TcpKeepalive};
 use ssh2::Channel;
 
-use super::remote::{Unblocked, directions, ready};
+use super::remote::{NonBlockingGuard, directions, ready};
 use super::{Connection, Settings};
 use crate::model::route::{Route, Via};
 
@@ -35,7 +35,7 @@ pub(super) struct Transport {
     pub(super) address: Option<IpAddr>,
     /// The other end, for messages.
     pub(super) peer: String,
-    _command: Option<Running>,
+    _command: Option<ProxyProcess>,
 }
 
 /// A route to a machine in which every hop except the last is connected.
@@ -46,9 +46,9 @@ pub(super) enum LastHop<'a> {
 }
 
 /// The `ProxyCommand` process, which is killed on drop.
-struct Running(Child);
+struct ProxyProcess(Child);
 
-impl Drop for Running {
+impl Drop for ProxyProcess {
     fn drop(&mut self) {
         // The process may already have exited.
         let _gone = self.0.kill().and_then(|()| self.0.wait()).is_err();
@@ -114,7 +114,12 @@ impl LastHop<'_> {
                     .spawn()
                     .with_context(|| format!("cannot run `{line}`"))?;
                 let peer = format!("{host}:{port} behind `{line}`");
-                Ok(Transport { socket: ours.into(), address: None, peer, _command: Some(Running(command)) })
+                Ok(Transport {
+                    socket: ours.into(),
+                    address: None,
+                    peer,
+                    _command: Some(ProxyProcess(command)),
+                })
             }
         }
     }
@@ -122,7 +127,7 @@ impl LastHop<'_> {
 
 /// Copies bytes in both directions between the jump host's channel and the local stream until either closes.
 fn carry(jump: &Connection, mut channel: Channel, mut stream: UnixStream) -> anyhow::Result<()> {
-    let _unblocked = Unblocked::new(&jump.session);
+    let _unblocked = NonBlockingGuard::new(&jump.session);
     let mut buffer = vec![0; CHUNK_BYTES];
     let (mut there, mut back): (Vec<u8>, Vec<u8>) = (Vec::new(), Vec::new());
     loop {

@@ -11,27 +11,27 @@ const UNIT_MODE: &str = "0644";
 /// Number of journal lines shown if a unit does not start.
 const JOURNAL_LINES: &str = "5";
 
-/// Whether fleet may write the unit file $1: either fleet created it, which the marker file $2 shows, or there is
-/// none.
+/// Checks that fleet may write the unit file $1: either the marker file $2 shows that fleet created it, or it
+/// does not exist.
 const OWNER_SCRIPT: &str = r#"[ -e "$2" ] && exit 0
 if [ -e "$1" ] || [ -L "$1" ]; then exit 3; fi
 exit 0"#;
-/// Content of the marker file while the running unit may still use an older text.
+/// Content of the marker file while the running unit may still use an older unit file.
 const RESTART_DUE: &[u8] = b"restart due\n";
-/// Exit code of the script if the file is not fleet's.
+/// Exit code of [`OWNER_SCRIPT`] if the file does not belong to fleet.
 const NOT_OURS: i32 = 3;
 
-/// A change of a unit on a machine.
+/// An operation on a unit of one machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Save its text.
+    /// Store the unit file.
     Submit {
-        /// The unit's text.
+        /// Content of the unit file.
         text: String,
     },
-    /// Save its text, install it in systemd, start it now and at every boot.
+    /// Store the unit file, install it in systemd, and start the unit now and at every boot.
     Start {
-        /// The unit's text.
+        /// Content of the unit file.
         text: String,
         /// Do not wait until it runs.
         no_block: bool,
@@ -68,7 +68,7 @@ impl Machine {
                     self.put_file(&mark, RESTART_DUE, UNIT_MODE)?;
                     self.put_file(&path, text.as_bytes(), UNIT_MODE)?;
                 }
-                // The running unit may still use the old text.
+                // The running unit may still use the old unit file.
                 let restarts = is_other || !self.has_file(&mark, &[])?;
                 self.systemctl(&["daemon-reload"], &[])?;
                 self.systemctl(&["add-wants", TARGET], &[name])?;

@@ -1,5 +1,5 @@
-//! The per-machine part of `fleet up`: installs the binary and the units, and starts them. Existing ones are
-//! kept.
+//! The per-machine part of `fleet up`: installs the binary and the units, and starts the units. Existing
+//! members keep their units and data.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -55,14 +55,13 @@ if [ -n "$running" ]; then systemctl --no-block try-restart -- $running; fi"#;
 pub enum Units {
     /// All units: the machine is new.
     All {
-        /// The units.
         units: Vec<UnitFile>,
-        /// The settings that are in a file, and not in the units.
+        /// The settings for the settings file, if the machine uses one instead of flags in the units.
         settings: Option<InForce>,
         /// The cluster key, whose file the agent's unit refers to.
         key: Option<ClusterKey>,
     },
-    /// Only the missing units: the machine is a member and keeps its others.
+    /// Only the missing units, because the machine is already a member and keeps its existing units.
     Lacking(Vec<UnitFile>),
 }
 
@@ -102,8 +101,8 @@ impl Machine {
         }
         if self.survey.architecture != architecture {
             return Err(fault(
-                format!("the machine is {}, and the binary is for {architecture}", self.survey.architecture),
-                "give a binary for it with --binary",
+                format!("the machine is {}, but the binary is for {architecture}", self.survey.architecture),
+                "pass a binary for that architecture with --binary",
             ));
         }
         self.check_root()?;
@@ -257,7 +256,7 @@ impl Machine {
         Ok(if found.code == 0 { "corediscover" } else { BINARY_PATH })
     }
 
-    /// Runs a command of the agent's binary; returns its output if it succeeds.
+    /// Runs a corediscover subcommand against the machine's agent, and returns its output if it succeeds.
     ///
     /// # Errors
     /// If the connection is lost.

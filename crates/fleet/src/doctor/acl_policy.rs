@@ -12,13 +12,12 @@ use super::Finding;
 /// A live gossip member.
 #[derive(Debug, Clone, Copy)]
 pub struct Member<'a> {
-    /// Its node name.
     pub name: &'a str,
     /// Whether it is a server.
     pub is_server: bool,
     /// Its protocol version.
     pub protocol: u32,
-    /// Its tag [`corediscover_model::acl::TAG_ACL_POLICY`].
+    /// The value of its gossip tag [`corediscover_model::acl::TAG_ACL_POLICY`].
     pub tag: Option<&'a str>,
 }
 

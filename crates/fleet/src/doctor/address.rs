@@ -9,7 +9,6 @@ use corediscover_model::shell::quote;
 
 use super::{Check, Finding};
 
-/// The check's name.
 pub const NAME: &str = "address";
 /// Makes the agent choose its address again.
 const RESTART: &str = "systemctl restart corediscover-agent.service";
@@ -19,28 +18,28 @@ const ENVIRONMENT: &str = "/etc/environment";
 /// The agent's `-advertise` setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Advertise {
-    /// This address.
+    /// A fixed address.
     Fixed(IpAddr),
     /// The address that this source resolves to.
     Source(AddressSource),
 }
 
-/// Facts for this check.
+/// Inputs to the address check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// The agent's `-advertise` setting.
     pub advertise: Advertise,
     /// The address that the agent advertises, or the reason why it is unknown.
     pub advertised: Result<IpAddr, String>,
-    /// This machine's addresses.
+    /// This machine's interfaces, addresses and address variables.
     pub machine: Machine,
-    /// The file of the agent's unit, if it has one.
+    /// Path of the agent's unit file, if there is one.
     pub unit: Option<String>,
     /// The command that shows all addresses.
     pub show: String,
 }
 
-/// Runs the check on the collected facts.
+/// Checks that the advertised address is usable and would be chosen again after a restart.
 pub fn judge(facts: &Facts) -> Check {
     let mut findings = Vec::new();
     let chosen = match &facts.advertise {
@@ -145,7 +144,7 @@ fn fix(facts: &Facts, wrong: Option<IpAddr>) -> String {
     }
 }
 
-/// A usable address of this machine: the advertised one, else the one of the default route, else any.
+/// Picks a usable address of this machine, preferring the advertised one, then that of the default route.
 fn usable(facts: &Facts) -> Option<IpAddr> {
     let is_usable = |address: &IpAddr| {
         facts.machine.interface_of(*address).is_some() && objection(*address, &facts.machine).is_none()
@@ -216,7 +215,7 @@ mod tests {
     fn an_address_on_no_interface_is_an_error() {
         let found = judge(&facts("10.9.0.1", "10.9.0.1"));
         let [finding] = &found.findings[..] else { panic!("{found:?}") };
-        assert_eq!(finding.cause, "no interface of this machine has it");
+        assert_eq!(finding.cause, "not assigned to any interface of this machine");
         assert!(finding.fix.contains("COREOS_PRIVATE_IPV4=10.0.0.1"), "{finding:?}");
         let auto = Facts {
             advertise: Advertise::Source("interface:eth0".parse().unwrap()),

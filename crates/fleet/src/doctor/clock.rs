@@ -2,7 +2,6 @@
 
 use super::{Check, Finding};
 
-/// The check's name.
 pub const NAME: &str = "clock";
 /// Maximum tolerated clock skew, in seconds. HTTP dates have a resolution of one second, and responses take
 /// time.
@@ -19,18 +18,17 @@ pub struct Other {
     pub ahead_seconds: i64,
 }
 
-/// The facts for this check.
+/// Inputs to the clock check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// Whether the kernel's clock is synchronised, or the reason why that is unknown.
     pub synchronised: Result<bool, String>,
     /// Whether this is a container, which shares the host's clock and cannot set it.
     pub container: bool,
-    /// The clocks of other machines.
     pub others: Vec<Other>,
 }
 
-/// Runs the check on the collected facts.
+/// Reports clock skew and an unsynchronised clock.
 pub fn judge(facts: &Facts) -> Check {
     let mut findings = Vec::new();
     for other in facts.others.iter().filter(|other| other.ahead_seconds.abs() > DIFFERENCE_SECONDS_MAX) {

@@ -11,7 +11,6 @@ use super::gossip_port::{self, CutOff, Here};
 use super::other_cluster::{self, Place};
 use super::{Check, Finding, acl_policy};
 
-/// The check's name.
 pub const NAME: &str = "cluster";
 /// Maximum time without a message from the leader, in milliseconds. The leader sends several per second.
 const LAG_MILLIS_MAX: u64 = 10_000;
@@ -19,7 +18,6 @@ const LAG_MILLIS_MAX: u64 = 10_000;
 /// A gossip member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// Its node name.
     pub name: String,
     /// Its RPC address: `10.0.0.1:8300`.
     pub rpc: String,
@@ -41,7 +39,7 @@ pub enum Disagreement {
         /// Its node name, if it is a gossip member.
         name: Option<String>,
     },
-    /// Members of this many different clusters share one gossip pool. Only release 0.1 agents allow this.
+    /// The gossip pool contains members of this many different clusters. Only release 0.1 agents allow that.
     Clusters(usize),
     /// The agent is configured to join another cluster.
     OtherCluster(OtherCluster),
@@ -51,7 +49,7 @@ pub enum Disagreement {
     NoReport(String),
     /// The command's token lacks read access to some nodes.
     Hidden,
-    /// The agent's configuration has these security settings, which are not supported and are ignored.
+    /// The agent ignores these unsupported security settings in its configuration.
     Open(String),
     /// The agent's configuration enables ACLs, but they have not been bootstrapped yet.
     WaitsForAcls,
@@ -133,11 +131,11 @@ pub fn disagreements(leader: &str, voters: &[String], peers: &[Peer]) -> Vec<Dis
 /// The agent's view of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Told {
-    /// The problems found in it.
+    /// The problems found in this view.
     pub disagreements: Vec<Disagreement>,
     /// Number of Raft voters.
     pub voters: usize,
-    /// The agent's cluster.
+    /// The id of the agent's cluster.
     pub cluster: Option<String>,
     /// The gossip members.
     pub peers: Vec<Peer>,
@@ -164,7 +162,7 @@ impl Untold {
     }
 }
 
-/// The facts for this check.
+/// Inputs to the cluster check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// URL of the agent.
@@ -179,7 +177,7 @@ pub struct Facts {
     pub here: Here,
 }
 
-/// Runs the check on the collected facts.
+/// Reports an unresponsive agent, a stale replica, and each problem in the agent's view of the cluster.
 pub fn judge(facts: &Facts) -> Check {
     let told = match &facts.told {
         Ok(told) => told,
@@ -272,7 +270,7 @@ fn finding(disagreement: &Disagreement, told: &Told, facts: &Facts) -> Finding {
             let foreign = alive.filter(|peer| peer.cluster.is_some() && peer.cluster.as_ref() != own);
             let names: Vec<&str> = foreign.map(|peer| peer.name.as_str()).collect();
             let cause = format!(
-                "agents of release 0.1 accept members of other clusters, here {}; later releases reject them",
+                "agents of release 0.1 accept members of other clusters (here {}); later releases reject them",
                 names.join(", ")
             );
             Finding::error(
@@ -432,7 +430,7 @@ mod tests {
         two[1].cluster = Some("y".to_owned());
         let found = judge(&told("10.0.0.1:8300", &["10.0.0.1:8300"], two));
         assert_eq!(found.findings[0].symptom, "members of 2 different clusters share one gossip pool");
-        assert!(found.findings[0].cause.contains("here b;"), "{found:?}");
+        assert!(found.findings[0].cause.contains("(here b)"), "{found:?}");
         assert!(!found.findings[0].fix.contains("rm "), "{found:?}");
     }
 

@@ -14,14 +14,14 @@ pub struct Gossip {
     pub keyless: Vec<String>,
 }
 
-/// Facts for the notes.
+/// Inputs to [`remarks`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Facts {
     /// The agent's view; `None` if no agent responds.
     pub gossip: Option<Gossip>,
     /// The URL of an etcd that returned the key without requiring a password or client certificate.
     pub open_etcd: Option<String>,
-    /// Containers run on this machine, and it was set up from user-data.
+    /// Whether this machine runs containers and was set up from user-data.
     pub user_data: bool,
 }
 
@@ -103,7 +103,7 @@ mod tests {
         assert_eq!(
             remarks(&Facts { user_data: true, ..told(None, &[]) }).len(),
             1,
-            "there is nothing to read"
+            "without a key, user-data holds no secret"
         );
     }
 }

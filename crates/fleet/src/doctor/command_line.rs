@@ -6,13 +6,14 @@ use corediscover_model::unit_file::unit_options;
 /// A program that a unit starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Command {
-    /// The option: `ExecStart`.
+    /// The unit option that contains the command, such as `ExecStart`.
     pub option: String,
     /// The program and its arguments.
     pub words: Vec<String>,
 }
 
-/// The matching options of the unit's file and drop-ins, in order. As in systemd, an empty value clears the earlier ones.
+/// Returns the matching `[Service]` options of the unit file and its drop-ins, in order. As in systemd, an
+/// empty value clears earlier values.
 fn values<'a>(texts: &[&'a str], wanted: impl Fn(&str) -> bool + 'a) -> Vec<(String, String)> {
     let mut found: Vec<(String, String)> = Vec::new();
     for text in texts {

@@ -5,7 +5,6 @@ use corediscover_model::shell::quote;
 
 use super::{Check, Finding};
 
-/// The check's name.
 pub const NAME: &str = "docker";
 /// Oldest supported API version (engine 1.12). Older responses lack fields that the registrator reads.
 const OLDEST: (u32, u32) = (1, 24);
@@ -30,7 +29,7 @@ pub enum Engine {
     Silent(String),
 }
 
-/// Facts for this check.
+/// Inputs to the Docker check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// URL of the API: `unix:///var/run/docker.sock`.
@@ -43,7 +42,7 @@ pub struct Facts {
     pub installed: bool,
     /// Whether Docker is required because the registrator's unit is installed.
     pub needed: bool,
-    /// The machine has the group `docker`. Docker's snap and Podman do not create it.
+    /// Whether the `docker` group exists. The Docker snap and Podman do not create it.
     pub has_group: bool,
 }
 
@@ -63,7 +62,7 @@ pub fn make_group(socket: &str, podman: bool) -> String {
     format!("{group} && chgrp {GROUP} {socket} && chmod 0660 {socket}")
 }
 
-/// Runs the check on the collected facts.
+/// Checks Docker's installation, socket permissions and API version.
 pub fn judge(facts: &Facts) -> Check {
     if !facts.installed && facts.socket.is_none() && facts.host.starts_with("unix:") {
         return if facts.needed {

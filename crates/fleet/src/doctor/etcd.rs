@@ -5,13 +5,11 @@ use corediscover_model::shell::quote;
 
 use super::{Check, Finding};
 
-/// The check's name.
 pub const NAME: &str = "etcd";
 
-/// One endpoint.
+/// The result of probing one etcd endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Its URL.
     pub url: String,
     /// Its etcd version, or the reason why it did not respond.
     pub version: Result<String, String>,
@@ -32,10 +30,9 @@ pub struct Spaces {
     pub formed: bool,
 }
 
-/// The facts for this check.
+/// Inputs to the etcd check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
-    /// The endpoints.
     pub endpoints: Vec<Endpoint>,
     /// The key spaces, or why they could not be read.
     pub spaces: Result<Spaces, String>,
@@ -43,7 +40,7 @@ pub struct Facts {
     pub unit: Option<String>,
 }
 
-/// Runs the check on the collected facts.
+/// Reports unresponsive endpoints, version mismatches, and entries in the unused key space.
 pub fn judge(facts: &Facts) -> Check {
     if facts.endpoints.is_empty() {
         return Check::not_checked(NAME, "no etcd endpoint is known; pass --etcd");

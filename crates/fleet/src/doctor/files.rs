@@ -5,7 +5,6 @@ use corediscover_model::shell::quote;
 
 use super::{Check, Finding};
 
-/// The check's name.
 pub const NAME: &str = "files";
 /// Permission bit: every user may write.
 const OTHERS_WRITE: u32 = 0o002;
@@ -23,7 +22,7 @@ pub fn judge(entries: &[Entry], unread: &[String]) -> Check {
             let cause = match entry.purpose {
                 Purpose::Runs => "the units run it, so every user could run any program as the units' user",
                 Purpose::Unit => "units can run programs as root, so every user could become root",
-                Purpose::State => "the agent trusts this data",
+                Purpose::State => "the agent trusts this data, so every user could change the agent's state",
                 Purpose::Secret => "if its content is changed, this machine cannot log in to etcd",
             };
             findings.push(Finding::error(

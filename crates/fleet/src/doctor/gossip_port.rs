@@ -14,7 +14,7 @@ pub struct CutOff {
     pub node: String,
     /// The direction that is blocked.
     pub blocked: Blocked,
-    /// Its report.
+    /// The message that the machine reported.
     pub text: String,
 }
 

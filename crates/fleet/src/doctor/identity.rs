@@ -9,7 +9,6 @@ use corediscover_model::shell::quote;
 
 use super::{Check, Finding};
 
-/// The check's name.
 pub const NAME: &str = "machine-id";
 /// The placeholder that systemd writes into images whose machines generate their id at first boot.
 const UNINITIALISED: &str = "uninitialized";
@@ -28,9 +27,7 @@ pub enum File {
 /// A gossip member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its node name.
     pub name: String,
-    /// Its address.
     pub address: String,
     /// Whether gossip reports it as alive.
     pub alive: bool,
@@ -40,12 +37,11 @@ pub struct Member {
     pub cluster: Option<String>,
 }
 
-/// The facts for this check.
+/// Inputs to the machine-id check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// Path of the machine-id file.
     pub path: String,
-    /// Its content.
     pub file: File,
     /// The command that runs this program.
     pub program: String,
@@ -61,7 +57,7 @@ pub struct Facts {
     pub members: Result<Vec<Member>, String>,
 }
 
-/// Runs the check on the collected facts.
+/// Validates the machine-id file and looks for clones in etcd and in gossip.
 pub fn judge(facts: &Facts) -> Check {
     let mut findings = Vec::new();
     let restart = "systemctl restart corediscover-agent.service";

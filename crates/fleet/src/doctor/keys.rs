@@ -7,10 +7,9 @@ use corediscover_model::shell::quote;
 use super::identity::Member;
 use super::{Check, Finding};
 
-/// The check's name.
 pub const NAME: &str = "keys";
 
-/// The facts for this check.
+/// Inputs to the check for stale etcd keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// The claims and the bootstrap certificate in etcd, or the reason why they are unavailable.
@@ -33,7 +32,7 @@ impl Facts {
     }
 }
 
-/// Runs the check on the collected facts.
+/// Reports keys written by other programs, stale claims, and a bootstrap certificate of another cluster.
 pub fn judge(facts: &Facts) -> Check {
     let view = match &facts.view {
         Ok(view) => view,

@@ -21,7 +21,7 @@ pub struct Known {
     pub program: String,
     /// The binary that the units run; `None` for the default path.
     pub binary: Option<String>,
-    /// The domain that DNS serves.
+    /// The cluster's DNS domain.
     pub domain: String,
     /// The agent's DNS port; `None` if DNS is disabled.
     pub dns_port: Option<u16>,
@@ -35,7 +35,7 @@ pub struct Known {
     pub docker: bool,
     /// Whether systemd-resolved is installed.
     pub resolver: bool,
-    /// Version of systemd; `None` if it is not known.
+    /// Version of systemd, if known.
     pub systemd: Option<u32>,
 }
 

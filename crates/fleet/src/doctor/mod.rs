@@ -48,10 +48,9 @@ impl fmt::Display for Level {
     }
 }
 
-/// One problem.
+/// A problem that a check found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// Its severity.
     pub level: Level,
     /// The problem as the operator observes it.
     pub symptom: String,
@@ -77,9 +76,8 @@ impl Finding {
 /// Result of one check. It is fine if there are no findings and nothing was left unchecked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Check {
-    /// Its name.
+    /// The check's name, as shown in the report.
     pub name: &'static str,
-    /// The problems found.
     pub findings: Vec<Finding>,
     /// The parts that could not be checked, with the reasons.
     pub not_checked: Vec<String>,

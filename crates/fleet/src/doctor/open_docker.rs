@@ -7,19 +7,16 @@ use corediscover_model::shell::quote;
 use super::ports::Listener;
 use super::{Check, Finding};
 
-/// The check's name.
 pub const NAME: &str = "docker-tcp";
 /// The port of Docker's API without TLS.
 pub const PORT: u16 = 2375;
-/// The engine's process.
+/// Process name of the Docker daemon.
 const ENGINE: &str = "dockerd";
 
 /// A file that may set the addresses Docker listens on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// The file.
     pub path: String,
-    /// Its content.
     pub text: String,
 }
 
@@ -32,7 +29,7 @@ pub struct Asked {
     pub answers: Result<bool, String>,
 }
 
-/// Facts for this check.
+/// Inputs to the check for an exposed Docker API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// The listeners that may belong to Docker, with their probe results.
@@ -54,7 +51,7 @@ pub fn candidates(listeners: &[Listener]) -> Vec<SocketAddr> {
     open.map(|listener| SocketAddr::new(listener.address, listener.port)).collect()
 }
 
-/// Runs the check on the collected facts.
+/// Reports each listener that serves Docker's API without TLS.
 pub fn judge(facts: &Facts) -> Check {
     let mut check = Check::of(NAME, Vec::new());
     for asked in &facts.asked {

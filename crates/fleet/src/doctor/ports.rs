@@ -7,7 +7,6 @@ use corediscover_model::shell::quote;
 
 use super::{Check, Finding};
 
-/// The check's name.
 pub const NAME: &str = "ports";
 /// The Docker process that listens on the published ports of containers.
 const DOCKER_PROXY: &str = "docker-proxy";
@@ -15,13 +14,11 @@ const DOCKER_PROXY: &str = "docker-proxy";
 /// A port that the agent needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Needed {
-    /// Its purpose: `HTTP`.
+    /// The port's purpose, such as `HTTP`.
     pub what: &'static str,
-    /// Its protocol.
     pub protocol: Protocol,
-    /// Its address.
+    /// The address that the agent binds to.
     pub address: IpAddr,
-    /// Its number.
     pub port: u16,
 }
 

@@ -8,11 +8,10 @@ use corediscover_resolver::model::{KEEP_SERVERS, LINK_ADDRESS, PACKAGES, RESOLVE
 
 use super::{Check, Finding};
 
-/// The check's name.
 pub const NAME: &str = "resolved";
 /// Configures systemd-resolved to forward queries to the agent.
 const APPLY_BY_UNIT: &str = "systemctl restart corediscover-resolved.service";
-/// The C library must read this file to use systemd-resolved.
+/// The `resolv.conf` that makes the C library use systemd-resolved.
 const STUB: &str = "/run/systemd/resolve/stub-resolv.conf";
 
 /// Outcome of a DNS query.
@@ -22,9 +21,9 @@ pub enum Answer {
     Found,
     /// The name does not exist.
     Unknown,
-    /// An error from the server, or the query could not be sent.
+    /// The server returned an error, or the query could not be sent.
     Failed(String),
-    /// No answer, for this reason.
+    /// The query got no answer, for this reason.
     Silent(String),
 }
 
@@ -35,14 +34,13 @@ pub struct Inside {
     pub container: String,
     /// The DNS server that the container uses.
     pub server: IpAddr,
-    /// The outcome.
     pub answer: Answer,
     /// The answer from systemd-resolved itself, if the container uses Docker's embedded DNS server and that
     /// did not resolve the name.
     pub behind: Option<Answer>,
 }
 
-/// The facts for this check.
+/// Inputs to the name resolution check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// The name that was queried.
@@ -81,7 +79,7 @@ pub struct Facts {
     pub explain: String,
 }
 
-/// Runs the check on the collected facts.
+/// Follows a query from the agent to the containers and reports the first step that fails.
 pub fn judge(facts: &Facts) -> Check {
     let mut findings = Vec::new();
     let apply = if facts.unit { APPLY_BY_UNIT.to_owned() } else { facts.apply.clone() };
@@ -200,8 +198,8 @@ fn judge_inside(facts: &Facts, inside: &Inside) -> Option<Finding> {
     let said = told(&inside.answer)?;
     let (name, container) = (&facts.name, &inside.container);
     let symptom = format!("the container {container} cannot resolve {name}: {said}");
-    // An earlier step showed that the resolver's address answers this machine, so a timeout in a container
-    // means a firewall.
+    // An earlier step showed that the resolver's address answers queries from the host, so a timeout in a
+    // container points to a firewall.
     let ours = if inside.server == LINK_ADDRESS { Some(&inside.answer) } else { inside.behind.as_ref() };
     if let Some(Answer::Silent(_)) = ours {
         let kept = facts.firewall.kept().map_or_else(String::new, |how| format!("; after the fix, {how}"));

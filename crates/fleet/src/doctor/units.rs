@@ -7,7 +7,6 @@ use corediscover_provision::model::units::{AGENT, ALL, CONTAINERS, INSTALL, REGI
 use super::missing_units::Known;
 use super::{Check, Finding};
 
-/// The check's name.
 pub const NAME: &str = "units";
 /// Number of restarts by systemd at which a unit counts as being in a restart loop.
 const RESTARTS_MAX: u32 = 3;
@@ -20,7 +19,6 @@ pub const PROPERTIES: &str = "Id,LoadState,ActiveState,SubState,UnitFileState,Re
 /// A unit, as `systemctl show` reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Unit {
-    /// Its properties.
     properties: BTreeMap<String, String>,
     /// The last error in its journal.
     pub said: Option<String>,
@@ -31,7 +29,6 @@ impl Unit {
         self.properties.get(name).map_or("", String::as_str)
     }
 
-    /// Its name.
     pub fn name(&self) -> &str {
         self.get("Id")
     }
@@ -51,8 +48,8 @@ impl Unit {
         self.get("ActiveState") != "active" || self.restarts() > 0
     }
 
-    /// Whether systemd skipped it because of its conditions. `ConditionResult` is `no` for a unit that was never started too,
-    /// but then the timestamp is 0.
+    /// Whether systemd skipped the unit because a condition was not met. `ConditionResult` is also `no` for a
+    /// unit that was never started, but then the timestamp is 0.
     fn is_not_meant_for_here(&self) -> bool {
         let never = matches!(self.get("ConditionTimestampMonotonic"), "" | "0");
         self.get("ConditionResult") == "no" && !never
@@ -78,7 +75,7 @@ pub fn read(text: &str) -> Vec<Unit> {
     blocks.map(|block| Unit { properties: properties(block), said: None }).collect()
 }
 
-/// The facts for this check.
+/// Inputs to the check of the systemd units.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Facts {
     /// The units that systemd reports.
@@ -119,7 +116,7 @@ fn lack(name: &str) -> &'static str {
     }
 }
 
-/// Runs the check on the collected facts.
+/// Reports missing units and the first problem of each installed unit.
 pub fn judge(facts: &Facts) -> Check {
     let installed = |name: &str| facts.units.iter().any(|unit| unit.name() == name && unit.is_installed());
     if !facts.units.iter().any(|unit| unit.is_installed() && unit.is_usual() && unit.name() != INSTALL) {
@@ -243,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_unit_that_was_never_started_differs_from_one_with_an_unmet_condition() {
+    fn distinguishes_never_started_unit_from_unmet_condition() {
         let idle = "ActiveState=inactive\nSubState=dead\nConditionResult=no\nConditionTimestampMonotonic=";
         assert!(judge(&facts(units(&format!("{idle}5000000")))).is_fine());
         // As after `systemctl disable` and a reboot: the condition was never evaluated.
@@ -332,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_without_docker_or_without_the_resolver_needs_no_units_for_them() {
+    fn skips_units_for_docker_and_resolver_if_those_are_not_installed() {
         let alone = Known { domain: "consul".to_owned(), ..Known::default() };
         for (docker, resolver, wanted) in
             [(false, false, 1), (false, true, 2), (true, false, 2), (true, true, 4)]

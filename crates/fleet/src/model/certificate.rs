@@ -21,12 +21,12 @@ use super::wire;
 /// Suffix that turns a key type into the corresponding certificate type.
 pub const SUFFIX: &str = "-cert-v01@openssh.com";
 
-/// A certificate.
+/// A parsed OpenSSH host or user certificate.
 #[derive(Debug)]
 pub struct Certificate<'a> {
-    /// The key without the certificate.
+    /// The certified public key, encoded as a plain key.
     pub key: Vec<u8>,
-    /// The key of the authority.
+    /// The public key of the signing authority.
     pub authority: &'a [u8],
     kind: CertType,
     names: Vec<String>,
@@ -146,7 +146,7 @@ fn pair(made: &[u8], length: usize) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// The key or certificate in a `.pub` file.
+/// Decodes the key or certificate in a `.pub` file.
 ///
 /// `ssh_key::PublicKey::from_openssh` rejects indented lines, tabs and repeated spaces. OpenSSH accepts them, and a key on
 /// such a line of `RevokedHostKeys` must stay revoked.

@@ -12,12 +12,12 @@ use crate::doctor::cluster::Peer;
 pub enum Departure {
     /// The machine can leave immediately.
     AtOnce,
-    /// A client must first replace it as a server.
+    /// The machine is a server, and a client must first be promoted to replace it.
     Replaced {
         /// Whether it is the only server, and so has the only full copy of the cluster's data.
         is_only: bool,
     },
-    /// The remaining servers would lose quorum, and no client can replace it.
+    /// The remaining servers would lose quorum, and no client can replace the leaving server.
     Harmful {
         /// Number of servers.
         servers: usize,

@@ -21,13 +21,11 @@ impl Clock {
     }
 }
 
-/// A finding, and the machines that have it.
+/// A finding, with the machines that reported it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Common {
-    /// The finding.
     #[serde(flatten)]
     pub finding: Finding,
-    /// Names of the machines.
     pub machines: Vec<String>,
 }
 
@@ -83,7 +81,7 @@ fn different_clocks(clocks: &[(String, Clock)]) -> Vec<Common> {
     differs.map(finding).collect()
 }
 
-/// The findings as text, each with its machines.
+/// Formats the findings for the terminal, each with the names of its machines.
 pub fn text(findings: &[Common]) -> String {
     let mut text = String::new();
     for Common { finding, machines } in findings {
@@ -141,7 +139,7 @@ mod tests {
             "a the clock is 89 s ahead of that of c"
         );
         assert_eq!(told(&[clock("a", "1000"), clock("b", "940")]), "a the clock is 60 s ahead of that of b");
-        // A machine can report any number.
+        // Extreme values from a machine must not overflow.
         assert_eq!(
             told(&[clock("a", "9223372036854775807"), clock("b", "-9000000000000000000")]),
             "a the clock is 18223372036854775807 s ahead of that of b"

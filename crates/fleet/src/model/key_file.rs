@@ -25,7 +25,8 @@ pub fn is_encrypted(text: &str) -> Option<bool> {
     }
 }
 
-/// The public key in a private key file; `None` if only the passphrase reveals it.
+/// Extracts the public key from a private key file. Returns `None` unless the file is in OpenSSH's format,
+/// which stores that key unencrypted.
 pub fn public_half(text: &str) -> Option<Vec<u8>> {
     let (kind, body) = split(text)?;
     let bytes = STANDARD.decode(body.concat()).ok().filter(|_| kind == Some("OPENSSH"))?;

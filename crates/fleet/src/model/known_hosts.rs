@@ -1,8 +1,8 @@
 //! Reads `known_hosts`, which has the expected keys of SSH hosts (sshd(8)).
 //!
-//! `ssh_key::KnownHosts` does not fit: it neither matches host patterns nor reports line numbers, and it rejects a line
-//! whose key it cannot decode. Without that line a host with a changed key would look new, and `--accept-new` would trust it.
-//! So keys are compared as bytes here.
+//! `ssh_key::KnownHosts` is not used: it neither matches host patterns nor reports line numbers, and it
+//! rejects a line whose key it cannot decode. Without that line, a host with a changed key would look new,
+//! and `--accept-new` would trust it. This module therefore compares keys as bytes.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -22,7 +22,7 @@ const AUTHORITY: &str = "@cert-authority";
 /// Marks a key that must not be accepted.
 const REVOKED: &str = "@revoked";
 
-/// A line of a `known_hosts` file.
+/// The location of a line in the `known_hosts` files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
     /// The zero-based index of the file.
@@ -38,7 +38,7 @@ pub enum Verdict {
     Known,
     /// The host is not in the files.
     Unknown,
-    /// The host has another key in the files.
+    /// The files list a different key for this host.
     Changed(Place),
     /// The key is revoked.
     Revoked(Place),
@@ -52,7 +52,7 @@ struct Entry<'a> {
     key: Vec<u8>,
 }
 
-/// The `known_hosts` files.
+/// The parsed entries of all `known_hosts` files.
 pub struct KnownHosts<'a> {
     entries: Vec<Entry<'a>>,
 }
@@ -83,8 +83,8 @@ impl<'a> KnownHosts<'a> {
         if plain(port).any(|entry| entry.key == key) {
             return Verdict::Known;
         }
-        // This holds even if only the type differs: the known type was requested first, so the host does not
-        // have that key anymore.
+        // A key of a different type also counts as changed: the known type was requested first, so the host
+        // no longer has the known key.
         if let Some(entry) = plain(port).next() {
             return Verdict::Changed(entry.place);
         }
@@ -148,7 +148,7 @@ pub fn entry_name(host: &str, port: u16) -> String {
     if port == SSH_PORT { host } else { format!("[{host}]:{port}") }
 }
 
-/// The line for a new host; `None` if `key` is invalid.
+/// Returns the `known_hosts` line for a new host, or `None` if `key` is invalid.
 pub fn new_line(host: &str, port: u16, key: &[u8]) -> Option<String> {
     Some(format!("{} {} {}", entry_name(host, port), kind_of(key)?, STANDARD.encode(key)))
 }

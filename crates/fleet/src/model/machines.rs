@@ -23,40 +23,39 @@ pub struct Target {
     pub port: Option<u16>,
     /// The output of `vagrant ssh-config` for the machine, which replaces the user's SSH configuration.
     pub vagrant: Option<String>,
-    /// Its metadata.
+    /// The metadata from the machine's line in the list.
     pub metadata: Metadata,
 }
 
 /// Why a list of machines is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MachinesError {
-    /// Not a valid machine.
+    /// An entry is not of the form `[user@]host[:port]`.
     #[error(
         "`{0}` is not a valid machine: use [user@]host[:port], and for an IPv6 address with a port [fd00::1]:22"
     )]
     Machine(String),
-    /// Not valid metadata.
+    /// Metadata is not a list of `key=value` pairs.
     #[error("`{0}` is not valid metadata: use key=value pairs separated by commas, as in role=web,disk=ssd")]
     Metadata(String),
     /// A line has more than a machine and its metadata.
     #[error("unexpected word `{0}`: each line has only a machine and its metadata")]
     Word(String),
-    /// An error in a file.
+    /// Another error, with its line in the file.
     #[error("line {line}: {error}")]
     Line {
         /// The one-based line number.
         line: usize,
-        /// The error.
         error: Box<MachinesError>,
     },
-    /// The same machine twice.
+    /// A machine is listed twice.
     #[error("{0} is listed twice: list each machine once")]
     Twice(String),
-    /// An empty list.
+    /// The list is empty.
     #[error("no machines are listed")]
     Nobody,
-    /// Too many machines.
-    #[error("{0} machines are too many: at most {MACHINES_MAX} at once")]
+    /// The list exceeds [`MACHINES_MAX`].
+    #[error("{0} machines are too many: the limit is {MACHINES_MAX} per command")]
     Many(usize),
 }
 
@@ -188,7 +187,8 @@ fn checked(targets: Vec<Target>) -> Result<Vec<Target>, MachinesError> {
     Ok(targets)
 }
 
-/// The names in the output of `vagrant status --machine-readable`. Its lines have time, machine, type and data.
+/// Extracts the machine names from the output of `vagrant status --machine-readable`, whose fields are time,
+/// machine, type and data.
 pub fn vagrant_names(status: &str) -> Vec<String> {
     let name = |line: &str| {
         let mut words = line.split(',').skip(1);

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Networks {
     addresses: Vec<Ipv4Addr>,
-    /// Address and mask.
+    /// Directly connected networks, as pairs of address and mask.
     networks: Vec<(u32, u32)>,
 }
 

@@ -5,7 +5,7 @@ use ssh_key::encoding::Decoder;
 
 use super::wire;
 
-/// The message number.
+/// Message number of `SSH_MSG_KEXINIT`.
 const KEXINIT: u8 = 20;
 /// Length of the random cookie at the start of the message.
 const COOKIE_BYTES: usize = 16;
@@ -13,7 +13,7 @@ const COOKIE_BYTES: usize = 16;
 /// The algorithms of a server, by purpose.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Offers<'a> {
-    /// Key exchanges.
+    /// Key exchange algorithms.
     pub exchanges: Vec<&'a str>,
     /// Host key algorithms.
     pub host_keys: Vec<&'a str>,

@@ -4,14 +4,12 @@
 use super::machines::Metadata;
 use super::requirements::Requirements;
 
-/// A machine that may get a unit.
+/// A candidate machine for a unit.
 #[derive(Debug)]
 pub struct Host<'a> {
     /// Its name in messages.
     pub name: &'a str,
-    /// Its machine-id.
     pub id: &'a str,
-    /// Its metadata.
     pub metadata: &'a Metadata,
     /// Its units, with their requirements.
     pub units: Vec<(&'a str, &'a Requirements)>,

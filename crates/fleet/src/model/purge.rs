@@ -4,10 +4,11 @@ use serde_json::Value;
 
 use super::departure::Leaving;
 
-/// Finds the machines that may hold the last copy of a cluster's data, and returns for each such cluster the index of the
-/// machine to take a snapshot from. `has_log` says for each machine whether its disk has a Raft log.
+/// Returns the index of one machine to take a snapshot from for each cluster that may lose the last copy of
+/// its data. `has_log` indicates, for each machine, whether its disk has a Raft log.
 ///
-/// A server whose agent is stopped or hides its members is returned too, unless another machine shows that a server remains.
+/// A server whose agent is stopped or hides its members also needs a snapshot, unless another machine's
+/// status shows that a server remains.
 pub fn snapshot_sources(machines: &[Leaving<'_>], has_log: &[bool]) -> Vec<usize> {
     let is_leaving = |member: &Value| machines.iter().any(|machine| member["name"] == machine.name);
     // A machine that is missing from its own member list has a different node name, and would be mistaken for

@@ -33,7 +33,7 @@ pub enum RequirementsError {
     /// Two keys that cannot be used together.
     #[error("{0} cannot be used with {1}")]
     Together(&'static str, &'static str),
-    /// The unit must run on the same machine as another one that it conflicts with.
+    /// `MachineOf` names a unit that also matches `Conflicts`.
     #[error("unresolvable requirements: peer \"{0}\" matches conflict \"{1}\"")]
     Unresolvable(String, String),
     /// Metadata without a value.

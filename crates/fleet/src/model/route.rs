@@ -3,7 +3,7 @@
 use super::machines::{SSH_PORT, Target};
 use super::ssh_config::{Asked, Line, Options, options, parse};
 
-/// Settings that change how `ssh` connects to a machine, but are not supported here.
+/// Settings that change how `ssh` connects to a machine, but that `fleet` does not support.
 const UNREAD: [&str; 9] = [
     "AddressFamily",
     "BindAddress",
@@ -24,16 +24,16 @@ pub struct Here<'a> {
     pub user: &'a str,
     /// The user's id.
     pub uid: u32,
-    /// The machine's name.
+    /// The local host name.
     pub hostname: &'a str,
-    /// The value of an environment variable.
+    /// Looks up an environment variable.
     pub variable: &'a dyn Fn(&str) -> Option<String>,
 }
 
 /// How the connection gets to the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Via {
-    /// By TCP.
+    /// Directly over TCP.
     Direct,
     /// Through these jump hosts, in order.
     Jumps(Vec<Target>),
@@ -44,11 +44,11 @@ pub enum Via {
 /// The SSH agent to get keys from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AgentSocket {
-    /// The one that the environment names.
+    /// The agent named by `SSH_AUTH_SOCK`.
     Usual,
     /// No agent.
     Absent,
-    /// The one at this path.
+    /// The agent whose socket is at this path.
     Path(String),
 }
 
@@ -80,7 +80,6 @@ pub struct Route {
     pub certificates: Vec<String>,
     /// Whether the SSH agent may only use the keys of these files.
     pub only_identities: bool,
-    /// The SSH agent.
     pub agent: AgentSocket,
     /// Name and port under which the host's key is known.
     pub known_as: (String, u16),
@@ -104,7 +103,7 @@ pub struct RouteError {
     problem: String,
 }
 
-/// The values of `%h` and the like.
+/// The values of OpenSSH's tokens, such as `%h`.
 struct Tokens<'a> {
     here: &'a Here<'a>,
     named: &'a str,
@@ -133,7 +132,7 @@ impl Tokens<'_> {
         })
     }
 
-    /// Replaces `%h` and the like.
+    /// Expands tokens such as `%h`.
     fn replace(&self, text: &str, line: &Line) -> Result<String, RouteError> {
         let mut replaced = String::new();
         let mut letters = text.chars();
@@ -150,7 +149,7 @@ impl Tokens<'_> {
         Ok(replaced)
     }
 
-    /// Replaces `~`, `${VARIABLE}` and `%h` and the like in a path.
+    /// Expands `~`, `${VARIABLE}` and tokens such as `%h` in a path.
     fn path(&self, text: &str, line: &Line) -> Result<String, RouteError> {
         let mut path = String::new();
         let mut rest = text;
@@ -162,7 +161,7 @@ impl Tokens<'_> {
         }
         while let Some((before, after)) = rest.split_once("${") {
             let (name, after) =
-                after.split_once('}').ok_or_else(|| wrong(line, "`${` lacks its `}`".to_owned()))?;
+                after.split_once('}').ok_or_else(|| wrong(line, "`${` has no closing `}`".to_owned()))?;
             let value =
                 (self.here.variable)(name).ok_or_else(|| wrong(line, format!("{name} is not set")))?;
             path = path + before + &value.replace('%', "%%");
@@ -171,7 +170,7 @@ impl Tokens<'_> {
         self.replace(&(path + rest), line)
     }
 
-    /// The paths of all lines with this keyword, each once.
+    /// Returns the paths from all lines with this keyword, without duplicates.
     fn paths(&self, options: &Options<'_>, keyword: &str) -> Result<Vec<String>, RouteError> {
         let mut paths = Vec::new();
         for line in options.all(keyword) {

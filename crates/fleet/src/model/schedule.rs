@@ -10,22 +10,19 @@ use super::survey::Survey;
 /// A unit to be placed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
-    /// Its name.
     pub name: String,
-    /// Its text.
+    /// Content of the unit file.
     pub text: String,
-    /// Its requirements.
+    /// The parsed `[X-Fleet]` section.
     pub asks: Requirements,
 }
 
-/// A machine that may get units.
+/// A reachable machine that units can be scheduled on.
 #[derive(Debug)]
 pub struct Known<'a> {
     /// Its name in messages.
     pub name: &'a str,
-    /// Its metadata.
     pub metadata: &'a Metadata,
-    /// Its state.
     pub survey: &'a Survey,
 }
 
@@ -158,7 +155,7 @@ pub fn misfits<'a>(known: &[Known<'a>], unit: &Wanted) -> Vec<(&'a str, String)>
     known.iter().filter(has_other).filter_map(objection).collect()
 }
 
-/// The text of a unit on these machines, or of its template.
+/// Returns the content of a submitted unit, falling back to that of its template.
 pub fn text_of(known: &[Known<'_>], unit: &str) -> Option<String> {
     let find = |name: &str| {
         known

@@ -1,4 +1,4 @@
-//! Reads a machine's current settings for `fleet apply`, and works out the effect of new ones.
+//! Reads a machine's current settings for `fleet apply`, and determines the effect of new ones.
 
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::in_force::{InForce, VARIABLE};
@@ -73,9 +73,9 @@ pub enum Refusal {
 pub struct State {
     /// Path of the binary that the agent's unit starts.
     pub program: String,
-    /// Its settings.
+    /// The settings currently in effect.
     pub now: InForce,
-    /// Whether they are in the settings file already.
+    /// Whether the units already read their settings from the settings file.
     pub has_file: bool,
     /// Our other units that are running or should be.
     pub running: Vec<String>,
@@ -94,7 +94,7 @@ impl State {
             let after = answer.split_once(&format!("=== {name}\n")).map_or("", |(_, after)| after);
             after.split("=== ").next().unwrap_or_default()
         };
-        // Comments may explain flags.
+        // Drop comments, because they may mention flags.
         let lines = part("unit").lines().filter(|line| !line.trim_start().starts_with(['#', ';']));
         let unit: String = lines.flat_map(|line| [line, "\n"]).collect();
         let start = commands(&[&unit]).into_iter().find(|command| command.option == "ExecStart");
@@ -133,10 +133,10 @@ impl State {
         })
     }
 
-    /// The settings after a change; `None` if they stay as they are.
+    /// Returns the settings that result from applying `given`, or `None` if nothing changes.
     ///
     /// # Errors
-    /// When the machine cannot work with them.
+    /// If the machine's resolver cannot work with the new settings.
     pub fn changed(&self, given: &Draft) -> Result<Option<InForce>, Refusal> {
         let new = self.now.clone().under(given);
         if new.pairs() == self.now.pairs() {

@@ -11,7 +11,7 @@ pub struct Line {
     pub words: Vec<String>,
     /// Everything after the keyword, for settings whose value is a command line.
     pub rest: String,
-    /// File and line.
+    /// The file name and line number, for messages.
     pub place: String,
     /// For `Include`: the lines of each included file. Filled in by the caller that reads the files.
     pub included: Vec<Vec<Line>>,

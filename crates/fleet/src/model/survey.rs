@@ -110,9 +110,8 @@ impl FromStr for Desired {
 /// A unit on a machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnitRecord {
-    /// Its name.
     pub name: String,
-    /// Its text, as submitted.
+    /// Content of the unit file, as submitted.
     pub text: String,
     /// Its requested state.
     pub desired: Desired,
@@ -134,13 +133,13 @@ impl UnitRecord {
         }
     }
 
-    /// See [`hash`].
+    /// The [`hash`] of the unit file.
     pub fn hash(&self) -> String {
         hash(&self.text)
     }
 }
 
-/// SHA-1 of the options in hexadecimal digits. Comments and blank lines do not change it.
+/// Returns the hex-encoded SHA-1 of a unit file's options. Comments and blank lines do not affect it.
 pub fn hash(text: &str) -> String {
     let mut said: Vec<String> = Vec::new();
     let mut section = None;
@@ -162,11 +161,9 @@ pub fn hash(text: &str) -> String {
 /// The state of a machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Survey {
-    /// Its machine-id.
     pub machine_id: String,
     /// The id of the SSH user; 0 is root.
     pub user: u32,
-    /// Its host name.
     pub hostname: String,
     /// Its processor architecture, as in uname(1).
     pub architecture: String,
@@ -176,7 +173,8 @@ pub struct Survey {
     pub systemd: bool,
     /// Its submitted units, sorted by name.
     pub units: Vec<UnitRecord>,
-    /// The units of corediscover itself, in start order. They are listed and read, but fleet does not place or change them.
+    /// corediscover's own units, in start order. fleet lists and reads them, but does not schedule or change
+    /// them.
     pub own: Vec<UnitRecord>,
     /// The settings file that the agent's unit names. It takes precedence over the unit's flags.
     pub settings: Draft,
@@ -204,7 +202,8 @@ impl Survey {
 #[error("the machine sent an unexpected response: `{0}`")]
 pub struct SurveyError(String);
 
-/// Parses the output of [`SCRIPT`]. The lengths of units are in bytes, so they are cut out before they are decoded.
+/// Parses the output of [`SCRIPT`]. Unit lengths are in bytes, so each unit is sliced out before it is
+/// decoded as UTF-8.
 ///
 /// # Errors
 /// If a line cannot be parsed.
@@ -255,7 +254,7 @@ fn split_line(bytes: &[u8]) -> Option<(String, &[u8])> {
     Some((String::from_utf8_lossy(&bytes[..end]).into_owned(), &bytes[end + 1..]))
 }
 
-/// Splits off a file of this length, and the line break after it.
+/// Splits off `length` bytes of file content and the line break that follows them.
 fn cut<'a>(length: &str, bytes: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let length: usize = length.parse().ok()?;
     Some((bytes.get(..length)?, bytes.get(length..)?.strip_prefix(b"\n")?))

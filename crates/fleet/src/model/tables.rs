@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::machines::Metadata;
 
-/// Digits of a machine-id and of a hash that are shown without `--full`.
+/// Number of digits of a machine-id and of a hash that are shown without `--full`.
 const ID_SHOWN: usize = 8;
 const HASH_SHOWN: usize = 7;
 /// Distance between tab stops. fleetctl aligns its columns with tabs.
@@ -12,35 +12,28 @@ const TAB_WIDTH: usize = 8;
 /// Shown for an empty cell.
 const NOTHING: &str = "-";
 
-/// The machine of a unit.
+/// Identifies a machine in a table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Place {
     /// Its name, as the user wrote it.
     pub name: String,
-    /// Its machine-id.
     pub id: String,
-    /// Its address.
     pub ip: String,
 }
 
 /// A row of `list-machines`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct MachineRow {
-    /// The machine.
     #[serde(flatten)]
     pub place: Place,
-    /// Its host name.
     pub hostname: String,
-    /// Its metadata.
     pub metadata: Metadata,
 }
 
 /// A row of `list-units`: a unit that systemd has loaded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct UnitRow {
-    /// Its name.
     pub unit: String,
-    /// Its machine.
     pub machine: Place,
     /// systemd's `LoadState`.
     pub load: String,
@@ -48,16 +41,15 @@ pub struct UnitRow {
     pub active: String,
     /// systemd's `SubState`.
     pub sub: String,
-    /// SHA-1 of its options.
+    /// SHA-1 of the unit's options.
     pub hash: String,
 }
 
 /// A row of `list-unit-files`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct UnitFileRow {
-    /// Its name.
     pub unit: String,
-    /// SHA-1 of its options.
+    /// SHA-1 of the unit's options.
     pub hash: String,
     /// Its requested state: `inactive`, `loaded` or `launched`.
     pub dstate: String,
@@ -165,7 +157,7 @@ fn text(text: &str) -> String {
     if text.is_empty() { NOTHING.to_owned() } else { text.to_owned() }
 }
 
-/// `usual` is the number of columns that are shown by default.
+/// Formats the requested columns. By default, the first `usual` columns are shown.
 fn table<Row>(rows: &[Row], columns: &[Column<Row>], usual: usize, view: &View) -> Result<String, NoColumn> {
     let chosen: Vec<&Column<Row>> = if view.fields.is_empty() {
         columns.iter().take(usual).collect()

@@ -84,7 +84,6 @@ exit 0"#;
 /// A member of the cluster, as an agent sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seen {
-    /// Its host name.
     pub hostname: String,
     /// The address that it advertises.
     pub address: IpAddr,
@@ -95,9 +94,7 @@ pub struct Seen {
 pub struct Facts {
     /// Its name in messages, as the user wrote it.
     pub name: String,
-    /// Its host name.
     pub hostname: String,
-    /// Its machine-id.
     pub machine_id: String,
     /// Its boot id. Only containers share a boot id with another machine.
     pub boot_id: String,
@@ -107,9 +104,9 @@ pub struct Facts {
     pub connected_to: Option<IpAddr>,
     /// The machine's own address on which our SSH connection arrived.
     pub reached_at: Option<IpAddr>,
-    /// Its networks.
+    /// Its IPv4 addresses and directly connected networks.
     pub networks: Networks,
-    /// Text of the agent's unit.
+    /// Content of the agent's unit file, if there is one.
     pub unit: Option<String>,
     /// The settings file that the unit names. It takes precedence over the unit's flags.
     pub settings: Draft,
@@ -225,7 +222,7 @@ impl Facts {
         without.clone().under(&self.settings).pairs() != without.pairs()
     }
 
-    /// Notes on missing programs whose units are not installed.
+    /// Returns a note for each unit that is skipped because the machine lacks a prerequisite.
     pub fn left_out(&self) -> Vec<String> {
         let has = |unit: &str| self.units.contains(&unit);
         let mut notes = Vec::new();

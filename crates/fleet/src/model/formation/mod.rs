@@ -77,7 +77,7 @@ pub fn architecture_of(binary: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// Makes the plan. `asked` has the user's settings.
+/// Assigns an address and a role to each machine. `asked` holds the user's flags.
 ///
 /// # Errors
 /// If a machine cannot be used. In that case, no machine may be changed.

@@ -14,7 +14,7 @@ pub fn keeps_program(plan: &Plan, number: usize, facts: &Facts, named: bool, ver
     adds || numbers(has) > numbers(version)
 }
 
-/// The numbers of a version, for comparison.
+/// Splits a version into its numeric components, for comparison.
 fn numbers(version: &str) -> Vec<u64> {
     let release = version.split(['-', '+']).next().unwrap_or_default();
     release.split('.').map(|number| number.parse().unwrap_or_default()).collect()

@@ -7,7 +7,7 @@ use corediscover_model::names::ClusterId;
 /// The reason why `fleet up` aborted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// With fewer machines than servers, the machines would wait for each other for ever.
+    /// There are fewer machines than initial servers, so bootstrap would never complete.
     #[error(
         "{machines} machines are not enough for {servers} servers: list more machines, or use fewer --servers"
     )]
@@ -23,9 +23,7 @@ pub enum Refusal {
     /// Two machines have the same name, machine-id or address.
     #[error("{one} and {other} have the same {what}: give each machine its own ({how})")]
     Alike {
-        /// One machine.
         one: String,
-        /// The other machine.
         other: String,
         /// The property that is the same.
         what: &'static str,
@@ -51,21 +49,19 @@ pub enum Refusal {
          as in `{0} advertise=10.0.0.1`"
     )]
     Address(String),
-    /// Its agent's unit was not written by `fleet up`.
+    /// The machine's agent unit was not written by `fleet up`.
     #[error("{0} has an agent that `fleet up` did not set up: omit that machine, or reset it")]
     Foreign(String),
-    /// Two clusters cannot be merged.
+    /// The listed machines belong to two different clusters, which cannot be merged.
     #[error(
         "{one} belongs to cluster {first}, {other} to cluster {second}: clusters cannot be merged. {how}"
     )]
     Clusters {
-        /// One machine.
         one: String,
-        /// Its cluster.
+        /// The cluster of `one`.
         first: ClusterId,
-        /// The other machine.
         other: String,
-        /// Its cluster.
+        /// The cluster of `other`.
         second: ClusterId,
         /// How to resolve the conflict. If this mentions [`super::NEXT_KEY_FILE`], that file must be uploaded
         /// first.
@@ -73,20 +69,15 @@ pub enum Refusal {
     },
     /// The machine has cluster data but no agent unit.
     #[error("{name} has data from cluster {cluster}, but no agent: omit that machine, or reset it")]
-    Data {
-        /// The machine.
-        name: String,
-        /// The cluster.
-        cluster: ClusterId,
-    },
-    /// The machine's agent would connect its saved peers with the listed machines.
+    Data { name: String, cluster: ClusterId },
+    /// The machine's agent has saved peers that are all outside the list, so adding it would connect two
+    /// clusters.
     #[error(
         "{name} has data from a cluster with other machines ({}), none of which is in the list: add one of them, \
          omit {name}, or reset it",
         .others.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     )]
     Strangers {
-        /// The machine.
         name: String,
         /// Its agent's saved peers.
         others: Vec<IpAddr>,
@@ -97,7 +88,6 @@ pub enum Refusal {
          {how}"
     )]
     Settled {
-        /// The machine.
         name: String,
         /// The flag with the setting.
         flag: &'static str,

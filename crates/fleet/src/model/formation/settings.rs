@@ -7,7 +7,7 @@ use corediscover_provision::model::spec::{DnsPort, Domain, Servers};
 
 use super::{Facts, Refusal};
 
-/// How to change a setting of the members.
+/// Returns the hint on how to change a setting on existing members.
 fn apply(setting: &str) -> String {
     format!(
         "Omit the flag, or change it on all members, one at a time: `corediscover fleet apply --set {setting} HOST…`"
@@ -44,7 +44,7 @@ impl Asked {
     /// Combines the flags with the settings of the machines that are already members.
     ///
     /// # Errors
-    /// When a flag contradicts a member's setting that has to be the same in the whole cluster, or cannot be changed here.
+    /// If a flag conflicts with a member's setting that is cluster-wide or that `fleet up` cannot change.
     pub(super) fn settle(&self, members: &[&Facts], anybody_is_new: bool) -> Result<Settings, Refusal> {
         let units: Vec<(&Facts, &str)> =
             members.iter().filter_map(|member| Some((*member, member.unit.as_deref()?))).collect();
