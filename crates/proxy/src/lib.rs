@@ -24,7 +24,6 @@ use self::program::Program;
 use self::supervisor::Supervisor;
 use crate::model as proxy;
 
-/// Settings of the proxy.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// Which services are served, and on which addresses.
@@ -53,7 +52,7 @@ pub async fn run(
     // Each service needs a connection to the agent.
     descriptors::raise_limit();
     let folder = settings.folder.display().to_string();
-    // The path is part of commands, in which some characters are special.
+    // The path appears in runtime API commands, where some characters are special.
     if !folder.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._".contains(&byte)) {
         return Err(fault(
             format!("the directory {folder:?} has characters that HAProxy commands cannot contain"),

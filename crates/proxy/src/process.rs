@@ -30,10 +30,9 @@ const GRACE: Duration = Duration::from_secs(4);
 /// The marker of HAProxy's fatal startup errors.
 const ALERT: &str = "[ALERT]";
 
-/// The files of a process.
+/// The files that belong to one HAProxy process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Files {
-    /// The configuration.
     pub(super) config: PathBuf,
     /// The URL map.
     pub(super) map: PathBuf,
@@ -44,7 +43,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// The files with this number in `folder`.
+    /// Returns the paths in `folder` for the configuration with this number.
     pub(super) fn new(folder: &Path, number: u64) -> Self {
         let file = |end: &str| folder.join(format!("{number}.{end}"));
         Self { config: file("cfg"), map: file("map"), socket: file("sock"), log: file("log") }
@@ -83,7 +82,7 @@ impl Files {
 pub(super) struct Process {
     child: Child,
     files: Files,
-    /// HAProxy's output.
+    /// The log file that receives HAProxy's output.
     log: File,
 }
 

@@ -76,7 +76,8 @@ impl Program {
     }
 }
 
-/// The command line that runs an image's HAProxy with this machine's network. Signals to `docker run` reach HAProxy.
+/// Returns the command line that runs HAProxy from an image on the host network. Signals sent to `docker run`
+/// reach HAProxy.
 fn container(docker: &str, image: &str, folder: &Path, certificate: Option<&str>) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     let mut add = |more: &[&str]| words.extend(more.iter().map(|&word| word.to_owned()));
@@ -107,7 +108,7 @@ fn container(docker: &str, image: &str, folder: &Path, certificate: Option<&str>
     words
 }
 
-/// Makes sure that Docker has the image.
+/// Pulls the image unless Docker already has it.
 async fn fetch(docker: &str, image: &str) -> anyhow::Result<()> {
     let inspect = ["image", "inspect", "--format", "{{.Id}}", image];
     if program::run(docker, &inspect, ANSWER_WAIT).await.is_ok() {

@@ -39,7 +39,7 @@ pub(super) struct Supervisor {
     /// The state of the current process.
     site: Site,
     limits: Limits,
-    /// Number of the last configuration.
+    /// Sequence number of the most recent configuration.
     number: u64,
     /// Whether HAProxy has ever listened.
     has_served: bool,
@@ -158,7 +158,8 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Computes the routing, and whether HAProxy holds a port that belongs to an instance on this machine.
+    /// Computes the desired routing. The flag is true if HAProxy holds a port that an instance on this
+    /// machine needs.
     fn plan(&mut self, catalog: &Catalog) -> (Wanted, bool) {
         match interfaces::addresses() {
             Ok(addresses) => self.local = addresses.into_iter().map(|(_, address)| address).collect(),
@@ -247,7 +248,7 @@ impl Supervisor {
     }
 
     /// Returns the error that HAProxy would get when binding an address. Permission errors are ignored if
-    /// HAProxy runs as root, because this process may not.
+    /// HAProxy runs as root, because this process may be unprivileged.
     fn refusal(&self, address: SocketAddr) -> Option<std::io::Error> {
         let error = TcpListener::bind(address).err()?;
         (!self.program.is_root || error.kind() != ErrorKind::PermissionDenied).then_some(error)
@@ -264,7 +265,7 @@ impl Supervisor {
             let Some(error) = self.refusal(address) else { continue };
             let advice = match error.kind() {
                 ErrorKind::PermissionDenied => {
-                    format!("only root may listen there: use sudo, or another {flag}")
+                    format!("only root may listen on that port: use sudo, or choose another {flag}")
                 }
                 _ => format!("`ss -lntp` shows which program listens there; stop it, or use another {flag}"),
             };

@@ -42,7 +42,7 @@ pub fn map(site: &Site) -> String {
     site.urls.iter().map(|(url, backend)| format!("{url} {backend}\n")).collect()
 }
 
-/// The configuration for a site.
+/// Generates the HAProxy configuration file for a site.
 pub fn config(site: &Site, settings: &Settings, limits: &Limits, process: &Process) -> String {
     let mut text = String::new();
     // Writing to a string cannot fail.
@@ -86,8 +86,8 @@ fn write(
         )?;
     }
     for (name, backend, port) in tcp {
-        // Since 3.3, HAProxy rejects a frontend and a backend with the same name. One `listen` section is both, so
-        // statistics and metrics have this name for both sides.
+        // Since 3.3, HAProxy rejects a frontend and a backend with the same name. A `listen` section acts as
+        // both, so statistics and metrics show the same name for each side.
         writeln!(text, "\nlisten {name}")?;
         binds(text, settings, port, "")?;
         servers(text, backend)?;

@@ -8,31 +8,30 @@ use super::Settings;
 use super::instance::Instance;
 use super::tags::{self, HIDDEN, UDP, Wire, is_host};
 
-/// The servers' own service, whose port is for agents only.
+/// The service that the servers register for themselves. It is not proxied, because its port is for agents
+/// only.
 const CONSUL: &str = "consul";
 /// The service that is also served at the apex of each domain.
 const APEX: &str = "www";
 /// A suffix of service names that may be omitted in URLs.
 const HTTP_SUFFIX: &str = "-80";
 
-/// The instances of all services, by the services' names.
+/// The instances of all services, keyed by service name.
 pub type Services = BTreeMap<String, Arc<[Instance]>>;
 
 /// Identifies an instance across the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct InstanceId {
-    /// Its node.
     pub node: String,
-    /// Its id on that node.
+    /// The service id, which is unique on its node.
     pub id: String,
 }
 
-/// An instance as a server of HAProxy.
+/// An instance in its role as an HAProxy backend server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Member {
-    /// Its address.
     pub address: SocketAddr,
-    /// Its protocol.
+    /// The protocol that HAProxy uses to talk to it.
     pub wire: Wire,
     /// Whether it may get requests.
     pub healthy: bool,
@@ -92,13 +91,12 @@ pub struct Group {
     pub members: BTreeMap<InstanceId, Member>,
 }
 
-/// All groups, by the names of their backends.
+/// All groups, keyed by backend name.
 pub type Groups = BTreeMap<String, Group>;
 
 /// The desired routing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// The groups.
     pub groups: Groups,
     /// Messages about the services, instances and tags that cannot be served.
     pub faults: BTreeSet<String>,
@@ -191,8 +189,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether the proxy itself listens at the port of a route. HAProxy would open it twice, and the kernel would divide the
-    /// connections between both.
+    /// Whether the proxy itself listens on the route's port. HAProxy would bind the port twice, and the
+    /// kernel would split connections between the two sockets.
     fn is_taken(&self, route: &Route) -> bool {
         let Settings { bind, http_port, https_port, certificate, stats, .. } = self.settings;
         let Route::Port(port) = route else { return false };

@@ -5,7 +5,6 @@ use serde::Deserialize;
 /// An instance of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Instance {
-    /// Its node.
     pub node: String,
     /// Its id, unique on its node.
     pub id: String,
@@ -13,7 +12,6 @@ pub struct Instance {
     pub address: String,
     /// Its port; 0 for none.
     pub port: u16,
-    /// Its tags.
     pub tags: Vec<String>,
     /// Whether all its checks are passing.
     pub healthy: bool,
@@ -74,7 +72,7 @@ struct CheckPart {
 /// # Errors
 /// If the body does not match the API's format.
 pub fn instances(body: &[u8]) -> serde_json::Result<Vec<Instance>> {
-    // Go writes an empty list as `null`, too.
+    // Go may encode an empty list as `null`.
     let rows = serde_json::from_slice::<Option<Vec<Row>>>(body)?.unwrap_or_default();
     let instance = |row: Row| {
         let Row { node, service, checks } = row;

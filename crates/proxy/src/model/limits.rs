@@ -10,7 +10,7 @@ pub const LIMIT_KEYS: &str = "service/haproxy/";
 const CONNECTIONS: u32 = 20_000;
 /// The highest connection limit that a KV entry may set.
 const CONNECTIONS_MAX: u32 = 1_000_000;
-/// The longest time that HAProxy accepts, in microseconds: 24.8 days.
+/// The longest timeout that HAProxy accepts, in microseconds: 24.8 days.
 const TIME_MAX: u64 = 2_147_483_647_000;
 /// HAProxy's time units, in microseconds. A time without a unit is in milliseconds.
 const UNITS: &[(&str, u64)] = &[
@@ -71,7 +71,7 @@ impl Limits {
                     match text.parse::<u32>() {
                         Ok(number) if (1..=CONNECTIONS_MAX).contains(&number) => limits.connections = number,
                         _ => faults.push(format!(
-                            "the key {key} has {text:?}, which is not a valid number of connections"
+                            "the KV entry {key} is {text:?}, which is not a valid number of connections"
                         )),
                     }
                     continue;
@@ -85,7 +85,7 @@ impl Limits {
                 *time = text;
             } else {
                 faults.push(format!(
-                    "the key {key} has {text:?}, which is not a duration of at most 24d, such as 50s"
+                    "the KV entry {key} is {text:?}, which is not a duration of at most 24d, such as 50s"
                 ));
             }
         }
@@ -118,7 +118,7 @@ mod tests {
         assert_eq!(
             faults,
             [
-                r#"the key service/haproxy/timeouts/server has "1s\nlog x", which is not a duration of at most 24d, such as 50s"#
+                r#"the KV entry service/haproxy/timeouts/server is "1s\nlog x", which is not a duration of at most 24d, such as 50s"#
             ]
         );
         assert_eq!(Limits::read(b"[]").unwrap(), (Limits::default(), Vec::new()));

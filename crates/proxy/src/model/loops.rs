@@ -16,10 +16,12 @@ pub struct Listeners<'a> {
 }
 
 impl Listeners<'_> {
-    /// Removes each TCP route that has an instance at the route's own port on this machine, and returns these ports.
+    /// Removes each TCP route whose port is also the port of one of its instances on this machine, and
+    /// returns those ports.
     ///
-    /// Removing only that instance would not be enough. The proxy would take the port while the instance is down and keep it
-    /// from starting again, and the proxies of two such machines would pass connections back and forth.
+    /// Removing only that instance would not be enough. The proxy would bind the port while the instance is
+    /// down and prevent it from restarting, and the proxies of two such machines would forward connections to
+    /// each other in a loop.
     pub fn leave_ports_to_instances(&self, wanted: &mut Wanted) -> BTreeSet<u16> {
         let mut ports = BTreeSet::new();
         wanted.groups.retain(|_, group| {
@@ -73,7 +75,7 @@ impl Listeners<'_> {
         }
     }
 
-    /// Whether a connection to `address` arrives at the proxy if it opens `port`.
+    /// Whether a connection to `address` would reach the proxy if the proxy listened on `port`.
     fn binds(&self, address: SocketAddr, port: u16) -> bool {
         address.port() == port && self.settings.bind.iter().any(|bind| self.accepts(*bind, address.ip()))
     }

@@ -13,18 +13,16 @@ const COMPLAINTS: [&str; 3] = ["Unknown", "entry not found", "'"];
 pub enum Command {
     /// Sets the address of a server slot and enables it.
     Serve {
-        /// Name of the backend.
         backend: String,
-        /// Index of the slot.
+        /// Index of the server slot in the backend.
         slot: usize,
-        /// The address.
+        /// The instance's address.
         address: SocketAddr,
     },
     /// Disables a server slot. Requests in flight are completed.
     Rest {
-        /// Name of the backend.
         backend: String,
-        /// Index of the slot.
+        /// Index of the server slot in the backend.
         slot: usize,
     },
     /// Maps a new URL prefix to a backend.
@@ -48,7 +46,7 @@ pub enum Command {
     },
 }
 
-/// The name of a server.
+/// Returns the HAProxy server name for a slot index.
 pub(super) fn server(slot: usize) -> String {
     format!("s{}", slot + 1)
 }
@@ -84,7 +82,7 @@ pub fn refusal(commands: &[Command], answer: &str) -> Option<String> {
     if let Some(line) = answer.lines().find(|line| COMPLAINTS.iter().any(|start| line.starts_with(start))) {
         return Some(line.to_owned());
     }
-    let rows: Vec<State> = answer.lines().filter_map(State::read).collect();
+    let rows: Vec<ServerState> = answer.lines().filter_map(ServerState::read).collect();
     let is_done = |command: &&Command| {
         let (backend, slot, address) = match command {
             Command::Serve { backend, slot, address } => (backend, slot, Some(*address)),
@@ -107,15 +105,15 @@ pub fn refusal(commands: &[Command], answer: &str) -> Option<String> {
 }
 
 /// A row of `show servers state`.
-struct State<'a> {
+struct ServerState<'a> {
     backend: &'a str,
     server: &'a str,
-    /// `None` if it gets no requests.
+    /// The server's address, or `None` if it is down or in maintenance.
     serves_at: Option<SocketAddr>,
 }
 
-impl<'a> State<'a> {
-    /// The columns are those of format 1, which every version from 1.8 on writes.
+impl<'a> ServerState<'a> {
+    /// Parses a row in format 1, which every HAProxy version since 1.8 writes.
     fn read(line: &'a str) -> Option<Self> {
         let columns: Vec<&str> = line.split(' ').collect();
         let column = |number: usize| columns.get(number).copied();

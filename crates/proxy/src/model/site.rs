@@ -19,7 +19,7 @@ pub(super) struct Slot {
     pub(super) holds: Option<(InstanceId, SocketAddr)>,
 }
 
-/// A backend.
+/// An HAProxy backend and its server slots.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Backend {
     pub(super) kind: Kind,

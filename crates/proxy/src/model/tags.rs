@@ -153,7 +153,7 @@ pub(super) fn is_host(name: &str) -> bool {
     name.len() <= PATH_BYTES_MAX && name.split('.').all(is_label)
 }
 
-/// Whether a character needs no quotes, neither in HAProxy's files nor in its commands.
+/// Whether a character can appear unquoted in both HAProxy's files and its runtime commands.
 fn is_plain(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"/-._~%+,=@:".contains(&byte)
 }
