@@ -19,7 +19,6 @@ pub struct Consul {
 }
 
 impl Consul {
-    /// Creates the registry for `client`.
     pub fn new(client: Client) -> Self {
         Self { client }
     }

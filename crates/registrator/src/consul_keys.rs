@@ -19,7 +19,6 @@ pub struct ConsulKeys {
 }
 
 impl ConsulKeys {
-    /// Creates the store for `client`.
     pub fn new(client: Client) -> Self {
         Self { client }
     }
@@ -30,7 +29,7 @@ impl ConsulKeys {
 #[serde(rename_all = "PascalCase")]
 struct Pair {
     key: String,
-    /// In base64; `null` if it is empty.
+    /// The base64-encoded value; `null` if it is empty.
     value: Option<String>,
 }
 

@@ -19,10 +19,10 @@ pub struct Identity {
     pub hostname: String,
 }
 
-/// All containers at one moment.
+/// A snapshot of the engine's containers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Listing {
-    /// Containers with all their data.
+    /// The containers that were inspected successfully.
     pub containers: Vec<Facts>,
     /// Containers that could not be read, by short id, with the reasons. Their services must not be changed.
     pub unreadable: BTreeMap<String, String>,
@@ -31,18 +31,19 @@ pub struct Listing {
     pub unanswered: Option<String>,
 }
 
-/// Access to an engine.
+/// A container engine, such as Docker or Podman.
 #[async_trait]
 pub trait Engine: Send + Sync {
     /// Reads the engine's identity.
     async fn identity(&self) -> anyhow::Result<Identity>;
 
-    /// All running and paused containers; with `with_exited` also stopped ones.
+    /// Lists all running and paused containers and, if `with_exited` is set, stopped ones too.
     ///
     /// The engine may cache data until an event invalidates it; with `afresh` it reads everything again.
     async fn list(&self, with_exited: bool, afresh: bool) -> anyhow::Result<Listing>;
 
-    /// Notifies `look_again` of every change. Returns when the stream of events ends; a later call continues.
+    /// Notifies `look_again` of every change. Returns when the event stream ends; calling it again resumes
+    /// the stream.
     async fn follow(&self, look_again: &Notify) -> anyhow::Result<()>;
 }
 
@@ -75,7 +76,7 @@ impl Twin {
         self.changed.notify_one();
     }
 
-    /// Makes every request fail, as during a restart of the engine, or work again.
+    /// Sets whether every request fails, as during a restart of the engine.
     pub fn set_down(&self, is_down: bool) {
         *self.is_down.lock() = is_down;
         self.changed.notify_one();

@@ -1,9 +1,9 @@
 //! Registries backed by a key-value store, with one key per service.
 //!
-//! An entry records only the service's name, id, address and port. This process remembers the remaining
-//! fields of the entries that it wrote. For other entries, `model::registration::Ownership` decides by id and
-//! address whether they are ours. Losing that memory is harmless, because every service is written once after
-//! a start.
+//! An entry records only the service's name, id, address and port. This process keeps the remaining fields in
+//! memory for the entries that it wrote. For other entries, `model::registration::Ownership` decides by id
+//! and address whether they belong to this registrator. Losing the in-memory state is harmless, because every
+//! service is written once after startup.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,13 +45,13 @@ pub trait KeyStore: Send + Sync {
 pub struct KeyRegistry {
     store: Arc<dyn KeyStore>,
     layout: Layout,
-    memory: Mutex<Memory>,
+    memory: Mutex<EntryCache>,
 }
 
 #[derive(Default)]
-struct Memory {
-    /// The entries that this process has written, by service id. There can be several, because after writes
-    /// without a response the store may hold any of the values.
+struct EntryCache {
+    /// The entries that this process has written, by service id. A service can have several, because after a
+    /// write that got no response the store may hold either the old or the new value.
     written: BTreeMap<String, Vec<Written>>,
     /// The keys of each service id at the last read. There are several if the service was renamed.
     seen: BTreeMap<String, StoredService>,
@@ -68,7 +68,7 @@ struct StoredService {
     service: RegisteredService,
 }
 
-impl Memory {
+impl EntryCache {
     /// Records the store's entries and returns the services that they describe.
     fn read(&mut self, layout: &Layout, pairs: Vec<(String, String)>) -> BTreeMap<String, RegisteredService> {
         self.seen.clear();

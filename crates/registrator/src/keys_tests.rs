@@ -19,7 +19,7 @@ impl Store {
         self.0.lock().insert(key.to_owned(), value.to_owned());
     }
 
-    /// `KEY VALUE, KEY VALUE`
+    /// Formats the entries as `KEY VALUE, KEY VALUE`.
     fn content(&self) -> String {
         let pairs = self.0.lock();
         pairs.iter().map(|(key, value)| format!("{key} {value}")).collect::<Vec<_>>().join(", ")
@@ -112,7 +112,11 @@ async fn keys_follow_the_containers() {
     engine.change("a", |facts| facts.state = State::Paused);
     engine.change("b", |facts| facts.state = State::Stopping);
     registrator.look().await;
-    assert_eq!(store.content(), "/s/nginx/vm:a:80 10.0.0.1:8000", "there is no maintenance, so b is gone");
+    assert_eq!(
+        store.content(),
+        "/s/nginx/vm:a:80 10.0.0.1:8000",
+        "a KV store has no maintenance mode, so b is removed"
+    );
     engine.change("a", |facts| facts.environment.push("SERVICE_NAME=site".to_owned()));
     registrator.look().await;
     assert_eq!(store.content(), "/s/site/vm:a:80 10.0.0.1:8000");

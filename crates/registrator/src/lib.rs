@@ -47,8 +47,8 @@ pub use self::rules::survey;
 pub use self::units::with_units;
 pub use self::uri::{RegistryUri, RegistryUriError};
 
-/// Interval for reading the agent's services without an event. If an agent loses its state, its services are missing
-/// for at most this time.
+/// Interval between reconciliations when no event arrives. If an agent loses its state, its services are
+/// missing for at most this long.
 const LOOK_INTERVAL: Duration = Duration::from_secs(3);
 /// Interval for reading all containers again, since Docker may drop events under load.
 const READ_AFRESH_INTERVAL: Duration = Duration::from_mins(1);
@@ -62,28 +62,28 @@ pub enum Deregister {
     /// Always.
     #[default]
     Always,
-    /// Only if it did not exit by itself with an error code.
+    /// Unless the container exited on its own with a non-zero status.
     OnSuccess,
 }
 
-/// Settings of the registrator.
+/// Settings of the registrator, most of which correspond to its command-line flags.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     /// First part of all service ids; by default the engine's host name.
     pub hostname: Option<String>,
-    /// `-ip`.
+    /// `-ip`: the address to register services with.
     pub address: Option<String>,
-    /// `-internal`.
+    /// `-internal`: register containers' own addresses and exposed ports instead of published ports.
     pub internal: bool,
-    /// `-explicit`.
+    /// `-explicit`: register only containers that set a service name.
     pub explicit: bool,
-    /// `-useIpFromLabel`.
+    /// `-useIpFromLabel`: the container label that holds the address to register.
     pub address_label: Option<String>,
-    /// `-tags`.
+    /// `-tags`: tags to add to every service.
     pub tags: Vec<String>,
-    /// `-deregister`.
+    /// `-deregister`: when to remove the services of a stopped container.
     pub deregister: Deregister,
-    /// `-cleanup`.
+    /// `-cleanup`: also remove unmarked services that gliderlabs/registrator left behind.
     pub cleanup: bool,
     /// `-resync`: read every container again this often.
     pub resync: Option<Duration>,
@@ -93,9 +93,9 @@ pub struct Settings {
     pub retry_interval: Duration,
     /// `-ttl-refresh`: how often the services' TTL is refreshed; `None` if they do not expire.
     pub renewal: Option<Duration>,
-    /// `-drain`.
+    /// `-drain`: how to treat the services of a container that is stopping.
     pub drain: Option<Drain>,
-    /// `-compat`.
+    /// `-compat`: optional behaviour of gliderlabs/registrator.
     pub compat: Compat,
 }
 

@@ -33,7 +33,7 @@ pub(super) struct Reconciler {
     afresh_interval: Duration,
     sent: BTreeMap<String, Service>,
     refusals: Refusals,
-    /// Services that were removed although they had another owner id, with that id.
+    /// Services that this registrator removed although they had another owner id, mapped to that id.
     evicted: BTreeMap<String, String>,
     /// Owner ids of other registrators with our hostname, detected because they re-registered an evicted
     /// service.

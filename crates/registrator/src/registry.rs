@@ -9,17 +9,17 @@ pub trait Registry: Send + Sync {
     /// Checks that the registry is reachable; returns a line about it for the log.
     async fn ping(&self) -> anyhow::Result<String>;
 
-    /// The address at which other machines reach this one, if the registry knows it. A loopback address means that the registry
-    /// is for this machine alone.
+    /// The address at which other machines reach this one, if the registry provides it. A loopback address
+    /// means that the registry serves only this machine.
     async fn machine_address(&self) -> anyhow::Result<Option<String>>;
 
-    /// Reads everything that is registered here.
+    /// Reads all registered services and checks.
     async fn registered(&self) -> anyhow::Result<Registered>;
 
     /// Executes a command; repeating it is harmless.
     async fn carry_out(&self, command: &Command) -> Result<(), CommandError>;
 
-    /// Whether services can have checks, and be in maintenance.
+    /// Whether the registry supports health checks and maintenance mode.
     fn has_checks(&self) -> bool {
         true
     }

@@ -10,7 +10,7 @@ use super::Settings;
 use super::engine::{Engine, Identity};
 use super::registry::Registry;
 
-/// The rules without this machine's address, which may change.
+/// Builds the rules without this machine's address, which may change and is looked up separately.
 pub(super) fn rules(settings: &Settings, identity: &Identity) -> Rules {
     let owner = match &settings.hostname {
         // Two registrators with the same agent are distinguished by their configured host names.

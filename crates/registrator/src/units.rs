@@ -197,7 +197,7 @@ mod tests {
         write_atomic(&folder.join(name), text.as_bytes(), MODE_PUBLIC).unwrap();
     }
 
-    /// Names and ports of what is listed.
+    /// Formats the names and ports of the listed containers and units.
     async fn listed(engine: &WithUnits) -> String {
         let listing = engine.list(false, true).await.unwrap();
         let ports = |facts: &Facts| {

@@ -38,7 +38,7 @@ pub enum RegistryUriError {
     /// Without a prefix, services would be mixed with the user's other KV entries.
     #[error("{0} has no prefix for the keys; write it like consulkv://host:port/services")]
     NoPrefix(String),
-    /// The records need a zone.
+    /// A `skydns2` URI has no domain.
     #[error("skydns2: dns domain required e.g.: skydns2://<host>/<domain>")]
     NoDomain,
 }
@@ -91,7 +91,7 @@ fn consul_layout(uri: &str, prefix: &str) -> Result<Layout, RegistryUriError> {
     Ok(Layout::addresses(prefix))
 }
 
-/// The etcd endpoints; the local one if none is given.
+/// Splits the list of etcd endpoints, defaulting to the local etcd.
 fn endpoints(authority: &str) -> Vec<String> {
     let given = authority.split(',').map(str::trim).filter(|one| !one.is_empty());
     let given: Vec<String> = given.map(str::to_owned).collect();

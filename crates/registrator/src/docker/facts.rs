@@ -1,4 +1,4 @@
-//! Translates Docker's responses into facts about containers.
+//! Converts Docker's inspect responses into the model's container [`Facts`].
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use corediscover_model::registration::{Binding, Facts, Health, NetworkMode, Port
 
 use super::CONTAINER_MODE_PREFIX;
 
-/// Extracts the facts from Docker's response.
+/// Converts the response to `docker inspect` for a container.
 pub(super) fn facts_of(container: ContainerInspectResponse) -> Facts {
     let config = container.config.unwrap_or_default();
     let network = container.network_settings.unwrap_or_default();
@@ -51,7 +51,7 @@ pub(super) fn is_id_of(image: &str, id: &str) -> bool {
     !digits(image).is_empty() && digits(id).starts_with(&digits(image))
 }
 
-/// The image's tags in a fixed order, or else its names with a digest.
+/// Returns the image's tags, sorted, or its repository digests if it has no tags.
 pub(super) fn names_of(image: ImageInspect) -> Vec<String> {
     let names = |list: Option<Vec<String>>| {
         let mut names = list.unwrap_or_default();

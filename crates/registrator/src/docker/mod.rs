@@ -46,7 +46,7 @@ const SOCKET_OF_PODMAN: &str = "/run/podman/podman.sock";
 const ANSWER_SECONDS_MAX: u64 = 20;
 /// Containers inspected at the same time; more would only wait inside the engine.
 const INSPECTED_AT_ONCE: usize = 8;
-/// Prefix of the network mode of a container that shares another one's network; the other one's id follows.
+/// Prefix of the network mode `container:<id>`, in which a container shares another container's network.
 const CONTAINER_MODE_PREFIX: &str = "container:";
 
 /// A connection to this machine's Docker engine.
@@ -59,7 +59,7 @@ pub struct DockerEngine {
 #[derive(Default)]
 struct Cache {
     facts: HashMap<String, Facts>,
-    /// Number of events, to detect those that arrive while a container is read.
+    /// Count of events so far, used to detect an event that arrives while a container is being inspected.
     events: u64,
     last_event_nanoseconds: Option<i64>,
     signals: Signals,
@@ -135,7 +135,7 @@ impl DockerEngine {
         Ok(facts)
     }
 
-    /// The image's tags. Without any, its names with a digest; empty if the image is gone.
+    /// Returns the image's tags, or its repository digests if it has no tags. Empty if the image is gone.
     async fn image_tags(&self, id: &str) -> Result<Vec<String>, Error> {
         match self.docker.inspect_image(id).await {
             Ok(image) => Ok(names_of(image)),
@@ -154,12 +154,12 @@ impl DockerEngine {
         for id in actor.and_then(|actor| actor.id.as_ref()).into_iter().chain(of_network) {
             known.facts.remove(id);
         }
-        // A container that shares another one's network changes with it, but has no event of its own.
+        // A container that shares another container's network changes with it, but gets no event of its own.
         known.facts.retain(|_, facts| !matches!(facts.network, NetworkMode::Container(_)));
     }
 }
 
-/// The first socket that exists; Docker's if there is none.
+/// Returns the first well-known socket that exists, or Docker's default path if none does.
 fn default_socket() -> PathBuf {
     let of_user =
         std::env::var_os("XDG_RUNTIME_DIR").map(|folder| Path::new(&folder).join("podman/podman.sock"));
@@ -174,7 +174,7 @@ async fn open(host: &str) -> anyhow::Result<Docker> {
         let wants_tls = std::env::var_os("DOCKER_TLS_VERIFY").is_some_and(|value| !value.is_empty());
         anyhow::ensure!(
             !wants_tls,
-            "DOCKER_TLS_VERIFY is set, and TLS connections to Docker are not supported"
+            "DOCKER_TLS_VERIFY is set, but TLS connections to Docker are not supported"
         );
     } else if !host.starts_with("unix://") {
         anyhow::bail!("use unix:///path/to/socket or tcp://host:port");
@@ -262,8 +262,8 @@ impl Engine for DockerEngine {
     }
 }
 
-/// Whether an event can change our services. Each run of a HEALTHCHECK causes `exec_…` events, which can be ignored
-/// like other reads.
+/// Whether an event can affect the registered services. Read-only actions are ignored, as are the `exec_…`
+/// events that every HEALTHCHECK run causes.
 fn is_a_change(action: &str) -> bool {
     let action = action.split(':').next().unwrap_or(action);
     !matches!(

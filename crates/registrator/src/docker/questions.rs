@@ -9,10 +9,10 @@ use corediscover_model::registration::NetworkMode;
 use super::facts::facts_of;
 use super::{DockerEngine, open};
 
-/// The engine's versions.
+/// Version information of a container engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EngineVersion {
-    /// Its version.
+    /// The engine's release, such as `20.10.24`.
     pub version: String,
     /// The newest API version that it supports.
     pub api: String,
@@ -23,15 +23,15 @@ pub struct EngineVersion {
 /// # Errors
 /// If no engine responds.
 pub async fn version(host: &str) -> anyhow::Result<EngineVersion> {
-    let found = open(host).await?.version().await.context("cannot ask Docker for its version")?;
+    let found = open(host).await?.version().await.context("cannot query Docker's version")?;
     Ok(EngineVersion {
         version: found.version.unwrap_or_default(),
         api: found.api_version.unwrap_or_default(),
     })
 }
 
-/// Name and process id of a running container with its own network. One that uses Docker's default DNS server is
-/// preferred.
+/// Returns the name and process id of a running container that has its own network and uses Docker's default
+/// DNS server.
 ///
 /// # Errors
 /// If no engine responds.
@@ -41,7 +41,7 @@ pub async fn a_container(host: &str) -> anyhow::Result<Option<(String, u32)>> {
     for id in listed.into_iter().filter_map(|container| container.id) {
         let found = docker.inspect_container(&id, None::<InspectContainerOptions>).await;
         let Ok(found) = found else { continue };
-        // A container with explicitly configured DNS servers uses those.
+        // Skip containers with explicitly configured DNS servers.
         let given = found
             .host_config
             .as_ref()
@@ -56,8 +56,8 @@ pub async fn a_container(host: &str) -> anyhow::Result<Option<(String, u32)>> {
     Ok(None)
 }
 
-/// The gateway of the default bridge network: the address at which containers reach this machine. Asks the engine at
-/// `DOCKER_HOST` or at the default socket. `None` if the network has no gateway.
+/// Returns the gateway of the default bridge network, which is the address at which containers reach this
+/// machine, or `None` if there is none. Queries the engine at `DOCKER_HOST` or at the default socket.
 ///
 /// # Errors
 /// If no engine responds.
@@ -67,7 +67,7 @@ pub async fn bridge_address() -> anyhow::Result<Option<IpAddr>> {
         .docker
         .inspect_network("bridge", None::<InspectNetworkOptions>)
         .await
-        .context("cannot ask Docker for its default bridge network")?;
+        .context("cannot inspect Docker's default bridge network")?;
     let configurations = network.ipam.and_then(|ipam| ipam.config).unwrap_or_default();
     Ok(configurations.into_iter().find_map(|configuration| {
         let first = || first_address(configuration.subnet.as_deref()?);

@@ -8,13 +8,13 @@ use bollard::models::EventMessage;
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 
-/// `docker stop` kills a container that does not exit, so one that runs longer than this received the signal
-/// for another reason.
+/// How long a container counts as stopping. `docker stop` kills a container that does not exit, so one that
+/// runs for longer received the signal for another reason.
 const STOPPING_TIME_MAX: Duration = Duration::from_mins(10);
 /// The number of SIGRTMIN on Linux in glibc and musl programs, which Docker uses too.
 const FIRST_REAL_TIME_SIGNAL: i32 = 34;
 
-/// The last signal that each running container got through Docker, by the container's id.
+/// The last signal that each running container received through Docker, keyed by container id.
 #[derive(Default)]
 pub(super) struct Signals(HashMap<String, (i32, Instant)>);
 
@@ -44,7 +44,7 @@ impl Signals {
     }
 }
 
-/// The number of a signal as in `STOPSIGNAL`: `SIGQUIT`, `QUIT`, `3` or `SIGRTMIN+3`.
+/// Parses a signal in `STOPSIGNAL` syntax: `SIGQUIT`, `QUIT`, `3` or `SIGRTMIN+3`.
 fn number(text: &str) -> Option<i32> {
     let name = text.trim().to_ascii_uppercase();
     if let Ok(number) = name.parse() {

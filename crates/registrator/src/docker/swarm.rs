@@ -7,7 +7,7 @@ use bollard::models::{EndpointPortConfig, EndpointPortConfigPublishModeEnum, Ser
 use bollard::query_parameters::InspectServiceOptions;
 use corediscover_model::registration::{Binding, Facts, Port};
 
-/// Label of a container with the id of its Swarm service.
+/// The container label that holds the id of its Swarm service.
 const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
 
 /// Adds the service's labels and ports to a container that belongs to a Swarm service. Only managers have
@@ -40,7 +40,7 @@ pub(super) fn add(service: Service, facts: &mut Facts) {
     }
 }
 
-/// The container's port, and where the routing mesh publishes it.
+/// Returns the container port and its routing mesh binding, or `None` if the mesh does not publish the port.
 fn meshed(config: &EndpointPortConfig) -> Option<(Port, Binding)> {
     if config.publish_mode == Some(EndpointPortConfigPublishModeEnum::HOST) {
         return None;
