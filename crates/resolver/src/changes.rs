@@ -41,7 +41,7 @@ impl Changes {
         self.notes.push(what.into());
     }
 
-    /// Writes a file of the resolver, or removes it if `text` is `None`.
+    /// Writes one of the resolver's configuration files, or removes it if `text` is `None`.
     pub(super) fn file(&mut self, path: &str, text: Option<&str>) -> anyhow::Result<()> {
         if !differs(Path::new(path), text)? {
             return Ok(());
@@ -150,7 +150,7 @@ fn replace(path: &Path, text: &str) -> anyhow::Result<()> {
     written
 }
 
-/// Whether new files of this process get the same owner and group.
+/// Whether the file has the owner and group that this process's new files get.
 fn is_ours(found: &Metadata) -> bool {
     (found.uid(), found.gid()) == (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw())
 }

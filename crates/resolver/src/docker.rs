@@ -1,4 +1,4 @@
-//! Docker's settings for the DNS server that containers use by default.
+//! Configures the DNS server that Docker gives to containers by default, and restarts dockerd if needed.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -27,7 +27,7 @@ const LIST_WAIT: Duration = Duration::from_secs(20);
 const FILE_ADVICE: &str =
     "dockerd could not start with this file either: correct it, using `dockerd --validate`";
 
-/// Whether to restart dockerd after a change of its settings: it only reads `dns` when it starts, not on SIGHUP.
+/// Whether to restart dockerd after changing its settings. dockerd reads `dns` only at startup, not on SIGHUP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Restart {
     /// Never; the new setting takes effect when the user or the next boot restarts dockerd.
@@ -44,7 +44,7 @@ fn address() -> IpAddr {
 
 fn read() -> anyhow::Result<String> {
     let bytes = read_if_there(Path::new(DAEMON_FILE))?.unwrap_or_default();
-    String::from_utf8(bytes).with_context(|| format!("{DAEMON_FILE} is not text")).hint(FILE_ADVICE)
+    String::from_utf8(bytes).with_context(|| format!("{DAEMON_FILE} is not valid UTF-8")).hint(FILE_ADVICE)
 }
 
 /// Checks, before anything is changed, that dockerd will start with our setting. dockerd rejects a setting
@@ -67,7 +67,7 @@ pub(super) fn must_take_servers() -> anyhow::Result<()> {
         ));
     }
     with_server(&read()?, address())
-        .with_context(|| format!("cannot add to {DAEMON_FILE}"))
+        .with_context(|| format!("cannot add the DNS server to {DAEMON_FILE}"))
         .hint(FILE_ADVICE)
         .map(drop)
 }
@@ -78,7 +78,7 @@ pub(super) fn must_take_servers() -> anyhow::Result<()> {
 /// If the address is not that of a container bridge, or the machine's addresses cannot be read.
 pub fn check_bridge(address: IpAddr) -> anyhow::Result<()> {
     chosen::check(address, &host::address::facts()?)
-        .hint("give the address of a container bridge (`ip address show docker0`), or leave --bridge out")
+        .hint("specify the address of a container bridge (`ip address show docker0`), or omit --bridge")
 }
 
 /// Returns the bridge's current address and its address after dockerd's next start. Containers with an
@@ -108,7 +108,7 @@ pub(super) fn bridges(asked: Option<IpAddr>, changes: &mut Changes) -> anyhow::R
     Ok(found)
 }
 
-/// Identifies the current start of dockerd; `None` if it does not run under systemd.
+/// Returns an id for the current run of dockerd, or `None` if dockerd is not running under systemd.
 fn started() -> anyhow::Result<Option<String>> {
     if !system::succeeds("systemctl", &["--quiet", "is-active", DOCKER])? {
         return Ok(None);
@@ -117,7 +117,7 @@ fn started() -> anyhow::Result<Option<String>> {
     Ok(Some(start_of(&shown).to_owned()))
 }
 
-/// Whether our setting is newer than this start of dockerd.
+/// Whether the dockerd run with this id started before our setting was written.
 fn is_unread_by(started: &str) -> anyhow::Result<bool> {
     Ok(read_if_there(Path::new(UNREAD))?.is_some_and(|late| late == started.as_bytes()))
 }
@@ -125,7 +125,7 @@ fn is_unread_by(started: &str) -> anyhow::Result<bool> {
 /// Makes containers use the resolver after dockerd's next start.
 pub(super) fn add(restart: Restart, changes: &mut Changes) -> anyhow::Result<()> {
     let text = with_server(&read()?, address())
-        .with_context(|| format!("cannot add to {DAEMON_FILE}"))
+        .with_context(|| format!("cannot add the DNS server to {DAEMON_FILE}"))
         .hint(FILE_ADVICE)?;
     let mut late = None;
     if let Some(started) = started()? {
@@ -165,7 +165,7 @@ pub(super) fn add(restart: Restart, changes: &mut Changes) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Restarts dockerd if that stops no container. Returns whether it did.
+/// Restarts dockerd if no container is running. Returns whether it was restarted.
 pub(super) fn restart_if_idle(changes: &mut Changes) -> anyhow::Result<bool> {
     if !is_idle(changes) {
         return Ok(false);
@@ -193,7 +193,7 @@ fn is_idle(changes: &mut Changes) -> bool {
     }
 }
 
-/// Whether Docker's settings give our address to containers.
+/// Whether Docker's `daemon.json` lists the resolver's address as a DNS server.
 pub(super) fn is_told() -> anyhow::Result<bool> {
     let text = read()?;
     // dockerd cannot use an invalid file.

@@ -11,7 +11,7 @@ use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::interfaces;
 
 use super::docker::BRIDGE;
-use super::network::Network;
+use super::network::Namespace;
 use super::{probe, system};
 use crate::model::bridge::highest_hosts;
 use crate::model::firewall::{BRIDGE_PREFIX, Firewall, LIST_CHAINS};
@@ -23,15 +23,17 @@ const UFW_IS_ON: &str = "ENABLED=yes";
 
 /// Name of the interface inside the namespace, as in Docker's containers.
 const INSIDE: &str = "eth0";
-/// MAC address of the outer interface. It is high because a bridge without its own address adopts the lowest
-/// one among its ports, and containers would keep ours cached after it is gone.
+/// MAC address of the test link's host end. It is high because a bridge without its own address adopts the
+/// lowest one among its ports, and containers would keep ours cached after the link is gone.
 const HIGHEST: &str = "fe:ff:ff:ff:ff:fe";
-/// Address and prefix length of our end if no bridge is used; link-local, like [`LINK_ADDRESS`].
+/// Address and prefix length of the test link's host end if no bridge is used. Link-local, like
+/// [`LINK_ADDRESS`].
 const OWN_NETWORK: (Ipv4Addr, u32) = (Ipv4Addr::new(169, 254, 53, 5), 30);
 /// Maximum number of bridge addresses to try. The kernel's neighbour table shows which are in use.
 const ADDRESSES_MAX: usize = 16;
 
-/// The firewall that filters incoming packets; iptables if this user may not list nftables rules.
+/// Detects the firewall that filters incoming packets. Falls back to iptables if this user may not list
+/// nftables rules.
 pub fn firewall() -> Firewall {
     let ufw = read_if_there(Path::new(UFW)).ok().flatten().unwrap_or_default();
     if String::from_utf8_lossy(&ufw).lines().any(|line| line == UFW_IS_ON) {
@@ -55,7 +57,7 @@ pub(super) fn must_let_containers_ask() -> anyhow::Result<()> {
 }
 
 fn must_be_answered(bridge: Option<(Ipv4Addr, u32)>, what: &str) -> anyhow::Result<()> {
-    let asked = Outside::new().and_then(|outside| outside.ask(bridge));
+    let asked = TestLink::new().and_then(|outside| outside.ask(bridge));
     let asked = asked.context(
         "cannot test whether containers can reach the resolver, so Docker was not configured to use it",
     )?;
@@ -71,13 +73,13 @@ fn must_be_answered(bridge: Option<(Ipv4Addr, u32)>, what: &str) -> anyhow::Resu
     ))
 }
 
-/// The outer end of a link into an empty network namespace. Dropping it removes the link.
-struct Outside {
+/// A veth pair that connects the host to an empty network namespace. Dropping it removes the pair.
+struct TestLink {
     link: String,
-    inside: Network,
+    inside: Namespace,
 }
 
-impl Drop for Outside {
+impl Drop for TestLink {
     fn drop(&mut self) {
         // The kernel also removes the link with the namespace, but asynchronously. If it already has, this
         // fails harmlessly.
@@ -85,9 +87,9 @@ impl Drop for Outside {
     }
 }
 
-impl Outside {
+impl TestLink {
     fn new() -> anyhow::Result<Self> {
-        let inside = Network::empty()?;
+        let inside = Namespace::empty()?;
         let process = std::process::id().to_string();
         // Unique for each process, at most 15 characters long, and with the prefix that firewall rules for Docker's
         // user-defined networks match.
@@ -101,8 +103,8 @@ impl Outside {
         Ok(Self { link, inside })
     }
 
-    /// Sends a query from inside, through the bridge if there is one. The outer error means that the test itself
-    /// failed.
+    /// Sends a query from inside the namespace, through the bridge if there is one. The outer error means
+    /// that the test could not be set up, and the inner one that the query got no answer.
     fn ask(&self, bridge: Option<(Ipv4Addr, u32)>) -> anyhow::Result<anyhow::Result<()>> {
         let (gateway, prefix) = bridge.unwrap_or(OWN_NETWORK);
         if bridge.is_some() {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
 
-use super::network::Network;
+use super::network::Namespace;
 use super::state::{Lookup, ask};
 use crate::model::{LINK_ADDRESS, STANDARD_PORT};
 
@@ -16,12 +16,14 @@ pub struct Asked {
     pub server: IpAddr,
     /// That server's answer.
     pub answer: Lookup,
-    /// Our resolver's own answer, if the first server was Docker's internal one and found nothing.
+    /// The answer from systemd-resolved itself, if the first server is Docker's embedded one and did not
+    /// resolve the name.
     pub behind: Option<Lookup>,
 }
 
-/// Queries the first server in the `resolv.conf` of the container with this process. In user-defined networks that is
-/// Docker's internal server on the container's loopback, which forwards to ours from the container's namespace.
+/// Queries the first server in the `resolv.conf` of the container that runs process `pid`. In user-defined
+/// networks, that is Docker's embedded DNS server on the container's loopback, which forwards to
+/// systemd-resolved from the container's namespace.
 ///
 /// # Errors
 /// If this process is not root, or the container has stopped.
@@ -31,7 +33,7 @@ pub fn ask_inside(pid: u32, name: &str) -> anyhow::Result<Asked> {
     let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let Some(server) = first_server(&text) else { bail!("{} lists no nameserver", path.display()) };
     let name = name.to_owned();
-    let network = Network::open(&process.join("ns/net"))?;
+    let network = Namespace::open(&process.join("ns/net"))?;
     network.within(move || {
         let answer = ask((server, STANDARD_PORT).into(), &name);
         let behind = (server.is_loopback() && answer != Lookup::Found)

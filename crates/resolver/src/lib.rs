@@ -1,8 +1,8 @@
 //! Configures systemd-resolved to forward queries for the cluster's domain to the agent, optionally for
 //! containers too, and undoes that configuration.
 //!
-//! [`model`] decides on the content; the rest of the crate handles files, programs and sockets. Only differences are
-//! changed, so a repeated run does nothing, and the resolver restarts at most once.
+//! [`model`] generates the configuration; the rest of the crate handles files, programs and sockets. Only
+//! settings that differ are changed, so a repeated run does nothing, and the resolver restarts at most once.
 
 mod changes;
 mod docker;
@@ -92,7 +92,10 @@ pub fn apply(wanted: &Wanted) -> anyhow::Result<Done> {
     let serve = match wanted.containers {
         Some(wanted) => Some(prepare_containers(wanted, &mut changes)?),
         None => read_if_there(Path::new(CONTAINERS))?
-            .map(|text| String::from_utf8(text).context("the file for containers is not text"))
+            .map(|text| {
+                String::from_utf8(text)
+                    .context("the resolver's configuration file for containers is not valid UTF-8")
+            })
             .transpose()?,
     };
     set_files(mode, target, serve.as_deref(), &mut changes)?;
@@ -117,8 +120,9 @@ pub fn apply(wanted: &Wanted) -> anyhow::Result<Done> {
     Ok(Done { mode, changes, notes })
 }
 
-/// Run at boot before dockerd starts: if Docker's settings contain our address, makes the resolver listen there, so
-/// that containers that start with dockerd can use it. Otherwise does nothing.
+/// Restores DNS for containers at boot, before dockerd starts. If Docker's settings contain the resolver's
+/// address, makes the resolver listen there, so that containers that start with dockerd can use it. Otherwise
+/// does nothing.
 ///
 /// # Errors
 /// If this process is not root, the resolver is missing or too old, or a program fails.
@@ -180,7 +184,7 @@ pub fn remove(containers: bool, wait: bool) -> anyhow::Result<(Vec<String>, Vec<
             "containers still use the resolver at {LINK_ADDRESS}; `corediscover resolved remove --docker` changes that too"
         ));
     }
-    // Reported last: a Docker file that only its owner can correct must not keep the rest from being undone.
+    // Report this last, so that an invalid `daemon.json` does not prevent the rest from being undone.
     docker?;
     Ok(changes.into_parts())
 }
@@ -246,7 +250,7 @@ fn fall_back(may: bool, error: anyhow::Error, changes: &mut Changes) -> anyhow::
     Ok(Mode::DropIn)
 }
 
-/// Writes the resolver's files for this mode, and removes our other ones.
+/// Writes the resolver's files for this mode, and removes those of other modes.
 fn set_files(mode: Mode, target: &Target, serve: Option<&str>, changes: &mut Changes) -> anyhow::Result<()> {
     let drop_in = matches!(mode, Mode::DropIn | Mode::Plain).then(|| target.drop_in());
     let delegate = (mode == Mode::Delegate).then(|| target.delegate());
@@ -266,7 +270,8 @@ fn must_serve_containers(version: u32) -> anyhow::Result<()> {
     docker::must_take_servers()
 }
 
-/// Creates the link whose address containers use; returns the text that makes the resolver listen there.
+/// Creates the link whose address containers use, and returns the configuration that makes the resolver
+/// listen there.
 fn prepare_containers(wanted: Containers, changes: &mut Changes) -> anyhow::Result<String> {
     link::make(changes).context("cannot set up the address at which containers reach the resolver")?;
     let mut addresses = vec![IpAddr::V4(LINK_ADDRESS)];

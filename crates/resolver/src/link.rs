@@ -82,7 +82,8 @@ pub(super) fn set(target: &Target, changes: &mut Changes) -> anyhow::Result<()> 
     if wrong(&all)?.is_none() {
         return Ok(());
     }
-    // Check all settings: without a server and a domain, the resolver ignores the others.
+    // Apply every setting, not only the wrong one: without a server and a domain, the resolver ignores the
+    // others.
     for (setting, value) in &all {
         system::run("resolvectl", &[setting, LINK, value])?;
     }
@@ -93,7 +94,7 @@ pub(super) fn set(target: &Target, changes: &mut Changes) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// The first setting with a different value in the resolver, and that value.
+/// Returns the first setting whose value in the resolver differs from the wanted one, with its current value.
 fn wrong<'a>(wanted: &[(&'a str, &str)]) -> anyhow::Result<Option<(&'a str, String)>> {
     for (setting, value) in wanted {
         let found = read(setting)?;
@@ -104,7 +105,7 @@ fn wrong<'a>(wanted: &[(&'a str, &str)]) -> anyhow::Result<Option<(&'a str, Stri
     Ok(None)
 }
 
-/// The resolver's value from a line like `Link 3 (cdns0): VALUE`.
+/// Reads a setting of the link from `resolvectl`, which prints a line like `Link 3 (cdns0): VALUE`.
 pub(super) fn read(setting: &str) -> anyhow::Result<String> {
     let text = system::run("resolvectl", &[setting, LINK])?;
     Ok(text.split_once("): ").map_or("", |(_, value)| value.trim()).to_owned())

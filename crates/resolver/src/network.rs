@@ -14,9 +14,9 @@ const OWN: &str = "/proc/thread-self/ns/net";
 
 /// A network namespace. The kernel keeps it as long as this value or a process uses it.
 #[derive(Debug)]
-pub(super) struct Network(File);
+pub(super) struct Namespace(File);
 
-impl Network {
+impl Namespace {
     /// Opens the namespace of a process.
     pub(super) fn open(path: &Path) -> anyhow::Result<Self> {
         File::open(path).with_context(|| format!("cannot open {}", path.display())).map(Self)

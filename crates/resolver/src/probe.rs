@@ -12,7 +12,7 @@ const ANSWER_WAIT: Duration = Duration::from_secs(2);
 /// Attempts, since a datagram may be lost while the resolver starts.
 const TRIES_MAX: u32 = 3;
 
-/// The important parts of an answer.
+/// The header fields of a DNS answer that the probe needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct DnsAnswer {
     /// The response code; 0 means success.

@@ -24,9 +24,9 @@ pub enum Lookup {
     Found,
     /// The name has no address.
     Unknown,
-    /// An error answer, or the query could not be sent; with the reason.
+    /// The server returned an error, or the query could not be sent.
     Failed(String),
-    /// No answer, with the reason.
+    /// The query got no answer, for this reason.
     Silent(String),
 }
 
@@ -39,7 +39,7 @@ pub struct Status {
     pub resolves: bool,
     /// How it is configured; `None` if `apply` is not in effect.
     pub mode: Option<Mode>,
-    /// The settings found: location and value.
+    /// The settings found, as pairs of location and value.
     pub settings: Vec<(String, String)>,
     /// The addresses at which it answers containers.
     pub containers: Vec<IpAddr>,
@@ -56,7 +56,7 @@ pub struct Status {
 }
 
 impl Status {
-    /// Whether names of the domain are resolved everywhere where they should be.
+    /// Whether the domain resolves on the machine and, if they are served, in containers.
     pub fn works(&self) -> bool {
         self.mode.is_some()
             && self.machine == Lookup::Found
@@ -138,7 +138,7 @@ fn outcome(server: SocketAddr, answer: anyhow::Result<probe::DnsAnswer>) -> Look
         Ok(answer) if answer.rcode == 0 && answer.records > 0 => Lookup::Found,
         // Success, or "no such name".
         Ok(answer) if answer.rcode == 0 || answer.rcode == 3 => Lookup::Unknown,
-        Ok(answer) => Lookup::Failed(format!("{server} answers with code {}", answer.rcode)),
+        Ok(answer) => Lookup::Failed(format!("{server} answered with DNS response code {}", answer.rcode)),
         Err(error) => Lookup::Silent(causes(&error)),
     }
 }

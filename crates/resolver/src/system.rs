@@ -23,7 +23,7 @@ pub(super) fn run(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Like [`run`], for a program that may hang: after `deadline` it is killed. Must not be called inside a runtime.
+/// Like [`run`], but kills the program after `deadline`. Must not be called inside a Tokio runtime.
 ///
 /// # Errors
 /// If the program fails or times out.
@@ -196,6 +196,6 @@ mod tests {
     fn kills_a_program_that_hangs() {
         assert_eq!(run_within(Duration::from_mins(1), "echo", &["a"]).unwrap(), "a\n");
         let hung = run_within(Duration::from_millis(50), "sleep", &["1000"]).unwrap_err();
-        assert!(hung.to_string().starts_with("`sleep 1000` takes longer"), "{hung}");
+        assert!(hung.to_string().starts_with("`sleep 1000` took longer"), "{hung}");
     }
 }

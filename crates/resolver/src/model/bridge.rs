@@ -1,5 +1,5 @@
-//! Checks the address on which the resolver answers containers. Other machines must not reach it, because it would be an open
-//! resolver for them.
+//! Validates the address on which the resolver answers containers. Other machines must not be able to reach
+//! that address, because it would be an open resolver for them.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -22,13 +22,13 @@ pub enum BridgeError {
     /// The address belongs to an interface that other machines can reach.
     #[error("{address} is on {interface}, which is not a container network")]
     Outside {
-        /// The address.
         address: IpAddr,
         /// The interface that has it.
         interface: String,
     },
-    /// No interface has the address yet, and as a public address it could be assigned to one that other machines reach.
-    #[error("{0} is on no interface, and it is not a private address")]
+    /// The address is public and not assigned yet, so it could later be assigned to an interface that other
+    /// machines can reach.
+    #[error("{0} is not assigned to any interface, and it is not a private address")]
     Public(IpAddr),
 }
 

@@ -24,7 +24,7 @@ pub const BRIDGE_ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(172, 17, 0
 #[derive(Debug, thiserror::Error)]
 pub enum DaemonFileError {
     /// Invalid JSON, which dockerd would reject too. The error has line and column.
-    #[error("it is not JSON: {0}")]
+    #[error("it is not valid JSON: {0}")]
     Json(#[from] serde_json::Error),
     /// The outermost value is not an object.
     #[error("it is JSON, but not an object")]
@@ -44,11 +44,10 @@ pub fn start_of(shown: &str) -> &str {
     value("InvocationID=").or_else(|| value("ExecMainStartTimestampMonotonic=")).unwrap_or_default()
 }
 
-/// Returns the file's text with `address` as the first `dns` server, before those that are there; `None` if it already is the
-/// first.
+/// Returns the file's content with `address` first in the `dns` list, or `None` if it is already first.
 ///
 /// # Errors
-/// When dockerd could not read the file either.
+/// If the file is invalid, in which case dockerd would reject it too.
 pub fn with_server(text: &str, address: IpAddr) -> Result<Option<String>, DaemonFileError> {
     let address = address.to_string();
     if text.trim().is_empty() {
@@ -95,7 +94,8 @@ pub fn without_server(text: &str, address: IpAddr) -> Result<Option<String>, Dae
     Ok(Some(replaced(text, cut, "")))
 }
 
-/// Whether the file has only our setting, exactly as [`with_server`] writes it into an empty file. Then it can be removed.
+/// Whether the file contains only our setting, exactly as [`with_server`] writes it to an empty file. Such a
+/// file can be deleted.
 pub fn is_all_ours(text: &str, address: IpAddr) -> bool {
     text == fresh(&address.to_string())
 }

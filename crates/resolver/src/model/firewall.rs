@@ -8,14 +8,14 @@ use serde::Deserialize;
 /// Arguments for `nft`. [`Firewall::of_chains`] parses the output.
 pub const LIST_CHAINS: [&str; 3] = ["-j", "list", "chains"];
 
-/// Interface names of user-defined Docker networks are `br-<id>`. docker compose makes one for each project, and rules for `br-+`
-/// match all of them.
+/// Prefix of the interface names of user-defined Docker networks (`br-<id>`). Docker Compose creates one per
+/// project, and rules for `br-+` match all of them.
 pub const BRIDGE_PREFIX: &str = "br-";
 
-/// For ufw, which saves its rules itself. Without a protocol, UDP and TCP are both allowed.
+/// The rules for ufw, which persists them itself. Omitting the protocol allows both UDP and TCP.
 const UFW: &str = "ufw allow in on docker0 to 169.254.53.1 port 53 && \
      ufw allow in on br-+ to 169.254.53.1 port 53";
-/// For iptables, and if no firewall is recognised.
+/// The rules for iptables, also used if no firewall is recognised.
 const IPTABLES: &str = "iptables -I INPUT -i docker0 -d 169.254.53.1 -p udp --dport 53 -j ACCEPT && \
      iptables -I INPUT -i docker0 -d 169.254.53.1 -p tcp --dport 53 -j ACCEPT && \
      iptables -I INPUT -i br-+ -d 169.254.53.1 -p udp --dport 53 -j ACCEPT && \
@@ -32,9 +32,8 @@ pub enum Firewall {
     Ufw,
     /// nft chains that drop packets by default. A packet must be accepted by every chain, so each of them needs the rules.
     Nft {
-        /// The chains.
         chains: Vec<Chain>,
-        /// Whether the chain of iptables drops packets by default too.
+        /// Whether the `INPUT` chain of iptables also drops packets by default.
         iptables: bool,
     },
     /// iptables, or no known firewall.
@@ -57,8 +56,8 @@ impl fmt::Display for Chain {
 }
 
 impl Chain {
-    /// Whether iptables manages this chain (by nft). Then the rules must be added with iptables, or they would not be saved with
-    /// its others.
+    /// Whether iptables manages this chain through its nft backend. If so, the rules must be added with
+    /// iptables, or they would not be saved with its other rules.
     fn is_of_iptables(&self) -> bool {
         self.family == "ip" && self.table == "filter" && self.name == "INPUT"
     }
@@ -87,7 +86,7 @@ impl Chain {
 }
 
 #[derive(Deserialize)]
-struct Listed {
+struct ChainList {
     nftables: Vec<Entry>,
 }
 
@@ -109,7 +108,7 @@ struct ListedChain {
 impl Firewall {
     /// The firewall of a machine without ufw, from the output of `nft -j list chains`.
     pub fn of_chains(listed: &str) -> Self {
-        let Ok(listed) = serde_json::from_str::<Listed>(listed) else { return Self::Iptables };
+        let Ok(listed) = serde_json::from_str::<ChainList>(listed) else { return Self::Iptables };
         let chains = listed.nftables.into_iter().filter_map(|entry| entry.chain);
         let drops = chains.filter(|chain| {
             chain.hook.as_deref() == Some("input")
@@ -137,14 +136,16 @@ impl Firewall {
         }
     }
 
-    /// How to keep the rules after a reboot; `None` if the firewall saves them itself.
+    /// Advice on how to persist the rules across reboots, or `None` if the firewall persists them itself.
     pub fn kept(&self) -> Option<&'static str> {
         match self {
             Self::Ufw => None,
-            Self::Iptables => Some("save these rules with your others, so that they survive a reboot"),
-            Self::Nft { .. } => {
-                Some("save these rules with your others (/etc/nftables.conf), so that they survive a reboot")
+            Self::Iptables => {
+                Some("save these rules with your other firewall rules, so that they survive a reboot")
             }
+            Self::Nft { .. } => Some(
+                "save these rules with your other firewall rules (/etc/nftables.conf), so that they survive a reboot",
+            ),
         }
     }
 }

@@ -21,7 +21,8 @@ pub const CONTAINERS: &str = "/run/systemd/resolved.conf.d/01-consul-containers.
 /// reload or a restart. It is in the resolver's directory because the unit may write there; the resolver only
 /// reads `*.conf`.
 pub const UNSETTLED: &str = "/run/systemd/resolved.conf.d/02-consul.unsettled";
-/// Tells systemd-networkd to ignore [`LINK`]. The resolver accepts no settings for links that networkd manages.
+/// File that makes systemd-networkd ignore [`LINK`]. The resolver accepts no settings for links that networkd
+/// manages.
 pub const UNMANAGED: &str = "/run/systemd/network/00-consul-dns.network";
 /// The resolver's unit.
 pub const RESOLVER: &str = "systemd-resolved.service";
@@ -33,12 +34,12 @@ pub const LINK_ADDRESS: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 1);
 /// The default port of DNS.
 pub const STANDARD_PORT: u16 = 53;
 
-/// Debian's packages for the resolver and for its use by the C library. Ubuntu has both installed.
+/// The Debian packages for systemd-resolved and its NSS module. Ubuntu installs both by default.
 pub const PACKAGES: &str = "systemd-resolved libnss-resolve";
-/// Shell command to run before /etc/resolv.conf is replaced: it copies the DNS servers from there to the resolver's
-/// configuration, so that they are still used. If the file names only this machine, an earlier copy is kept. The command has no
-/// `$`, `%`, `\`, `!` or `'`, because it is also used in units, scripts and printed advice. The umask lets the resolver read the
-/// file, because it does not run as root.
+/// Shell command that copies the DNS servers from /etc/resolv.conf to the resolver's configuration, so that
+/// they stay in use after that file is replaced. If the file lists only loopback addresses, an earlier copy
+/// is kept. The command contains no `$`, `%`, `\`, `!` or `'`, because it is also embedded in units, scripts
+/// and hints. The umask makes the copy readable by the resolver, which does not run as root.
 pub const KEEP_SERVERS: &str = "( umask 022; if grep -s \"^nameserver\" /etc/resolv.conf | grep -q -v \"[[:space:]]127[.]\"; then \
      mkdir -p /etc/systemd/resolved.conf.d && { echo \"[Resolve]\"; \
      sed -n -e \"/^nameserver[[:space:]]*127[.]/d\" -e \"s/^nameserver[[:space:]]*/DNS=/p\" \
@@ -65,7 +66,8 @@ pub enum Mode {
     Link,
     /// A drop-in for resolved.conf: the agent is added to the machine's DNS servers, and may get other queries too.
     DropIn,
-    /// The same, for a resolver that accepts no ports: the agent must use port 53.
+    /// Like [`Mode::DropIn`], for a resolver that accepts no port in server addresses: the agent must use
+    /// port 53.
     Plain,
 }
 
@@ -91,7 +93,7 @@ impl Mode {
     /// Returns the requested mode, or else the best one for this version of systemd.
     ///
     /// # Errors
-    /// When this version does not support it.
+    /// If this version does not support the mode or the agent's port.
     pub fn choose(asked: Option<Self>, version: u32, port: u16) -> Result<Self, ModeError> {
         let mode = match asked {
             Some(mode) if version < mode.since() => return Err(ModeError::Version { mode, version }),
