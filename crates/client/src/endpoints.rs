@@ -271,8 +271,8 @@ impl Client {
         }
     }
 
-    /// Whether the token may read KV entries, nodes and services that no rule names. Fails if ACLs are
-    /// disabled.
+    /// Whether the token may read KV entries, nodes and services in general, even those that no ACL rule
+    /// names. Fails if ACLs are disabled.
     ///
     /// # Errors
     /// Same as [`Client::get_json`].

@@ -116,11 +116,9 @@ impl ClientError {
 /// A response from the agent, with any status.
 #[derive(Debug, Clone)]
 pub struct Reply {
-    /// The HTTP status.
     pub status: u16,
     /// Headers by lower-case name; the last value of a repeated header.
     pub headers: BTreeMap<String, String>,
-    /// The body's bytes.
     pub body: Bytes,
 }
 
@@ -247,10 +245,10 @@ impl Client {
     /// with a token.
     pub fn lack(&self, reply: &Reply, is_empty: bool) -> Option<&'static str> {
         if reply.is_filtered() {
-            return Some("the token may not read all of it");
+            return Some("the token lacks permission to read some results");
         }
         (is_empty && !self.has_token && reply.denies_by_default())
-            .then_some("the agent has ACLs, and there is no token (CONSUL_HTTP_TOKEN_FILE)")
+            .then_some("ACLs are enabled and there is no token (set CONSUL_HTTP_TOKEN_FILE)")
     }
 
     /// The agent's address.
@@ -322,7 +320,7 @@ impl Client {
         time_max: Duration,
     ) -> Result<Reply, ClientError> {
         let unreachable = |source| ClientError::Unreachable { address: self.address.clone(), source };
-        // Otherwise `deregister/..` would become another request.
+        // Reject dot segments, because URL normalization would turn `deregister/..` into a different request.
         if let Some(dots) = path.split('/').find(|part| matches!(*part, "." | "..")) {
             return Err(ClientError::Name(dots.to_owned()));
         }
@@ -342,7 +340,7 @@ impl Client {
             request = request.header("fleet-lock-protocol", "true");
         }
         if lacks_length {
-            // Without it, a proxy in front of the agent may respond with 411.
+            // Without `Content-Length`, a proxy in front of the agent may respond with 411.
             request = request.header(CONTENT_LENGTH, 0);
         }
         let response = request.send().await.map_err(unreachable)?;
@@ -388,7 +386,9 @@ mod tests {
         assert!(client("").lack(&denies, true).is_some_and(|why| why.contains("there is no token")));
         assert_eq!((client("").lack(&denies, false), client("a").lack(&denies, true)), (None, None));
         let filtered = reply("x-consul-results-filtered-by-acls", "true");
-        assert!(client("a").lack(&filtered, false).is_some_and(|why| why.contains("may not read all")));
+        assert!(
+            client("a").lack(&filtered, false).is_some_and(|why| why.contains("lacks permission to read"))
+        );
     }
 
     /// An agent that loses power does not close its connections. Without keepalive, a blocking query would

@@ -14,10 +14,10 @@ pub struct AgentService {
     pub id: String,
     #[serde(rename = "Service")]
     pub name: String,
-    /// Old agents send `null` if there are no tags.
+    /// The service's tags. Old agents send `null` if there are none.
     #[serde(deserialize_with = "null_is_default")]
     pub tags: Vec<String>,
-    /// Absent before Consul 1.0.
+    /// Service metadata; absent before Consul 1.0.
     #[serde(deserialize_with = "null_is_default")]
     pub meta: BTreeMap<String, String>,
     /// 0 if the service has no port.
@@ -40,7 +40,7 @@ pub struct AgentCheck {
     pub notes: String,
     /// Output of the last run.
     pub output: String,
-    /// Id of the service that it belongs to; empty for the node.
+    /// The id of the check's service; empty for a node check.
     #[serde(rename = "ServiceID")]
     pub service_id: String,
 }
