@@ -90,7 +90,7 @@ pub enum Denied {
     #[error("ACL not found")]
     NotFound,
     /// No server is reachable to resolve the token. `doctor` matches on "no server answers".
-    #[error("Permission denied: no server answers, and this agent does not know the token")]
+    #[error("Permission denied: no server answers, and this agent has not cached the token")]
     NoServer,
     /// A new member has not learned the cluster's ACL policy yet. Consul clients retry on "No cluster leader".
     #[error(

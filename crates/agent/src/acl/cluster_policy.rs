@@ -1,7 +1,8 @@
-//! Follows the cluster's ACL policy.
+//! Keeps an agent's ACL enforcement in line with the cluster-wide ACL policy.
 //!
-//! A stricter policy applies as soon as it is seen. A weaker policy, and a new member's first one, apply only after a read barrier:
-//! a replica that is still catching up shows an old policy, or none.
+//! A stricter policy applies as soon as the agent sees it. A weaker policy, and the first policy that a new
+//! member sees, apply only after a read barrier, because a replica that is still catching up may contain an
+//! old policy or none.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -104,7 +105,8 @@ impl Inner {
         logged.stricter(logged.agreed(&announced))
     }
 
-    /// Applies every stricter policy at once, and notifies `outdated` if [`Inner::confirm`] has work.
+    /// Applies a stricter policy immediately. If the observed policy is weaker, notifies [`Inner::confirm`]
+    /// through `outdated`.
     async fn tighten(
         &self,
         mut members: watch::Receiver<MemberList>,

@@ -1,7 +1,8 @@
 //! Filters the catalog for DNS. DNS questions carry no token, so the agent's own token applies, or for a
 //! prepared query the token stored in the query.
 //!
-//! DNS never waits for a server (I5): [`super::upkeep`] looks up the permissions of these tokens in advance.
+//! DNS never waits for a server (invariant I5): [`super::upkeep`] looks up the permissions of these tokens in
+//! advance.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::handle::Replica;
 /// The ACL-filtered view of the catalog for DNS.
 pub struct DnsSight {
     replica: Arc<Replica>,
-    eyes: ArcSwap<VersionedScope>,
+    current: ArcSwap<VersionedScope>,
 }
 
 struct VersionedScope {
@@ -58,23 +59,26 @@ impl Seen {
 impl DnsSight {
     /// Hides nothing until [`DnsSight::set`] is called.
     pub(super) fn new(replica: Arc<Replica>) -> Self {
-        Self { replica, eyes: ArcSwap::from_pointee(VersionedScope { number: 1, scope: Scope::Everything }) }
+        Self {
+            replica,
+            current: ArcSwap::from_pointee(VersionedScope { number: 1, scope: Scope::Everything }),
+        }
     }
 
     /// A version number that changes with the permissions, for cache invalidation.
     pub fn number(&self) -> u64 {
-        self.eyes.load().number
+        self.current.load().number
     }
 
-    /// The current catalog.
+    /// Returns the current catalog as DNS may see it.
     pub fn look(&self) -> Seen {
         self.restricted().unwrap_or_else(|| Seen::all(self.replica.snapshot()))
     }
 
     /// The current filtered catalog; `None` if ACLs are disabled.
     pub fn restricted(&self) -> Option<Seen> {
-        let eyes = self.eyes.load();
-        let tokens = match &eyes.scope {
+        let current = self.current.load();
+        let tokens = match &current.scope {
             Scope::Nothing => return Some(Seen::all(Arc::default())),
             Scope::Everything => return None,
             Scope::Readable(tokens) => tokens,
@@ -89,8 +93,8 @@ impl DnsSight {
 
     /// Applies these permissions from now on.
     pub(super) fn set(&self, scope: Scope) {
-        let eyes = self.eyes.load();
-        let is_same = match (&eyes.scope, &scope) {
+        let current = self.current.load();
+        let is_same = match (&current.scope, &scope) {
             (Scope::Readable(before), Scope::Readable(tokens)) => {
                 let mut queries = before.queries.iter().zip(&tokens.queries);
                 before.own.is_like(&tokens.own)
@@ -101,7 +105,7 @@ impl DnsSight {
             _ => false,
         };
         if !is_same {
-            self.eyes.store(Arc::new(VersionedScope { number: eyes.number + 1, scope }));
+            self.current.store(Arc::new(VersionedScope { number: current.number + 1, scope }));
             // Invalidate the precomputed DNS answers.
             self.replica.touch();
         }

@@ -51,7 +51,6 @@ pub struct Setup {
     /// Whether enforcement is deferred until the cluster has tokens.
     pub waits: bool,
     pub data_dir: Option<PathBuf>,
-    /// The agent's node name.
     pub node: String,
     pub datacenter: String,
     /// The agent's replica of the catalog.
@@ -186,7 +185,7 @@ impl Acl {
         kept.await.context("the write was interrupted")?
     }
 
-    /// The part of the catalog that DNS serves, if this agent can have ACLs.
+    /// The part of the catalog that DNS serves; `None` for the default value, which never enforces ACLs.
     pub fn dns(&self) -> Option<Arc<DnsSight>> {
         self.0.as_ref().map(|acl| acl.dns.clone())
     }

@@ -117,8 +117,8 @@ impl Inner {
         Ok(None)
     }
 
-    /// On a server, increases with every change to a token, policy or role. Constant on clients, which lack
-    /// those tables.
+    /// A number that increases on a server with every change to a token, policy or role. It is constant on
+    /// clients, which lack those tables.
     pub(super) fn revision(&self) -> u64 {
         let catalog = self.replica.load();
         let tokens = catalog.table_index::<AclTokens>();

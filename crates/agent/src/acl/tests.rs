@@ -268,7 +268,7 @@ async fn dns_keeps_its_permissions_after_a_restart_without_servers() {
 
 #[tokio::test]
 #[allow(clippy::disallowed_methods, reason = "the test spawns its own task")]
-async fn agent_from_release_0_1_allows_everything_until_the_cluster_has_tokens() {
+async fn waiting_agent_allows_everything_until_the_cluster_has_tokens() {
     let server = Server::new();
     let empty = Arc::new(Server::empty());
     for (server, begins) in [(&empty, false), (&server, true)] {

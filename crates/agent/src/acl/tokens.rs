@@ -20,8 +20,8 @@ pub enum TokenKind {
     ConfigFileServiceRegistration,
     /// DNS questions.
     Dns,
-    /// Consul replicates tokens from another datacenter with this token. Unused, because there is only one
-    /// datacenter.
+    /// The token that Consul uses to replicate ACLs from another datacenter. Unused, because there is only
+    /// one datacenter.
     Replication,
 }
 

@@ -1,4 +1,5 @@
-//! The background task for ACLs: keeps the permissions of DNS up to date, and enables ACLs once the cluster has tokens.
+//! The background task for ACLs: keeps the permissions for DNS queries up to date, and enables ACLs once the
+//! cluster has tokens.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,7 +46,8 @@ impl Acl {
     /// If the write fails.
     pub async fn begin(&self) -> Result<(), ProposeError> {
         let Some(acl) = &self.0 else { return Ok(()) };
-        // The leader writes them by itself only if it enforces ACLs, which it does not while the servers are being reconfigured.
+        // The leader writes the built-ins on its own only if it enforces ACLs, which is not yet the case
+        // while the servers are being reconfigured.
         if !acl.state().waits && acl.has_tokens().await != Some(false) {
             return Ok(());
         }

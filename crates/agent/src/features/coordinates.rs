@@ -1,5 +1,5 @@
-//! This machine's network coordinate: updated with the round-trip times that gossip measures, and written to the
-//! catalog when it has moved.
+//! Maintains this machine's network coordinate. The coordinate is updated with the round-trip times that
+//! gossip measures, and written to the catalog when it has moved.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -18,7 +18,8 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(15);
 /// Above this cluster size, agents skip some writes to keep the total at about four per second, because every
 /// write costs work on every agent. The writes are also aligned in time; see [`until_common_turn`].
 const NODES_AT_FULL_PACE: usize = 64;
-/// Smaller moves are not written: within a datacenter they are noise, and every write costs work on every server.
+/// Minimum change of the coordinate that is written. Smaller changes are noise within a datacenter, and every
+/// write costs work on every server.
 const MOVE_MIN: Duration = Duration::from_micros(500);
 
 /// Runs until the agent stops.

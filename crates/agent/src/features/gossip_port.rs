@@ -20,7 +20,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(2048);
 /// Consecutive equal results required for a report. One or two occur normally right after this machine, or
 /// its only peer, has started.
 const CONFIRMATIONS_MIN: u32 = 3;
-/// Every member is probed at least about once a second, and receives a response to each of its own probes.
+/// How long the port may receive nothing before it is considered blocked. Normally a member is probed about
+/// once a second, and also receives a response to each of its own probes.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The leader is considered alive if the last RPC contact is more recent than this.
 const CONTACT_MAX: Duration = Duration::from_secs(5);
@@ -44,7 +45,7 @@ pub(super) async fn run(agent: AgentHandle) -> anyhow::Result<()> {
 
 /// The observations that the diagnosis is based on.
 #[derive(Debug, Clone, Copy)]
-struct Facts {
+struct Observations {
     /// Nothing arrives at the port.
     silent: bool,
     /// Another agent responds on its own gossip port.
@@ -53,7 +54,7 @@ struct Facts {
     alive: bool,
 }
 
-fn judge(facts: Facts) -> Option<Blocked> {
+fn judge(facts: Observations) -> Option<Blocked> {
     // If no other agent is known to be alive, they may all be switched off.
     (facts.answered || facts.alive).then(|| Blocked::of(facts.silent, !facts.answered)).flatten()
 }
@@ -87,7 +88,7 @@ async fn examine(agent: &AgentHandle, suspected: bool) -> Option<GossipPort> {
     others.sort_by_key(|member| (raft.leader_name.as_ref() != Some(&member.name), !member.is_server()));
     let asked = others.iter().take(ASKED_MAX).map(|member| SocketAddr::new(member.address, member.port));
     let answers = join_all(asked.map(|address| agent.members.answers(address))).await;
-    let blocked = judge(Facts { silent, answered: answers.contains(&true), alive })?;
+    let blocked = judge(Observations { silent, answered: answers.contains(&true), alive })?;
     let port = members.get(own).map_or(0, |member| member.port);
     let only_other = if let [other] = &others[..] { Some(other.name.clone()) } else { None };
     Some(GossipPort { blocked, port, only_other })
@@ -131,7 +132,7 @@ async fn give_up_lead(agent: &AgentHandle) {
 mod tests {
     use corediscover_model::sync::Blocked;
 
-    use super::{Facts, judge};
+    use super::{Observations, judge};
 
     #[test]
     fn derives_the_blocked_direction_from_traffic_and_probe_responses() {
@@ -144,7 +145,7 @@ mod tests {
             (true, false, false, None),
             (true, true, false, Some(Blocked::Incoming)),
         ] {
-            assert_eq!(judge(Facts { silent, answered, alive }), want, "{silent} {answered} {alive}");
+            assert_eq!(judge(Observations { silent, answered, alive }), want, "{silent} {answered} {alive}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Parts of the agent that need nothing but its [`AgentHandle`]. Each part has a module here and a line in [`start`].
+//! Background features that depend only on the [`AgentHandle`]. Each has a module here and is started in
+//! [`start`].
 
 mod coordinates;
 mod gossip_port;

@@ -39,7 +39,7 @@ const RETRY: Duration = Duration::from_millis(500);
 const EXIT_NOT_STARTED: i32 = 255;
 /// Exit code of a command that was killed by a signal, as in Go.
 const EXIT_SIGNAL: i32 = -1;
-/// Only the agent's user may read and run a script.
+/// File mode of a script: only the agent's user may read and run it.
 const MODE_SCRIPT: u32 = 0o700;
 
 /// The channel for submitting announced jobs.
@@ -66,7 +66,7 @@ async fn run(
         };
         let agent = agent.clone();
         spawner.start_short("remote command", async move {
-            if let Err(error) = (Node { agent: &agent, announced: &job }).execute().await {
+            if let Err(error) = (LocalJob { agent: &agent, announced: &job }).execute().await {
                 tracing::warn!("aborted an `exec` job: {error:#}");
             }
         });
@@ -74,12 +74,12 @@ async fn run(
 }
 
 /// One job on this node.
-struct Node<'a> {
+struct LocalJob<'a> {
     agent: &'a AgentHandle,
     announced: &'a Announcement,
 }
 
-impl Node<'_> {
+impl LocalJob<'_> {
     async fn execute(&self) -> anyhow::Result<()> {
         let name = &self.agent.identity.node_name;
         self.check().await?;

@@ -25,8 +25,8 @@ use super::response::Answer;
 use crate::handle::{JoinReport, MEETS_IN_ETCD, Topic};
 use crate::telemetry::BLOCKING_QUERIES;
 
-/// Poll interval for a blocking query on a local service. Without a leader, the catalog does not signal its
-/// changes.
+/// Poll interval for a blocking query on a local service. Polling is needed because, without a leader, local
+/// changes do not reach the catalog and so wake no watcher.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn services(api: &Api, request: &Request) -> Result<Answer, HttpError> {
@@ -280,7 +280,7 @@ pub(super) async fn join(api: &Api, request: &Request) -> Result<Answer, HttpErr
     Err(HttpError::Internal(hint::answer(&fault(failure, advice))))
 }
 
-/// Describes how this agent runs, for the hint with the command that moves it to the other cluster.
+/// Describes how this agent is installed, so that a hint can give the command that moves it to another cluster.
 fn place(api: &Api) -> Place {
     let config = &api.agent.identity.debug_config;
     let data_dir = config.get("DataDir").and_then(serde_json::Value::as_str);

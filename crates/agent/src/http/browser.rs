@@ -12,10 +12,12 @@ use hyper::{HeaderMap, Method};
 
 use super::Settings;
 
-/// Browsers send these only to HTTPS and loopback URLs. A page can neither set nor remove them.
+/// Browsers send the `Sec-Fetch-*` headers only to HTTPS and loopback URLs. A page can neither set nor remove
+/// them.
 const FETCH_SITE: &str = "sec-fetch-site";
 const FETCH_MODE: &str = "sec-fetch-mode";
-/// A foreign page can send these, like any custom header, only after a CORS preflight has allowed its origin.
+/// A foreign page can send these two `X-` headers, like any custom header, only after a CORS preflight has
+/// allowed its origin.
 const FORWARDED_HOST: &str = "x-forwarded-host";
 const REQUESTED_WITH: &str = "x-requested-with";
 /// The web UI's value of `X-Requested-With`. Android web views add that header to every request, with the
@@ -27,14 +29,14 @@ const DEFAULT_PORT: u16 = 80;
 /// The reason a browser's request is rejected.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
-    /// A write from a page of this origin.
+    /// A write request from a page of the given foreign origin.
     #[error(
         "Cross-origin request refused: a web page from another origin ({0:?}) may not change anything through this API. \
          To allow that page, set Access-Control-Allow-Origin to its origin in http_config.response_headers of the agent's \
          configuration."
     )]
     ForeignPage(String),
-    /// A request for this host name.
+    /// A request whose `Host` header has the given untrusted name.
     #[error(
         "Host name refused: a browser reached this loopback address as {0:?}, which may be DNS rebinding. Use localhost or \
          the IP address, or add the name to http_config.allowed_hosts in the agent's configuration."
@@ -106,8 +108,8 @@ fn name_and_port(host: &str) -> (&str, u16) {
     with_port.unwrap_or((host, DEFAULT_PORT))
 }
 
-/// Whether this name cannot be controlled by an attacker's DNS server. Browsers resolve `localhost` and its
-/// subdomains themselves.
+/// Whether a host name is trusted: an IP address, `localhost` or a subdomain of it (which browsers resolve
+/// without DNS), or a name in `allowed`.
 fn is_known(name: &str, allowed: &[String]) -> bool {
     let name = name.trim_end_matches('.');
     let is_address = name.starts_with('[') || name.parse::<Ipv4Addr>().is_ok();

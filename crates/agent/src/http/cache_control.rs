@@ -33,7 +33,8 @@ impl CacheControl {
         Some(control)
     }
 
-    /// Whether data of this age is acceptable. A replica that has never been in contact with a leader never is.
+    /// Whether data of this age is acceptable. Always false for a replica that has never been in contact with
+    /// a leader.
     pub(super) fn takes(&self, age: Duration) -> bool {
         age < NEVER && self.max_age.is_none_or(|max| age < max)
     }
@@ -44,7 +45,8 @@ impl CacheControl {
     }
 }
 
-/// Longer than any agent's uptime. A replica that was never filled reports a greater age.
+/// An age that exceeds any agent's uptime. A replica that has never been in contact with a leader reports a
+/// greater age.
 const NEVER: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// The source of a response.

@@ -13,7 +13,7 @@ use super::error::HttpError;
 use super::read::{fits, list};
 use super::request::{Request, same_datacenter};
 use super::response::Answer;
-use super::vet::{Vet, has};
+use super::vet::{CatalogAuthorizer, has};
 use crate::handle::Topic;
 use crate::telemetry::CATALOG_SERVICE;
 
@@ -160,7 +160,7 @@ pub(super) async fn register(api: &Api, request: &Request) -> Result<Answer, Htt
         has(catalog, &registration.node.node, service_id, check_ids)
     };
     let catalog = api.knowing(request, knows).await?;
-    let vet = Vet { caller: &request.caller, catalog: &catalog };
+    let vet = CatalogAuthorizer { caller: &request.caller, catalog: &catalog };
     vet.registration(&registration)?;
     if vet.only_repeats_node(&registration) {
         // Consul accepts this without a token. It is a no-op, so it must not cause a disk write on every
@@ -180,7 +180,7 @@ pub(super) async fn deregister(api: &Api, request: &Request) -> Result<Answer, H
         has(catalog, &deregistration.node, deregistration.service_id.as_deref(), &deregistration.check_id)
     };
     let catalog = api.knowing(request, knows).await?;
-    Vet { caller: &request.caller, catalog: &catalog }.deregistration(&deregistration)?;
+    CatalogAuthorizer { caller: &request.caller, catalog: &catalog }.deregistration(&deregistration)?;
     api.agent.consensus.propose(Command::Deregister(deregistration)).await?;
     Ok(Answer::boolean(true))
 }

@@ -28,7 +28,7 @@ use super::Api;
 use super::header_timeout::HeaderTimeout;
 use super::idle_timer::IdleTimer;
 use super::response::Body;
-use super::sending::Sending;
+use super::sending::TrackedBody;
 use crate::connection_limits::Slot;
 
 /// Maximum size of the request line and headers in bytes. A 60 KiB key in the URL fits.
@@ -44,13 +44,13 @@ struct Shared {
     /// See [`Api::handle`].
     loopback_port: Option<u16>,
     /// The blocking query that the connection is about to be parked for.
-    waiting: Mutex<Option<Waiting>>,
+    waiting: Mutex<Option<ParkedQuery>>,
     /// The response to the stand-in request.
     answer: Mutex<Option<Response<Body>>>,
 }
 
 /// A pending blocking query.
-struct Waiting {
+struct ParkedQuery {
     handler: BoxFuture<'static, Response<Body>>,
     stand_in: Vec<u8>,
 }
@@ -85,7 +85,7 @@ async fn exchange<S>(
     stream: Prefixed<S>,
     shared: &Arc<Shared>,
     stop: &CancellationToken,
-) -> Option<(Prefixed<S>, Waiting)>
+) -> Option<(Prefixed<S>, ParkedQuery)>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -143,14 +143,14 @@ impl Shared {
         self: Arc<Self>,
         request: Request<Incoming>,
         may_park: bool,
-    ) -> Result<Response<Sending>, Infallible> {
+    ) -> Result<Response<TrackedBody>, Infallible> {
         let answer = self.answer.lock().take();
         let response = match answer {
             Some(answer) => answer,
             None if may_park && is_blocking_query(&request) => self.answer_or_park(request).await,
             None => self.api.handle(request, self.slot.client(), self.loopback_port).await,
         };
-        Ok(response.map(|body| Sending::new(body, Arc::clone(&self.slot))))
+        Ok(response.map(|body| TrackedBody::new(body, Arc::clone(&self.slot))))
     }
 
     /// Returns only if the query completes immediately. Otherwise parks the connection.
@@ -161,7 +161,7 @@ impl Shared {
         if let Some(response) = poll_immediate(&mut handler).await {
             return response;
         }
-        *self.waiting.lock() = Some(Waiting { handler, stand_in });
+        *self.waiting.lock() = Some(ParkedQuery { handler, stand_in });
         std::future::pending().await
     }
 }

@@ -1,4 +1,4 @@
-//! `/v1/coordinate`: network coordinates, from which clients estimate round trips.
+//! `/v1/coordinate`: network coordinates, from which clients estimate round-trip times.
 
 use corediscover_model::acl::{Access, Resource};
 use corediscover_model::api::fields::Table;

@@ -41,40 +41,40 @@ pub(super) enum HttpError {
     /// 403 for a request from a web page.
     #[error(transparent)]
     Browser(#[from] browser::Refusal),
-    /// 403 for a body larger than this limit from a caller who has no permission that the endpoint could use.
+    /// 403 for a body larger than the given size, from a caller whose token allows nothing on this endpoint.
     #[error(
-        "Permission denied: the request's token lacks permission for anything that this endpoint does, so a body of more \
-         than {0} bytes is not read. Send a token that has the permission."
+        "Permission denied: the request's token allows nothing on this endpoint, so a body of more than {0} bytes is \
+not read. Send a token with the required permission."
     )]
     BodyNotPermitted(usize),
     /// `?dc=` names another datacenter; there are no routes between datacenters.
     #[error("No path to datacenter")]
     NoPathToDatacenter,
-    /// 400.
+    /// 400 with the given message.
     #[error("{0}")]
     Invalid(String),
-    /// 403.
+    /// 403 with the given message.
     #[error("{0}")]
     Forbidden(&'static str),
     /// 403: the request's token lacks permission.
     #[error(transparent)]
     Denied(#[from] Denied),
-    /// 401.
+    /// 401 for an ACL endpoint while ACLs are disabled.
     #[error("ACL support disabled")]
     AclDisabled,
-    /// 404.
+    /// 404 with the given message.
     #[error("{0}")]
     NotFound(String),
-    /// 415.
+    /// 415 for `?format=prometheus` while Prometheus metrics are disabled.
     #[error("Prometheus is not enabled since its retention time is not positive")]
     NoPrometheus,
-    /// 500.
+    /// 500 with the given message.
     #[error("{0}")]
     Internal(String),
     /// 413 for a body with `Content-Length`.
     #[error("Request body({length} bytes) too large, max size: {limit} bytes. See {LIMIT_DOCUMENTATION}.")]
     BodyTooLarge {
-        /// Its length in bytes.
+        /// The body's length in bytes.
         length: u64,
         /// The limit in bytes.
         limit: usize,
@@ -82,7 +82,7 @@ pub(super) enum HttpError {
     /// 413 for a body without `Content-Length`.
     #[error("Request body too large, max size: {0} bytes. See {LIMIT_DOCUMENTATION}.")]
     StreamTooLarge(usize),
-    /// 400 for a request that exceeds a limit, 413 for a response that would.
+    /// 400 if the request exceeds a limit, 413 if the response would exceed one.
     #[error(transparent)]
     Limit(#[from] LimitError),
     /// 413 for a transaction or snapshot that expands to more than its limit.

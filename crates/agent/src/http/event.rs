@@ -14,7 +14,7 @@ use super::request::Request;
 use super::response::Answer;
 use crate::telemetry::BLOCKING_QUERIES;
 
-/// The version of the format, which has never changed.
+/// The version of Consul's user event format, which has never changed.
 const VERSION: u8 = 1;
 
 #[derive(Serialize)]

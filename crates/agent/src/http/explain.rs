@@ -19,8 +19,8 @@ use crate::handle::{Identity, ReadMode};
 /// Maximum name length in bytes. The name is compared with every name in the catalog, to suggest similar ones.
 const NAME_BYTES_MAX: usize = 1024;
 
-/// Explains the name in the path, or without a name, everything that is missing from DNS. `?type=SRV` selects
-/// the record type.
+/// Explains the name in the path. If the path has no name, explains everything that is missing from DNS.
+/// `?type=SRV` selects the record type.
 pub(super) async fn explain(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let agent = &api.agent;
     let identity = &*agent.identity;
@@ -52,7 +52,7 @@ pub(super) async fn explain(api: &Api, request: &Request) -> Result<Answer, Http
     let hidden = agent.dead_nodes.load_full();
     let may_read_agent = request.caller.allows(Resource::Agent(&identity.node_name), Access::Read);
     let seen_by_dns = agent.acl.dns().filter(|_| may_read_agent).and_then(|sight| sight.restricted());
-    // DNS runs prepared queries that its token may not read.
+    // DNS also executes prepared queries that the DNS token may not read, so use the unfiltered table.
     let queries = seen_by_dns
         .as_ref()
         .map(|seen| Queries { all: seen.visible.whole.table(), by_token: &seen.by_token });

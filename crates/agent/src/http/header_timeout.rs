@@ -17,7 +17,7 @@ pub(super) struct HeaderTimeout<S> {
     stream: S,
     slot: Arc<Slot>,
     timeout: Duration,
-    /// The number of requests before the header that is being read, and its deadline.
+    /// The connection's request count when the current header began, and the deadline for that header.
     deadline: Option<(u64, Instant)>,
     /// Wakes the connection at that deadline. Most headers arrive in one read and need no timer.
     alarm: Option<Pin<Box<Sleep>>>,

@@ -17,19 +17,18 @@ pub struct Inside {
     api: Api,
 }
 
-/// A response.
+/// The response to an in-process request.
 #[derive(Debug, Clone)]
 pub struct InsideReply {
     /// The HTTP status.
     pub status: u16,
     /// `X-Consul-Index`.
     pub index: Option<u64>,
-    /// The body.
     pub body: Bytes,
 }
 
 impl Inside {
-    /// The API of this agent. Blocking queries end when `stop` is cancelled.
+    /// Creates an in-process API for this agent. Blocking queries end when `stop` is cancelled.
     pub fn new(agent: AgentHandle, stop: CancellationToken) -> Self {
         Self { api: Api { agent, settings: Settings::default(), cache: cache::Listings::default(), stop } }
     }

@@ -22,7 +22,8 @@ use super::response::Answer;
 const KEY: Table = Table { type_name: "agent.keyringArgs", names: &["Key", "Token"], aliases: &[] };
 /// Consul's maximum for `relay-factor`, the number of members that relay a response.
 const RELAY_FACTOR_MAX: i64 = 5;
-/// How long to wait for all members to apply a change. It reaches a thousand members within seconds.
+/// How long to wait for all members to apply a keyring change. Gossip reaches a thousand members within
+/// seconds.
 const FOLLOW_WAIT: Duration = Duration::from_secs(10);
 
 /// The keys of one pool of members, as Consul shows them.
@@ -84,7 +85,7 @@ pub(super) async fn use_key(api: &Api, request: &Request) -> Result<Answer, Http
     spread(api, ring).await
 }
 
-/// Removes a key, unless a server would be left without one.
+/// Removes an encryption key. Without `?force`, fails if a server would have none of the remaining keys.
 pub(super) async fn remove(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let ring = changed(api, request, |ring, key| ring.remove(&key))?;
     let members = api.agent.members.members();
@@ -222,7 +223,8 @@ fn name_of(id: KeyId, ring: &KeyRing) -> String {
     ring.get(id).map_or_else(|| format!("unknown key {id}"), ClusterKey::to_base64)
 }
 
-/// Rejects requests from other machines, unless ACLs deny by default and so a rule has granted access.
+/// Rejects requests from other machines, unless ACLs deny by default, in which case an ACL rule has already
+/// granted access.
 fn check_origin(api: &Api, request: &Request) -> Result<(), HttpError> {
     let is_ruled = request.caller.is_restricted() && api.agent.acl.denies_by_default();
     if is_ruled || is_local_client(request.client, api.agent.identity.advertise) {

@@ -4,8 +4,9 @@
 //! handler. Handlers use only [`AgentHandle`]. `model::api` encodes their JSON, and `error.rs` maps errors to
 //! status codes.
 //!
-//! A new endpoint needs a file with its handler, the line `mod …;` here and a line in the table of `router.rs`. The
-//! handler is `fn(&Api, &Request)`, `async` or not, and returns an `Answer` or `Result<Answer, HttpError>`.
+//! To add an endpoint, write its handler in a new module and add a line to the table in `router.rs`. A
+//! handler is a `fn(&Api, &Request)`, optionally `async`, that returns `Answer` or
+//! `Result<Answer, HttpError>`.
 
 mod access;
 mod acl;
@@ -149,8 +150,8 @@ impl Api {
     }
 }
 
-/// Builds the response to a failed request. As in Consul, a read that failed or was denied on a server has
-/// the headers of an empty read, and a request that the agent itself rejects has none.
+/// Builds the response to a failed request. As in Consul, a read that fails or is denied on a server has the
+/// index headers of an empty result, whereas a request that the agent itself rejects has no index headers.
 fn refusal(route: &Route, error: &HttpError) -> Answer {
     let answer = error.answer();
     let was_forbidden = matches!(error, HttpError::Denied(_)) && !route.takes_value();

@@ -1,4 +1,5 @@
-//! `/v1/agent/self`, `host`, `version` and `metrics`.
+//! Information about this agent: `/v1/agent/self`, `/v1/agent/host`, `/v1/agent/version` and
+//! `/v1/agent/metrics`.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ pub(super) async fn myself(api: &Api, _: &Request) -> Answer {
     let identity = &agent.identity;
     let members = agent.members.members();
     let status = agent.consensus.status().await;
-    // The role may have changed since the start.
+    // The agent's role may have changed since it started.
     let server = status.state != ConsensusState::Client;
     let mut debug_config = identity.debug_config.clone();
     if debug_config.contains_key("ServerMode") {
@@ -68,7 +69,7 @@ async fn add_acl_state(api: &Api, members: &MemberList, debug_config: &mut BTree
     if acl.is_enabled() && !acl.is_in_force() {
         debug_config.insert(WAITS_FOR_ACLS.to_owned(), true.into());
     }
-    // Servers of release 0.2 have ACLs, but do not announce them.
+    // Servers running release 0.2 support ACLs but do not announce their ACL policy.
     let is_silent = |server: &Member| protocol::of_tags(&server.tags) == AclTokens::PROTOCOL;
     if !acl.is_enabled() && members.servers().any(is_silent) && acl.cluster_has_tokens().await {
         debug_config.insert(OLD_SERVERS_HAVE_TOKENS.to_owned(), true.into());
@@ -139,7 +140,7 @@ fn stats(api: &Api, status: &ConsensusStatus, freshness: Freshness, members: &Me
     sections
 }
 
-/// Whether the configuration has `bootstrap`; as in Consul, `-dev` does not count as that.
+/// Whether the configuration sets `bootstrap`. As in Consul, this is false with `-dev`.
 fn is_bootstrap(config: &BTreeMap<String, serde_json::Value>) -> bool {
     let says = |key: &str| config.get(key).and_then(serde_json::Value::as_bool).unwrap_or(false);
     says("Bootstrap") && !says("DevMode")

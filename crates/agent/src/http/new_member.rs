@@ -1,4 +1,5 @@
-//! Requests to a new member that has not reached a server yet, and so does not know the cluster's ACL policy.
+//! Authorizes requests to a new member that has not reached a server yet, and so does not know the cluster's
+//! ACL policy.
 
 use corediscover_model::acl::Secret;
 
@@ -10,7 +11,7 @@ use crate::acl::{Caller, Denied};
 
 /// Routes that check permissions in the handler and read only the replica.
 const OF_THE_REPLICA: [&str; 3] = ["/v1/agent/explain", "/v1/agent/history", "/v1/operator/reboot-lock"];
-/// Routes below `/v1/agent/` that affect the cluster without a later check of the token.
+/// Routes below `/v1/agent/` that affect the cluster and whose token no server checks afterwards.
 const CHANGE_THE_CLUSTER: [&str; 3] = ["force-leave/", "maintenance", "service/maintenance/"];
 
 /// Whether a route concerns only this agent. Such routes follow the agent's own configuration, so that an operator can examine a new

@@ -60,8 +60,8 @@ pub(super) async fn report(api: &Api) -> Result<Report, HttpError> {
     }
 }
 
-/// A server's node id, as `/v1/catalog/nodes` shows it. Until the node is registered, falls back to the
-/// incarnation, which is the same unless the configuration sets a node id.
+/// A server's node ID, as `/v1/catalog/nodes` shows it. Until the node is registered, falls back to the
+/// server's incarnation ID, which equals the node ID unless the configuration sets one.
 fn node_id(catalog: &Catalog, name: &str, incarnation: &str) -> String {
     let node = catalog.node(name).map(|row| row.node.id.as_str()).filter(|id| !id.is_empty());
     node.unwrap_or(incarnation).to_owned()
@@ -75,7 +75,7 @@ fn server_of(api: &Api, report: &Report, id: &str) -> Which {
     Which::Id(found.map_or(id, |server| &server.incarnation).to_owned())
 }
 
-/// With `?stale`, this agent responds without contacting the leader.
+/// Lists the Raft peers. With `?stale`, this agent responds without contacting the leader.
 pub(super) async fn raft_configuration(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let id = |name: &str, incarnation: &str| node_id(&api.agent.replica.load(), name, incarnation);
@@ -150,7 +150,8 @@ pub(super) async fn transfer_leader(api: &Api, request: &Request) -> Result<Answ
     Answer::value(&json!({ "Success": true }))
 }
 
-/// Lists the servers, the pending and the last replacement, and the reason if no replacement is possible.
+/// Lists the servers, the pending and the most recent server replacement and, if no replacement is possible,
+/// the reason.
 pub(super) async fn servers(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let report = report(api).await?;
@@ -270,7 +271,8 @@ pub(super) async fn set_autopilot(api: &Api, request: &Request) -> Result<Answer
     Ok(Answer::boolean(reply != Reply::Bool(false)))
 }
 
-/// Missing fields get Consul's defaults, and so does `null`, which the Go client sends for unset durations.
+/// Parses an autopilot configuration. Missing and `null` fields get Consul's defaults; the Go client sends
+/// `null` for unset durations.
 fn parse_autopilot(body: &Value) -> Result<Autopilot, DecodeError> {
     let fields = AUTOPILOT.take(body)?;
     let default = Autopilot::default();
@@ -348,7 +350,7 @@ fn serf(server: &ServerReport) -> &'static str {
     if server.up { "alive" } else { "failed" }
 }
 
-/// Returns 429 if a server is unhealthy.
+/// Reports the health of the servers. Responds with 429 if any server is unhealthy.
 pub(super) async fn autopilot_health(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     request.write_options(&api.agent.identity)?;
     let judged = ServerHealth::read(api).await?;

@@ -79,8 +79,9 @@ impl Permission {
     }
 }
 
-/// Whether a caller may send a large body to a route. Where the handler checks each item, the names to check are in the body,
-/// so it has to be parsed first. That is only worth doing for a caller who could be allowed some item.
+/// Whether a caller may send a large body to a route. For `PerItem` routes, the body must be parsed before
+/// permissions can be checked, so a large body is accepted only from a caller whose token could allow at
+/// least one item.
 pub(super) fn may_send_large_body(route: &Route, caller: &Caller) -> bool {
     // A transaction may consist of reads.
     let needed = if route.takes_value() { Access::Read } else { Access::Write };
@@ -111,7 +112,8 @@ impl Api {
             if OF_ACLS.iter().any(|beginning| route.path.starts_with(beginning)) {
                 return Err(HttpError::AclDisabled);
             }
-            // Registrations keep their token, which they need once the cluster's policy applies here.
+            // Keep the token: registrations store it, and need it once this agent enforces the cluster's
+            // policy.
             return Ok(Caller::anybody(token()));
         }
         if route.path == BOOTSTRAP {

@@ -1,4 +1,4 @@
-//! `/v1/query`: prepared queries, and their results.
+//! `/v1/query`: manages and executes prepared queries.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -216,7 +216,7 @@ fn id_of<'a>(request: &'a Request, failed: &str) -> Result<&'a str, HttpError> {
     if is_uuid(id) { Ok(id) } else { Err(HttpError::Internal(format!("{failed}: {NO_UUID}"))) }
 }
 
-/// As in Consul, this response has no query metadata headers.
+/// The 404 response for an unknown query. As in Consul, it has no query metadata headers.
 fn not_found() -> Answer {
     Answer::text(StatusCode::NOT_FOUND, NOT_FOUND)
 }

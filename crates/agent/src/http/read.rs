@@ -17,9 +17,10 @@ use super::request::{ReadOptions, Request};
 use super::response::{Answer, ReadMeta};
 use crate::handle::{Freshness, ReadMode, Topic, blocking};
 
-/// The row count at which encoding takes milliseconds, and filtering ten times as long.
+/// The row count above which a response is slow to build: encoding takes milliseconds, and filtering ten
+/// times as long.
 pub(super) const ROWS_MANY: usize = 1000;
-/// The corresponding threshold in bytes.
+/// The body size in bytes above which a response is slow to build.
 pub(super) const BYTES_MANY: usize = 1 << 20;
 
 /// A catalog snapshot that meets the request's consistency mode, with the metadata for the response headers.

@@ -76,8 +76,8 @@ async fn take(api: &Api, request: &Request) -> Result<Result<(), Denial>, HttpEr
             Ok(services) => services,
             Err(denial) => return Ok(Err(denial)),
         };
-        // The holder may ask again much later, when the cluster cannot spare it any more, so this comes after
-        // the decision.
+        // The current holder may repeat its request much later, when the cluster can no longer tolerate its
+        // reboot. So even the holder must pass `decide` first.
         if held.is_some() {
             return Ok(Ok(()));
         }
@@ -185,7 +185,7 @@ fn machine(api: &Api, catalog: &Catalog, peer: Option<IpAddr>, id: &str) -> Resu
     let found = catalog.nodes().find(|row| is_there(&row.node.address));
     found.map(|row| row.node.node.clone()).ok_or_else(|| {
         HttpError::Invalid(format!(
-            "no machine of the cluster has the address {peer}: send the request to 127.0.0.1 on the machine \
+            "no machine in the cluster has the address {peer}: send the request to 127.0.0.1 on the machine \
                  that is to reboot, or pass its node name as `id`"
         ))
     })

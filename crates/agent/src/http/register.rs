@@ -10,7 +10,7 @@ use super::Api;
 use super::error::HttpError;
 use super::request::{Request, parse_truth};
 use super::response::Answer;
-use super::vet::Vet;
+use super::vet::CatalogAuthorizer;
 use crate::acl::Denied;
 use crate::handle::Maintenance;
 
@@ -57,7 +57,7 @@ impl LocalAuthorizer<'_> {
     /// limit.
     fn admit(&self, service: Option<&Service>, checks: &[CheckRegistration]) -> Result<(), HttpError> {
         let catalog = self.api.agent.replica.snapshot();
-        let vet = Vet { caller: &self.request.caller, catalog: &catalog };
+        let vet = CatalogAuthorizer { caller: &self.request.caller, catalog: &catalog };
         service.map_or(Ok(()), |service| vet.reserved_service(service))?;
         self.present_checks(checks.iter().map(|check| check.check_id.as_str()))?;
         for check in checks {

@@ -127,7 +127,7 @@ pub(super) struct Request {
     pub(super) caller: Caller,
     /// Whether ACLs filtered anything out of the response.
     pub(super) hides: AtomicBool,
-    /// The work that `?filter=` has done for the response.
+    /// The work spent on evaluating `?filter=`, which is limited per request.
     pub(super) filter_work: Mutex<Work>,
     pub(super) waits: Waits,
 }
@@ -190,7 +190,7 @@ impl Request {
         Ok(syntax::parse_first(&self.body)?)
     }
 
-    /// The options of a blocking-capable read.
+    /// Parses the options of a read that supports blocking queries.
     pub(super) fn read_options(&self, identity: &Identity) -> Result<ReadOptions, HttpError> {
         self.refuse_enterprise()?;
         let Waits { usual, longest } = self.waits;

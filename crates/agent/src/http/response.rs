@@ -84,7 +84,7 @@ pub(super) struct Answer {
     status: StatusCode,
     kind: Kind,
     body: Bytes,
-    /// Replaces the body.
+    /// A log stream that is sent instead of `body`.
     lines: Option<Lines>,
     meta: Option<ReadMeta>,
     hides_index: bool,
@@ -135,7 +135,7 @@ impl Answer {
         Self::new(status, Kind::Empty, Bytes::new())
     }
 
-    /// Plain text, the form of all errors.
+    /// A plain-text response, as used for all errors.
     pub(super) fn text(status: StatusCode, text: impl Into<Bytes>) -> Self {
         Self::new(status, Kind::Text, text.into())
     }
@@ -165,12 +165,12 @@ impl Answer {
         Self::new(StatusCode::OK, Kind::Page(content_type), Bytes::from_static(bytes))
     }
 
-    /// 405.
+    /// 405 with an `Allow` header.
     pub(super) fn method_not_allowed(method: &str, allow: &str) -> Self {
         Self::text(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} not allowed")).allow(allow)
     }
 
-    /// 301.
+    /// A 301 redirect to `location`.
     pub(super) fn moved_to(location: &str) -> Self {
         let mut answer = Self::empty_with(StatusCode::MOVED_PERMANENTLY);
         answer.extra = HeaderValue::from_str(location).ok().map(|value| (LOCATION, value));

@@ -25,7 +25,7 @@ enum Kind {
     Snapshot,
 }
 
-/// A method on a path.
+/// An endpoint: an HTTP method and a path pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Route {
     /// `GET`, `PUT`, `POST` or `DELETE`.
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_parameter_contains_slashes_and_is_decoded() {
+    fn path_parameter_may_contain_slashes_and_is_decoded() {
         for (path, want) in [
             ("/v1/kv/a%2Fb/c//", "a/b/c//"),
             ("/v1/kv/", ""),
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_paths_wrong_methods_and_invalid_paths_are_different_targets() {
+    fn distinguishes_unknown_paths_wrong_methods_and_invalid_paths() {
         assert_eq!(find("GET", "/v1/agent/services/x"), Target::NotFound);
         assert_eq!(find("GET", "/v1/no/such/path"), Target::NotFound);
         assert_eq!(find("GET", "/v2/kv/a"), Target::NotFound);

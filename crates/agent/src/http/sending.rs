@@ -10,18 +10,18 @@ use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use super::response::Body;
 use crate::connection_limits::Slot;
 
-pub(super) struct Sending {
+pub(super) struct TrackedBody {
     body: Body,
     slot: Arc<Slot>,
 }
 
-impl Sending {
+impl TrackedBody {
     pub(super) fn new(body: Body, slot: Arc<Slot>) -> Self {
         Self { body, slot }
     }
 }
 
-impl HttpBody for Sending {
+impl HttpBody for TrackedBody {
     type Data = Bytes;
     type Error = <Body as HttpBody>::Error;
 
@@ -41,7 +41,7 @@ impl HttpBody for Sending {
     }
 }
 
-impl Drop for Sending {
+impl Drop for TrackedBody {
     fn drop(&mut self) {
         // Hyper drops a body as soon as the rest of it is in the connection's buffer.
         self.slot.answered();

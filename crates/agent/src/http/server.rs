@@ -319,7 +319,7 @@ impl Api {
             filter_work: Mutex::default(),
             waits,
         };
-        // Both would keep the 8 KiB read buffer alive for as long as a blocking query waits.
+        // Drop the URI and headers, which would keep the 8 KiB read buffer alive while a blocking query waits.
         (head.uri, head.headers) = Default::default();
         self.answer(route, &request).await
     }

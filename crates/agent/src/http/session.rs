@@ -42,7 +42,8 @@ pub(super) async fn destroy(api: &Api, request: &Request) -> Result<Answer, Http
     request.write_options(&api.agent.identity)?;
     let id = session_id(request.name(MISSING)?)
         .map_err(|error| HttpError::Internal(format!("apply failed: {error}")))?;
-    // If no session was ever created, there is nothing to destroy and no reason to raise the protocol version.
+    // If no session was ever created, there is nothing to destroy. Skip the write, which would raise the
+    // protocol version.
     if has_sessions(api).await? && may_end(api, request, &id).await? {
         write(api, SessionCommand::Destroy { id }).await?;
     }

@@ -16,7 +16,7 @@ use super::error::HttpError;
 use super::read::{BYTES_MANY, ROWS_MANY};
 use super::request::Request;
 use super::response::{Answer, ReadMeta};
-use super::vet::{Vet, has};
+use super::vet::{CatalogAuthorizer, has};
 use crate::handle::{Freshness, ReadMode, ServerRead};
 
 pub(super) async fn run(api: &Api, request: &Request) -> Result<Answer, HttpError> {
@@ -38,13 +38,13 @@ pub(super) async fn run(api: &Api, request: &Request) -> Result<Answer, HttpErro
         let is_stale = transaction.is_read && options.mode == ReadMode::Stale;
         let knows = |catalog: &Catalog| is_stale || ops.iter().all(|op| is_known(catalog, op));
         let catalog = api.knowing(request, knows).await?;
-        let vet = Vet { caller: &request.caller, catalog: &catalog };
+        let vet = CatalogAuthorizer { caller: &request.caller, catalog: &catalog };
         for op in &mut transaction.ops {
             if let Err(denied) = vet.operation(op) {
                 *op = TxnOp::Invalid(denied.to_string());
             } else if is_unreadable_tree(request, op) {
-                // As in Consul, the read succeeds with no rows. No key is empty, so this replacement succeeds
-                // without any work.
+                // As in Consul, the read succeeds with no rows. Replace it with a check that the empty key
+                // does not exist, which always succeeds and costs nothing.
                 *op = TxnOp::KvRead(KvRead::CheckNotExists(String::new()));
                 request.hide(|| true);
             }

@@ -18,7 +18,7 @@ use crate::acl::{Caller, Denied};
 use crate::handle::{NoLeader, ReadMode};
 
 /// Checks a caller's catalog writes against a catalog snapshot.
-pub(super) struct Vet<'a> {
+pub(super) struct CatalogAuthorizer<'a> {
     pub(super) caller: &'a Caller,
     pub(super) catalog: &'a Catalog,
 }
@@ -60,7 +60,7 @@ pub(super) fn has<'a>(
     })
 }
 
-impl Vet<'_> {
+impl CatalogAuthorizer<'_> {
     fn node(&self, name: &str) -> Result<(), Denied> {
         self.node_access(name, Access::Write)
     }
@@ -69,7 +69,7 @@ impl Vet<'_> {
         names_of(self.catalog, name).try_for_each(|name| self.caller.check(Resource::Node(name), access))
     }
 
-    /// Like [`Vet::node`], for a node update. Also checks any other node with the same id, because the update
+    /// Like [`CatalogAuthorizer::node`], for a node update. Also checks any other node with the same id, because the update
     /// is a rename that removes that node.
     fn node_content(&self, wanted: &NodeRegistration) -> Result<(), Denied> {
         self.node(&wanted.node)?;
@@ -143,7 +143,8 @@ impl Vet<'_> {
         Ok(())
     }
 
-    /// Whether a registration that [`Vet::registration`] has allowed only repeats a node that the caller may not write.
+    /// Whether an already authorized registration contains only an unchanged node that the caller may not
+    /// write.
     pub(super) fn only_repeats_node(&self, wanted: &Registration) -> bool {
         wanted.service.is_none() && wanted.checks.is_empty() && self.node(&wanted.node.node).is_err()
     }

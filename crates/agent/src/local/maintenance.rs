@@ -1,5 +1,5 @@
-//! Preserves the maintenance mode of removed services. Maintenance ends only on request, so it resumes when
-//! the service returns.
+//! Preserves the maintenance mode of removed services. Maintenance ends only when it is explicitly disabled,
+//! so it resumes when the service is registered again.
 
 use corediscover_model::health::maintenance_id;
 

@@ -335,7 +335,8 @@ impl Shared {
         Ok(replaced)
     }
 
-    /// Loads the services that clients registered. One with the same id in the configuration replaces them later.
+    /// Loads the services that clients registered. A configured service with the same id replaces its
+    /// counterpart later.
     fn load_services(&self, loaded: &Loaded) {
         let mut state = self.state.lock();
         for record in &loaded.services {
@@ -387,7 +388,8 @@ fn load_check(state: &mut State, origin: CheckOrigin, now: Duration) {
         CheckOrigin::Maintenance { service_id, .. } => service_id.clone(),
     };
     if !service_id.is_empty() && !state.owned.services.contains_key(&service_id) {
-        // Only maintenance gets here: `forget_loaded` has removed the checks.
+        // Only maintenance checks reach this point: `forget_loaded` has removed the missing service's other
+        // checks.
         tracing::info!(
             "service {service_id} is not registered; its maintenance mode resumes when it returns"
         );

@@ -16,7 +16,7 @@ use super::state::Source;
 use crate::acl::{Acl, Denied, TokenKind};
 
 /// Filters the sync's commands by ACLs.
-pub(super) struct Permits {
+pub(super) struct SyncAuthorizer {
     shared: Arc<Shared>,
     acl: Acl,
     /// The blocked services and checks that were already logged, so that each is logged once and not every
@@ -26,7 +26,7 @@ pub(super) struct Permits {
     is_undecided: AtomicBool,
 }
 
-impl Permits {
+impl SyncAuthorizer {
     pub(super) fn new(shared: Arc<Shared>, acl: Acl) -> Self {
         Self { shared, acl, logged: Mutex::default(), is_undecided: AtomicBool::new(false) }
     }

@@ -58,7 +58,7 @@ impl Shared {
             let before = state.capture(&service_id, &listed);
             let record_before = state.present_service_record(&service_id);
             let mut surplus = state.checks_of(&service_id);
-            // Maintenance only ends on request.
+            // Keep the maintenance check: maintenance ends only when it is explicitly disabled.
             surplus.retain(|id| {
                 replace_existing_checks && !listed.contains(id.as_str()) && *id != maintenance_id(&service_id)
             });
@@ -273,7 +273,7 @@ impl Shared {
         store.put_service(record).map_err(|error| LocalError::Persist(format!("{error:#}")))
     }
 
-    /// A failed write may still have replaced the file, so the record in memory is written again.
+    /// Rewrites a service's file from memory after a failed write, which may still have replaced the file.
     fn undo_service_record(&self, service_id: &str) {
         let Some(store) = &self.store else { return };
         let present = self.state.lock().present_service_record(service_id);

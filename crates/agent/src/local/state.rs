@@ -18,7 +18,7 @@ use crate::handle::{ProbeOrder, ProbeOrders};
 /// Where a registration came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
-    /// A client; saved on disk.
+    /// Registered through the HTTP API, and saved on disk.
     Client,
     /// A configuration file, which is read again at each start.
     Configuration,
@@ -74,7 +74,7 @@ pub(super) struct Rollback {
 
 /// Result of processing the deadlines.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Due {
+pub(super) struct TickOutcome {
     /// The catalog needs an update.
     pub(super) changed: bool,
     /// The next deadline.
@@ -359,13 +359,15 @@ impl State {
             return;
         }
         let is_output_alone = row.status == status && !output_delay.is_zero();
-        // An alias of a passing check has a fixed output, so it ignores output changes.
+        // An alias of a passing check has a fixed output, so output changes of a passing check do not affect
+        // aliases.
         self.aliases_due |= row.status != status || status != Status::Passing;
         let row = Arc::make_mut(row);
         row.status = status;
         row.output = output;
         if is_output_alone {
-            // Do not save it until it is due: the output of thousands of checks may change on every run.
+            // Do not save the output until it is due: the output of thousands of checks may change on every
+            // run.
             check.output_due.get_or_insert(now.saturating_add(output_delay));
         } else {
             check.output_due = None;
@@ -374,8 +376,8 @@ impl State {
         }
     }
 
-    /// Processes a client's report on a TTL check. Returns `None` if there is no such check, else whether it had
-    /// expired.
+    /// Applies a client's update of a TTL check. Returns whether the check had expired, or `None` if there is
+    /// no such TTL check.
     pub(super) fn report_ttl(
         &mut self,
         check_id: &str,
@@ -413,9 +415,9 @@ impl State {
     }
 
     /// Expires TTL checks, and marks deferred outputs that are due for synchronisation.
-    pub(super) fn tick(&mut self, now: Duration) -> Due {
+    pub(super) fn tick(&mut self, now: Duration) -> TickOutcome {
         let mut expired = Vec::new();
-        let mut due = Due::default();
+        let mut due = TickOutcome::default();
         let mut next = |at: Duration| due.next = Some(due.next.map_or(at, |next| next.min(at)));
         for (id, check) in &mut self.checks {
             if let Some(ttl) = &mut check.ttl {

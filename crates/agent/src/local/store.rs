@@ -184,15 +184,12 @@ fn read_all<T: DeserializeOwned>(dir: &Path, format: Format) -> anyhow::Result<V
 fn set_aside(path: &Path, error: &serde_json::Error) {
     let aside = path.with_extension("json.corrupt");
     match fs::rename(path, &aside) {
-        Ok(()) => tracing::error!(
-            "{} is not readable and was set aside as {}: {error}",
-            path.display(),
-            aside.display()
-        ),
-        Err(rename) => tracing::error!(
-            "{} is not readable ({error}) and could not be set aside: {rename}",
-            path.display()
-        ),
+        Ok(()) => {
+            tracing::error!("{} is corrupt and was set aside as {}: {error}", path.display(), aside.display())
+        }
+        Err(rename) => {
+            tracing::error!("{} is corrupt ({error}) and could not be set aside: {rename}", path.display())
+        }
     }
 }
 

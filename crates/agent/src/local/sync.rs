@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::Shared;
-use super::permitted::Permits;
+use super::permitted::SyncAuthorizer;
 use super::state::Dirty;
 use crate::acl::Acl;
 use crate::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
@@ -23,8 +23,9 @@ const RETRY_MAX: Duration = Duration::from_secs(15);
 /// Debounce delay between a change to this node's catalog rows and the full comparison. The agent's own
 /// writes cause such changes too, and comparing after each would be too expensive.
 const ROWS_SETTLE: Duration = Duration::from_millis(200);
-/// Maximum rounds in one sync: one for the node, one for the rest, and some for concurrent changes. If more
-/// are needed, another writer keeps changing this node, and the next full sync continues.
+/// Maximum rounds in one sync: one for the node, one for its services and checks, and two for concurrent
+/// changes. Needing more means that another writer keeps changing this node; the next full sync then
+/// continues the work.
 const ROUNDS_MAX: usize = 4;
 
 pub(super) async fn run(
@@ -35,7 +36,7 @@ pub(super) async fn run(
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let quiet = shared.quiet.clone();
-    let sync = Sync { permits: Permits::new(shared.clone(), acl), shared, replica, consensus };
+    let sync = Sync { permits: SyncAuthorizer::new(shared.clone(), acl), shared, replica, consensus };
     tokio::select! {
         () = stop.cancelled() => return Ok(()),
         () = quiet.cancelled() => {}
@@ -46,7 +47,7 @@ pub(super) async fn run(
 }
 
 struct Sync {
-    permits: Permits,
+    permits: SyncAuthorizer,
     shared: Arc<Shared>,
     replica: Arc<Replica>,
     consensus: Arc<dyn Consensus>,
@@ -109,8 +110,8 @@ impl Sync {
             }
             let written = self.write(&dirty).await;
             if let Err(error) = written.and_then(|()| self.permits.check_decided().map_err(Into::into)) {
-                // Keep these: the next attempt compares all rows, which does not show whether the local or
-                // the catalog's tags are newer.
+                // Keep the set of newly registered services. The retry compares all rows, but a comparison
+                // cannot show whether the local tags or the catalog's tags are newer.
                 self.shared.state.lock().dirty.registered.extend(dirty.registered);
                 return Err(error);
             }

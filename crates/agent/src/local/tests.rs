@@ -1,4 +1,4 @@
-//! Tests of the local state, with a mock Raft log that applies commands immediately and real directories.
+//! Tests of the local state. They use real directories, and a mock Raft log that applies commands immediately.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -315,7 +315,7 @@ async fn reload_replaces_overridden_tags_only_if_the_file_changed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn status_changes_are_written_at_once_and_output_changes_later() {
+async fn status_changes_sync_immediately_and_output_changes_are_deferred() {
     let agent = Agent::start(settings(None));
     agent.local.register_check(ttl("beat", "", 100_000)).await.unwrap();
     agent.local.update_ttl("beat", Status::Passing, "1").await.unwrap();

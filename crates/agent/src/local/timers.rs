@@ -14,7 +14,8 @@ use super::{Shared, unix_milliseconds};
 const REAP_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval between saves of the check states. After a crash, a TTL is off by at most this much.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
-/// Sleep time without any deadline. Its length does not matter, since new deadlines wake the task.
+/// Sleep time when no deadline is pending. The exact value does not matter, because a new deadline wakes the
+/// task.
 const IDLE: Duration = Duration::from_hours(1);
 
 pub(super) async fn run(shared: Arc<Shared>, stop: CancellationToken) -> anyhow::Result<()> {

@@ -1,7 +1,7 @@
 //! Pushes each interval's metrics to sinks that speak the statsd line protocol.
 //!
-//! A timer sends one line for each bucket, with the number of measurements as the sample rate, so that many
-//! measurements cost no more than one.
+//! A timer is sent as one line per histogram bucket. The line's sample rate encodes the number of
+//! measurements, so the traffic does not grow with that number.
 
 use std::net::{Ipv6Addr, SocketAddr};
 use std::time::Duration;

@@ -3,13 +3,13 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Shorter durations are rounded up to 2^10 ns, about a microsecond.
+/// The exponent of the smallest bucket: shorter durations are rounded up to 2^10 ns, about a microsecond.
 const EXPONENT_MIN: u32 = 10;
 /// The base-2 logarithm of the number of buckets per doubling. A bucket's midpoint is within 6 % of any value
 /// in it.
 const PARTS_BITS: u32 = 3;
 const PARTS: usize = 1 << PARTS_BITS;
-/// The last bucket also collects all longer durations, such as long blocking queries.
+/// The number of buckets. The last one also collects all longer durations, such as long blocking queries.
 const BUCKETS: usize = 28 * PARTS;
 
 const NANOSECONDS_PER_MILLISECOND: f64 = 1e6;

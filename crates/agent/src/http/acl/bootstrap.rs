@@ -52,7 +52,7 @@ pub(in crate::http) async fn bootstrap(api: &Api, request: &Request) -> Result<A
             };
             let hint = if is_there {
                 format!(
-                    "\n{HINT_PREFIX}write that index and nothing else into {RESET_FILE}, and make it readable by the agent's user"
+                    "\n{HINT_PREFIX}write only the reset index to {RESET_FILE}, and make it readable by the agent's user"
                 )
             } else {
                 String::new()

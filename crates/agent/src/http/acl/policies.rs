@@ -1,4 +1,4 @@
-//! `/v1/acl/policy`.
+//! `/v1/acl/policy`: creates, reads, updates and deletes ACL policies.
 
 use corediscover_model::api::acl::{PolicyRow, PolicyStub, check_id, check_policy, decode_policy};
 use corediscover_model::catalog::TableCommand;

@@ -1,4 +1,4 @@
-//! `/v1/acl/role`.
+//! `/v1/acl/role`: creates, reads, updates and deletes ACL roles.
 
 use corediscover_model::api::acl::{RoleRow, check_id, check_role, decode_role};
 use corediscover_model::catalog::TableCommand;

@@ -16,7 +16,8 @@ pub(in crate::http) fn translate_rules(_api: &Api, request: &Request) -> Result<
     Ok(Answer::text(StatusCode::OK, translated.trim_end().to_owned()))
 }
 
-/// Translates the rules embedded in a legacy token (before Consul 1.4). Tokens here never have embedded rules.
+/// Handles a request to translate the rules embedded in a legacy token (before Consul 1.4). Always fails,
+/// because corediscover's tokens have no embedded rules.
 pub(in crate::http) async fn translate_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     let (rows, meta) = with_id(api, request).await?;
     if rows.is_empty() {

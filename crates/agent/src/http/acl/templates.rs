@@ -1,4 +1,4 @@
-//! `/v1/acl/templated-policy`.
+//! `/v1/acl/templated-policy`: lists and previews the built-in policy templates.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! `/v1/acl/token`.
+//! `/v1/acl/token`: creates, reads, updates, clones and deletes ACL tokens.
 
 use corediscover_model::acl::{Access, Resource};
 use corediscover_model::api::acl::{TokenRow, changed_token, check_id, decode_token, new_token};
@@ -63,7 +63,8 @@ pub(in crate::http) async fn own_token(api: &Api, request: &Request) -> Result<A
     }
 }
 
-/// Clients rely on 403 here, although Consul returns 404 for policies and roles.
+/// The response for an unknown token. Clients rely on 403 here, although Consul returns 404 for policies and
+/// roles.
 pub(super) fn unknown(meta: ReadMeta) -> Answer {
     Answer::text(StatusCode::FORBIDDEN, Denied::NotFound.to_string()).meta(meta)
 }

@@ -9,17 +9,17 @@ use corediscover_model::sync::plan_acl;
 use serde_json::{Value, json};
 
 use super::blocking::until;
-use super::{Settings, Subject};
+use super::{Settings, TestApi};
 
 /// The secret of a management token.
 const MANAGEMENT: &str = "99999999-9999-4999-8999-999999999999";
 
 /// Starts an agent with ACLs enabled and a default policy of deny.
-async fn start(management: Option<&str>, data_dir: Option<PathBuf>) -> Subject {
+async fn start(management: Option<&str>, data_dir: Option<PathBuf>) -> TestApi {
     let acl =
         acl::Settings { enabled: true, default_policy: DefaultPolicy::Deny, ..acl::Settings::default() };
     let settings = Settings { data_dir, ..Settings::default() };
-    let subject = Subject::start_from(settings, &[], false, acl).await;
+    let subject = TestApi::start_from(settings, &[], false, acl).await;
     subject.consensus.apply(&Command::Protocol { number: protocol::CURRENT }).unwrap();
     let management = management.map(Secret::from);
     for command in plan_acl(&subject.replica.snapshot(), management.as_ref(), 7, 1) {
@@ -42,7 +42,11 @@ async fn reset_file_allows_another_acl_bootstrap() {
     let file = dir.path().join("acl-bootstrap-reset");
     corediscover_host::files::write_atomic(&file, b"reset\n", 0o600).unwrap();
     let refused = subject.put("/v1/acl/bootstrap", "").await;
-    assert!(refused.text().starts_with(&format!("{over}\nhint: write that index")), "{}", refused.text());
+    assert!(
+        refused.text().starts_with(&format!("{over}\nhint: write only the reset index")),
+        "{}",
+        refused.text()
+    );
     corediscover_host::files::write_atomic(&file, format!("{index}\n").as_bytes(), 0o600).unwrap();
     let second = subject.put("/v1/acl/bootstrap", "").await.json();
     assert!(!file.exists(), "the reset file is removed after use");

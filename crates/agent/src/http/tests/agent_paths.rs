@@ -4,13 +4,13 @@ use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
 use corediscover_model::membership::{Member, MemberStatus, Note};
 use corediscover_model::url::escape;
 
-use super::{Settings, Subject};
+use super::{Settings, TestApi};
 use crate::handle::Local as _;
 use crate::rpc::encode;
 
 #[tokio::test]
 async fn a_service_is_registered_shown_and_removed() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     subject.expect("/v1/agent/services", 200, "{}").await;
     subject.expect("/v1/agent/checks", 200, "{}").await;
     let body = r#"{"id":"w1","NAME":"web","enable_tag_override":true,"check":{"ttl":"10s","name":"up"}}"#;
@@ -39,7 +39,7 @@ async fn a_service_is_registered_shown_and_removed() {
 
 #[tokio::test]
 async fn blocking_query_on_a_local_service_sees_changes_without_a_leader() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let path = "/v1/agent/service/register";
     subject.expect_put(path, r#"{"Name":"web","Port":80}"#, 200, "").await;
     let known = subject.get("/v1/agent/service/web").await;
@@ -56,7 +56,7 @@ async fn blocking_query_on_a_local_service_sees_changes_without_a_leader() {
 
 #[tokio::test]
 async fn registers_proxies_as_plain_services_and_rejects_sidecars() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let proxy = r#"{"Name":"web-proxy","Kind":"connect-proxy","Port":20000,"Connect":{},
         "Proxy":{"DestinationServiceName":"web","Upstreams":null}}"#;
     subject.expect_put("/v1/agent/service/register", proxy, 200, "").await;
@@ -70,7 +70,7 @@ async fn registers_proxies_as_plain_services_and_rejects_sidecars() {
 
 #[tokio::test]
 async fn names_with_special_characters_can_be_read_and_removed() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     // A no-break space, a line separator, a tab, a newline, NUL, a slash, dots, a percent sign.
     for name in ["a\u{a0}b", "a\u{2028}b", "a\tb", "a\nb", "a\0b", "a/../b", "..", "100%2F", "größe+1"] {
         let service = serde_json::json!({"Name": name, "Check": {"CheckID": name, "TTL": "10s"}}).to_string();
@@ -91,8 +91,8 @@ async fn names_with_special_characters_can_be_read_and_removed() {
 }
 
 #[tokio::test]
-async fn replace_existing_checks_reaches_the_registration() {
-    let subject = Subject::start().await;
+async fn replace_existing_checks_parameter_is_passed_to_the_registration() {
+    let subject = TestApi::start().await;
     for query in ["", "?replace-existing-checks", "?replace-existing-checks=false"] {
         let path = format!("/v1/agent/service/register{query}");
         subject.expect_put(&path, r#"{"Name":"web"}"#, 200, "").await;
@@ -104,7 +104,7 @@ async fn replace_existing_checks_reaches_the_registration() {
 
 #[tokio::test]
 async fn only_ttl_checks_can_be_updated() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     subject.expect_put("/v1/agent/check/register", r#"{"Name":"up","TTL":"10s"}"#, 200, "").await;
     for (path, status) in [("pass", "passing"), ("warn", "warning"), ("fail", "critical")] {
         subject.expect_put(&format!("/v1/agent/check/{path}/up?note=a%20b"), "", 200, "").await;
@@ -146,7 +146,7 @@ async fn only_ttl_checks_can_be_updated() {
 
 #[tokio::test]
 async fn maintenance_mode_is_enabled_and_disabled() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     subject.expect_put("/v1/agent/service/register", r#"{"Name":"web"}"#, 200, "").await;
     for (path, status, text) in [
         ("maintenance", 400, "Missing value for enable"),
@@ -170,7 +170,7 @@ async fn maintenance_mode_is_enabled_and_disabled() {
 
 #[tokio::test]
 async fn status_code_reflects_the_health_of_a_local_service() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let body = r#"{"Name":"web","Check":{"TTL":"1s","Status":"warning"}}"#;
     subject.expect_put("/v1/agent/service/register", body, 200, "").await;
     let reply = subject.expect("/v1/agent/health/service/name/web?format=text", 429, "warning").await;
@@ -190,7 +190,7 @@ async fn status_code_reflects_the_health_of_a_local_service() {
 
 #[tokio::test]
 async fn members_are_listed_joined_and_removed() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     subject.members.set(vec![Member {
         name: "n1".into(),
         address: "10.0.0.1".parse().unwrap(),
@@ -226,7 +226,7 @@ async fn members_are_listed_joined_and_removed() {
 
 #[tokio::test]
 async fn agent_self_reports_the_network_coordinate() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let reported = async || {
         let myself = subject.get("/v1/agent/self").await.json();
         serde_json::from_value::<Coordinate>(myself["Coord"].clone()).unwrap()
@@ -239,7 +239,7 @@ async fn agent_self_reports_the_network_coordinate() {
 
 #[tokio::test]
 async fn leave_responds_after_the_agent_has_left() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let mut client = subject.connect().await;
     client.write("PUT /v1/agent/leave HTTP/1.1\r\nHost: t\r\n\r\n").await;
     subject.leaving.asked().await;
@@ -248,7 +248,7 @@ async fn leave_responds_after_the_agent_has_left() {
     subject.stop.cancel();
     assert_eq!(client.read(false).await.status, 200);
 
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let mut client = subject.connect().await;
     client.write("PUT /v1/agent/leave HTTP/1.1\r\nHost: t\r\n\r\n").await;
     subject.leaving.asked().await;
@@ -260,7 +260,7 @@ async fn leave_responds_after_the_agent_has_left() {
 async fn reload_responds_with_the_result_of_the_reload() {
     let (sender, mut requests) = tokio::sync::mpsc::channel(1);
     let settings = Settings { reload: Some(sender), ..Settings::default() };
-    let subject = Subject::start_with(settings, &[], false).await;
+    let subject = TestApi::start_with(settings, &[], false).await;
     let perform_reloads = async {
         for done in [Ok(()), Err("failed to parse a.json: x\nhint: y".to_owned())] {
             requests.recv().await.unwrap().send(done).unwrap();
@@ -275,14 +275,14 @@ async fn reload_responds_with_the_result_of_the_reload() {
         subject.expect_put("/v1/agent/reload", "", 503, text).await;
     };
     tokio::join!(async { drop(perform_reloads.await) }, ask);
-    let without = Subject::start().await;
+    let without = TestApi::start().await;
     let text = "this agent cannot reload its configuration";
     without.expect_put("/v1/agent/reload", "", 500, text).await;
 }
 
 #[tokio::test]
-async fn metrics_are_valid_and_prometheus_is_off() {
-    let subject = Subject::start().await;
+async fn metrics_are_valid_json_and_prometheus_is_disabled_by_default() {
+    let subject = TestApi::start().await;
     let reply = subject.get("/v1/agent/metrics").await;
     let report: serde_json::Value = serde_json::from_str(reply.text()).unwrap();
     let gauges = report["Gauges"].as_array().unwrap();

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::{Settings, Subject};
+use super::{Settings, TestApi};
 use crate::http::{Limits, Waits};
 
 /// Longer than any test should take. A query that blocks this long was not woken.
@@ -18,7 +18,7 @@ pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "{what}");
 }
 
-async fn wakes(subject: &Subject, path: &str, write: (&str, &str)) {
+async fn wakes(subject: &TestApi, path: &str, write: (&str, &str)) {
     let index = subject.get(path).await.index();
     let separator = if path.contains('?') { '&' } else { '?' };
     let blocked =
@@ -28,7 +28,7 @@ async fn wakes(subject: &Subject, path: &str, write: (&str, &str)) {
 
 trait AwaitIn: Future<Output = super::Reply> + Sized {
     /// Polls the query until it blocks, performs the write, and returns the query's response.
-    async fn await_in(self, subject: &Subject, write: (&str, &str)) -> super::Reply {
+    async fn await_in(self, subject: &TestApi, write: (&str, &str)) -> super::Reply {
         let writing = async {
             until("the query waits", || subject.replica.watched_topics() > 0).await;
             assert_eq!(subject.put(write.0, write.1).await.status, 200);
@@ -41,10 +41,10 @@ trait AwaitIn: Future<Output = super::Reply> + Sized {
 impl<F: Future<Output = super::Reply>> AwaitIn for F {}
 
 #[tokio::test]
-async fn a_query_waits_no_longer_than_the_settings_allow() {
+async fn query_wait_is_capped_by_the_configured_limits() {
     let waits = Waits { usual: Duration::from_millis(20), longest: Duration::from_millis(40) };
     let limits = Limits { waits, ..Limits::default() };
-    let subject = Subject::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
+    let subject = TestApi::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
     subject.expect_put("/v1/kv/a", "", 200, "true").await;
     let index = subject.get("/v1/kv/a").await.index();
     for wait in ["", "&wait=10m"] {
@@ -56,7 +56,7 @@ async fn a_query_waits_no_longer_than_the_settings_allow() {
 
 #[tokio::test]
 async fn a_change_wakes_the_queries_for_that_resource() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let node = r#"{"Node":"n1","Address":"10.0.0.1"}"#;
     let service = r#"{"Node":"n1","Address":"10.0.0.1","Service":{"Service":"web"}}"#;
     let check = r#"{"Node":"n1","Address":"10.0.0.1","Check":{"Name":"c"}}"#;
@@ -77,7 +77,7 @@ async fn a_change_wakes_the_queries_for_that_resource() {
 
 #[tokio::test]
 async fn query_returns_after_its_wait_if_nothing_changes() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     for path in ["/v1/kv/a?index=999&wait=20ms", "/v1/catalog/services?index=999&wait=20ms"] {
         let reply = tokio::time::timeout(DEADLINE, subject.get(path)).await.expect("the wait is over");
         assert_eq!(reply.index(), 1, "{path}");
@@ -86,7 +86,7 @@ async fn query_returns_after_its_wait_if_nothing_changes() {
 
 #[tokio::test]
 async fn no_op_write_wakes_no_query() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let node = r#"{"Node":"n1","Address":"10.0.0.1"}"#;
     subject.expect_put("/v1/catalog/register", node, 200, "true").await;
     let index = subject.get("/v1/catalog/nodes").await.index();
@@ -97,8 +97,8 @@ async fn no_op_write_wakes_no_query() {
 }
 
 #[tokio::test]
-async fn a_leader_lost_during_the_wait_is_an_error() {
-    let subject = Subject::start().await;
+async fn blocking_query_fails_if_the_leader_is_lost_during_the_wait() {
+    let subject = TestApi::start().await;
     let reading = subject.get("/v1/catalog/nodes?index=1&wait=10m");
     let writing = async {
         until("the query waits", || subject.replica.watched_topics() > 0).await;
@@ -116,7 +116,7 @@ async fn a_leader_lost_during_the_wait_is_an_error() {
 
 #[tokio::test]
 async fn a_closed_connection_ends_its_blocking_query() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let mut client = subject.connect().await;
     client.write("GET /v1/kv/a?index=1 HTTP/1.1\r\nHost: t\r\n\r\n").await;
     until("the query waits", || subject.replica.watched_topics() > 0).await;
@@ -126,7 +126,7 @@ async fn a_closed_connection_ends_its_blocking_query() {
 
 #[tokio::test]
 async fn pipelined_requests_are_served_in_order_after_a_blocking_query() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     subject.expect_put("/v1/kv/other", "behind", 200, "true").await;
     let behind = "GET /v1/kv/other?raw HTTP/1.1\r\nHost: t\r\n\r\n";
     let mut client = subject.connect().await;
@@ -145,7 +145,7 @@ async fn pipelined_requests_are_served_in_order_after_a_blocking_query() {
 
 #[tokio::test]
 async fn blocking_query_preserves_the_requested_keep_alive_behaviour() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     subject.expect_put("/v1/kv/a", "", 200, "true").await;
     for (round, (version, field, is_kept)) in [
         ("HTTP/1.1", "", true),

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::Subject;
+use super::TestApi;
 
 const WEB: &str = r#"{"Node":"n1","Address":"10.0.0.1","ID":"40e4a748-2192-161a-0510-9bf59fe950b5",
     "TaggedAddresses":{"lan":"10.0.0.1"},"NodeMeta":{"rack":"7"},
@@ -14,8 +14,8 @@ const EXTERNAL: &str = r#"{"ID":"","Node":"ext","Address":"db.example","Datacent
 const SERVICE: &str = r#"{"ID":"w1","Service":"web","Tags":["v1","Prod"],"Address":"","Meta":{"a":"\u003cb\u003e"},"Port":80,"Weights":{"Passing":1,"Warning":1},"EnableTagOverride":false,"Proxy":{"Mode":"","MeshGateway":{},"Expose":{}},"Connect":{},"CreateIndex":1,"ModifyIndex":1}"#;
 const CHECK: &str = r#"{"Node":"n1","CheckID":"service:w1","Name":"up","Status":"passing","Notes":"","Output":"ok","ServiceID":"w1","ServiceName":"web","ServiceTags":["v1","Prod"],"Type":"","Interval":"","Timeout":"","ExposedPort":0,"Definition":{},"CreateIndex":1,"ModifyIndex":1}"#;
 
-async fn with_web() -> Subject {
-    let subject = Subject::start().await;
+async fn with_web() -> TestApi {
+    let subject = TestApi::start().await;
     let reply = subject.expect_put("/v1/catalog/register", WEB, 200, "true").await;
     assert_eq!(reply.header("Content-Type"), Some("application/json"));
     let external = r#"{"Node":"ext","Address":"db.example"}"#;
@@ -96,7 +96,11 @@ async fn warning_node_check_excludes_its_services_from_passing_results() {
     );
     assert!(node_check < service_check, "the node's checks come first: {}", all.text());
     assert_eq!(all.index(), 3, "the service's index moves with the node's checks");
-    assert_eq!(subject.get("/v1/catalog/services").await.index(), 1, "the service list's index does not");
+    assert_eq!(
+        subject.get("/v1/catalog/services").await.index(),
+        1,
+        "node checks do not change the service list's index"
+    );
 }
 
 #[tokio::test]
@@ -205,7 +209,7 @@ async fn registration_keeps_its_service_mesh_fields() {
 }
 
 #[tokio::test]
-async fn an_unknown_peer_exports_nothing() {
+async fn unknown_peer_returns_empty_results() {
     let subject = with_web().await;
     for (path, nothing) in [
         ("catalog/nodes", "[]"),
@@ -274,7 +278,7 @@ async fn only_stale_reads_succeed_without_a_leader() {
 
 #[tokio::test]
 async fn rejects_invalid_query_options() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     for (query, status, text) in [
         ("index=x", 400, "Invalid index"),
         ("index=-1", 400, "Invalid index"),
@@ -291,8 +295,8 @@ async fn rejects_invalid_query_options() {
 }
 
 #[tokio::test]
-async fn status_names_the_leader_and_the_servers() {
-    let subject = Subject::start().await;
+async fn status_returns_the_leader_and_server_addresses() {
+    let subject = TestApi::start().await;
     let reply = subject.expect("/v1/status/leader", 200, r#""10.0.0.1:8300""#).await;
     assert_eq!(reply.header("X-Consul-Index"), None);
     subject.expect("/v1/status/peers?dc=dc1", 200, r#"["10.0.0.1:8300"]"#).await;

@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use super::Subject;
+use super::TestApi;
 use crate::http::{Access, ResponseHeaders, Settings};
 use crate::telemetry;
 
 #[tokio::test]
-async fn configuration_entries_are_stored_listed_compared_and_deleted() {
-    let subject = Subject::start().await;
+async fn configuration_entries_support_put_list_cas_and_delete() {
+    let subject = TestApi::start().await;
     subject.expect("/v1/config/service-defaults", 200, "[]").await;
     let entry = r#"{"Kind": "service-defaults", "Name": "web", "Protocol": "http"}"#;
     subject.expect_put("/v1/config", entry, 200, "true").await;
@@ -37,7 +37,7 @@ async fn configuration_entries_are_stored_listed_compared_and_deleted() {
 
 #[tokio::test]
 async fn mesh_and_keyring_endpoints_respond_as_disabled() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let text = "Connect must be enabled in order to use this endpoint";
     for path in ["/v1/connect/ca/roots", "/v1/discovery-chain/web", "/v1/agent/connect/ca/leaf/web"] {
         subject.expect(path, 500, text).await;
@@ -52,7 +52,7 @@ async fn mesh_and_keyring_endpoints_respond_as_disabled() {
 
 #[tokio::test]
 async fn internal_ui_endpoints_list_nodes_and_services_with_checks() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let body = json!({
         "Node": "m1", "Address": "10.0.0.1", "Service": {"Service": "web", "Tags": ["a"]},
         "Checks": [{"Name": "up", "Status": "passing"}, {"Name": "web", "ServiceID": "web", "Status": "critical"}]
@@ -71,13 +71,13 @@ async fn internal_ui_endpoints_list_nodes_and_services_with_checks() {
 }
 
 #[tokio::test]
-async fn applies_blocked_paths_write_networks_response_headers_and_prometheus_settings() {
+async fn applies_http_config_and_prometheus_settings() {
     let access =
         Access { blocked: vec!["/v1/agent/leave".to_owned()], writers: vec!["10.0.0.0/8".parse().unwrap()] };
     let headers = ResponseHeaders::new(&[("X-Team".to_owned(), "a".to_owned())].into()).unwrap();
     let telemetry = telemetry::Settings { prometheus: true, ..telemetry::Settings::default() };
     let settings = Settings { access, headers, telemetry, ..Settings::default() };
-    let subject = Subject::start_with(settings, &[], false).await;
+    let subject = TestApi::start_with(settings, &[], false).await;
     let reply = subject.expect_put("/v1/kv/a", "x", 403, "Access is restricted").await;
     assert_eq!(reply.header("X-Team"), Some("a"));
     subject.expect_put("/v1/agent/leave", "", 403, "Endpoint is blocked by agent configuration").await;

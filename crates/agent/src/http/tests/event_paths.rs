@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use super::Subject;
+use super::TestApi;
 
 #[tokio::test]
 async fn fired_event_is_listed_with_an_index_derived_from_its_id() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let empty = subject.expect("/v1/event/list", 200, "[]").await;
     assert_eq!((empty.index(), empty.header("X-Consul-KnownLeader")), (1, None));
     let fired = subject.put("/v1/event/fire/a%20b?node=^n&service=web&tag=v1", "x").await.json();
@@ -28,7 +28,7 @@ async fn fired_event_is_listed_with_an_index_derived_from_its_id() {
 
 #[tokio::test]
 async fn blocking_query_returns_when_the_latest_event_changes() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     subject.put("/v1/event/fire/one", "").await;
     let index = subject.get("/v1/event/list").await.index();
     let path = format!("/v1/event/list?index={index}&wait=60s");
@@ -42,7 +42,7 @@ async fn blocking_query_returns_when_the_latest_event_changes() {
 
 #[tokio::test]
 async fn invalid_events_get_the_consul_error_messages() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let long = "x".repeat(512);
     for (path, body, status, want) in [
         ("/v1/event/fire/", "", 400, "Missing name"),

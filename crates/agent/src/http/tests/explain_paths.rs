@@ -8,9 +8,9 @@ use corediscover_model::protocol;
 use corediscover_model::sync::plan_acl;
 use serde_json::{Value, json};
 
-use super::{Settings, Subject};
+use super::{Settings, TestApi};
 
-async fn explained(subject: &Subject, path: &str) -> Value {
+async fn explained(subject: &TestApi, path: &str) -> Value {
     let reply = subject.get(path).await;
     assert_eq!(reply.status, 200, "{path}: {}", reply.text());
     serde_json::from_slice(&reply.body).unwrap()
@@ -18,7 +18,7 @@ async fn explained(subject: &Subject, path: &str) -> Value {
 
 #[tokio::test]
 async fn explains_a_name_with_and_without_a_leader() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let web = r#"{"Node":"n2","Address":"10.0.0.2","Service":{"Service":"web","Port":80},
         "Check":{"Name":"up","Status":"critical","ServiceID":"web","Output":"refused"}}"#;
     subject.expect_put("/v1/catalog/register", web, 200, "true").await;
@@ -40,7 +40,7 @@ async fn explains_a_name_with_and_without_a_leader() {
 
 #[tokio::test]
 async fn rejects_an_unknown_record_type_and_another_datacenter() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let reply = subject.get("/v1/agent/explain/web?type=%3Cb%3E").await;
     assert_eq!((reply.status, reply.header("Content-Type")), (400, Some("text/plain; charset=utf-8")));
     subject.expect("/v1/agent/explain/web?dc=dc9", 500, "No path to datacenter").await;
@@ -52,7 +52,7 @@ async fn reports_when_acls_filter_the_explanation() {
     const READER: &str = "aaaaaaaa-2222-4222-8222-222222222222";
     let acls =
         acl::Settings { enabled: true, default_policy: DefaultPolicy::Deny, ..acl::Settings::default() };
-    let subject = Subject::start_from(Settings::default(), &[], false, acls).await;
+    let subject = TestApi::start_from(Settings::default(), &[], false, acls).await;
     subject.consensus.apply(&Command::Protocol { number: protocol::CURRENT }).unwrap();
     for command in plan_acl(&subject.replica.snapshot(), Some(&Secret::from(MANAGEMENT)), 7, 1) {
         subject.consensus.apply(&command).unwrap();

@@ -192,7 +192,7 @@ impl Consensus for FakeConsensus {
     }
 }
 
-/// Members as set by a test.
+/// A member list that the test sets.
 pub(super) struct FakeMembers {
     current: watch::Sender<MemberList>,
     events: UserEvents,

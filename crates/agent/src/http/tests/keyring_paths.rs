@@ -7,7 +7,7 @@ use corediscover_model::membership::{Member, MemberStatus, ROLE_SERVER, TAG_KEYS
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::Subject;
+use super::TestApi;
 use crate::handle::Keys;
 
 const PATH: &str = "/v1/operator/keyring";
@@ -26,10 +26,10 @@ fn member(name: &str, role: &str, status: MemberStatus, ring: &KeyRing) -> Membe
     Member { name: name.to_owned(), address: [10, 0, 0, 1].into(), port: 8301, tags, status, incarnation: 1 }
 }
 
-/// Two alive members, one of them a server, apply each keyring immediately. A failed server keeps the initial
-/// keyring.
-async fn cluster() -> (Subject, JoinSet<()>) {
-    let subject = Subject::start().await;
+/// Starts a cluster with two alive members (a server and a client), which apply each keyring immediately, and
+/// one failed server, which keeps the initial keyring.
+async fn cluster() -> (TestApi, JoinSet<()>) {
+    let subject = TestApi::start().await;
     let first = KeyRing::new(key(1));
     let (keys, members, asleep) = (subject.keys.clone(), subject.members.clone(), first.clone());
     let take = move |ring: &KeyRing| {
@@ -104,7 +104,7 @@ async fn plain_text_can_be_allowed_and_refused() {
 
 #[tokio::test]
 async fn begin_installs_the_first_encryption_key() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let (keys, mut offers) = (subject.keys.clone(), subject.keys.offers());
     let mut running = JoinSet::new();
     running.spawn(async move {

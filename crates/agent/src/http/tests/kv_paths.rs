@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::Subject;
+use super::TestApi;
 
 #[tokio::test]
 async fn keys_are_written_read_and_deleted() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let miss = subject.expect("/v1/kv/a", 404, "").await;
     assert_eq!(miss.index(), 1);
     assert_eq!(miss.header("Content-Type"), None);
@@ -44,7 +44,7 @@ async fn keys_are_written_read_and_deleted() {
 
 #[tokio::test]
 async fn key_lists_are_truncated_at_the_separator() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     subject.expect("/v1/kv/?keys", 200, "[]").await;
     subject.expect("/v1/kv/?recurse", 404, "").await;
     for key in ["a/b", "a/c/d", "a/c/e", "z"] {
@@ -63,16 +63,16 @@ async fn key_lists_are_truncated_at_the_separator() {
 
 #[tokio::test]
 async fn oversized_list_fails_with_a_hint() {
-    let subject = Subject::start().await;
-    *subject.consensus.unreadable.lock() = Some("an answer of 70000000 bytes is too long".to_owned());
-    let text = "the server could not answer: an answer of 70000000 bytes is too long\n\
+    let subject = TestApi::start().await;
+    *subject.consensus.unreadable.lock() = Some("a response of 70000000 bytes is too long".to_owned());
+    let text = "the server could not serve the read: a response of 70000000 bytes is too long\n\
                 hint: read fewer keys with a longer prefix, or only their names with ?keys, or query a server directly";
     subject.expect("/v1/kv/?recurse", 500, text).await;
 }
 
 #[tokio::test]
 async fn read_older_than_max_stale_falls_back_to_the_leader() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     subject.expect_put("/v1/kv/a", "1", 200, "true").await;
     *subject.consensus.last_contact.lock() = Duration::from_secs(9);
     for (query, asked) in [("stale&max_stale=10s", 0), ("stale&max_stale=5s", 1), ("max_stale=5s&recurse", 2)]
@@ -84,7 +84,7 @@ async fn read_older_than_max_stale_falls_back_to_the_leader() {
 
 #[tokio::test]
 async fn cas_writes_and_deletes_only_at_the_given_index() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     subject.expect_put("/v1/kv/a?cas=0", "1", 200, "true").await;
     subject.expect_put("/v1/kv/a?cas=0", "2", 200, "false").await;
     subject.expect_put("/v1/kv/a?cas=1", "2", 200, "true").await;
@@ -102,7 +102,7 @@ async fn cas_writes_and_deletes_only_at_the_given_index() {
 
 #[tokio::test]
 async fn invalid_requests_get_the_consul_error_messages() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     subject.expect("/v1/kv/", 400, "Missing key name").await;
     for (query, status, text) in [
         ("a?acquire=f&cas=1", 400, "Conflicting flags: acquire=f&cas=1"),
@@ -122,7 +122,7 @@ async fn invalid_requests_get_the_consul_error_messages() {
 
 #[tokio::test]
 async fn values_have_a_size_limit() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let limit = subject.settings.limits.value_bytes;
     assert_eq!(limit, 524_288);
     subject.expect_put("/v1/kv/big", &"x".repeat(limit), 200, "true").await;

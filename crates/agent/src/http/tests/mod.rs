@@ -37,7 +37,7 @@ use crate::acl::{Acl, Setup};
 use crate::handle::{self, AgentHandle, ClusterKeys, History, Leaving, Replica};
 
 /// An HTTP API on its own socket, and the fakes behind it.
-struct Subject {
+struct TestApi {
     address: std::net::SocketAddr,
     https: std::net::SocketAddr,
     consensus: Arc<FakeConsensus>,
@@ -52,7 +52,7 @@ struct Subject {
     _tasks: Spawner,
 }
 
-impl Subject {
+impl TestApi {
     async fn start() -> Self {
         Self::start_with(Settings::default(), &[], false).await
     }
@@ -165,7 +165,7 @@ struct Client<S> {
     stream: S,
 }
 
-/// A response.
+/// An HTTP response.
 #[derive(Debug)]
 struct Reply {
     status: u16,

@@ -2,10 +2,10 @@
 
 use serde_json::Value;
 
-use super::Subject;
+use super::TestApi;
 
 /// The node name of each row in the response.
-async fn nodes(subject: &Subject, path: &str) -> Vec<String> {
+async fn nodes(subject: &TestApi, path: &str) -> Vec<String> {
     let reply = subject.get(path).await;
     let rows: Vec<Value> = serde_json::from_slice(&reply.body).unwrap();
     let name = |row: &Value| row["Node"].as_str().or(row["Node"]["Node"].as_str()).unwrap().to_owned();
@@ -13,8 +13,8 @@ async fn nodes(subject: &Subject, path: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn rows_of_the_named_node_come_first() {
-    let subject = Subject::start().await;
+async fn near_sorts_the_rows_of_the_named_node_first() {
+    let subject = TestApi::start().await;
     for node in ["a", "n1", "z"] {
         let body = format!(
             r#"{{"Node":"{node}","Address":"10.0.0.1","Service":{{"Service":"web"}},

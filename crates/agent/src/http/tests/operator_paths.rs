@@ -6,7 +6,7 @@ use corediscover_model::catalog::{Departure, Nomination, Purpose, Swap};
 use corediscover_model::sync::servers::{Proposal, ServerReport};
 use serde_json::{Value, json};
 
-use super::{Reply, Subject};
+use super::{Reply, TestApi};
 use crate::handle::{Order, Which};
 
 const CLUSTER: &str = "9b2f3c1e-0d5a-4c7b-8e6f-1a2b3c4d5e6f";
@@ -28,8 +28,8 @@ fn server(number: u64) -> ServerReport {
     }
 }
 
-impl Subject {
-    /// Starts a subject with three servers, of which the first is the leader.
+impl TestApi {
+    /// Starts an API with three servers, of which the first is the leader.
     async fn of_three() -> Self {
         let subject = Self::start().await;
         subject.consensus.report.lock().servers = (1..=3).map(server).collect();
@@ -56,7 +56,7 @@ impl Subject {
 
 #[tokio::test]
 async fn raft_configuration_comes_from_the_leader_unless_stale() {
-    let subject = Subject::of_three().await;
+    let subject = TestApi::of_three().await;
     let shown = subject.json("/v1/operator/raft/configuration", 200).await;
     assert_eq!(shown["Index"], 0);
     assert_eq!(shown["Servers"].as_array().unwrap().len(), 3);
@@ -91,7 +91,7 @@ async fn raft_configuration_comes_from_the_leader_unless_stale() {
 
 #[tokio::test]
 async fn remove_peer_responds_after_the_removal() {
-    let subject = Subject::of_three().await;
+    let subject = TestApi::of_three().await;
     let path = "/v1/operator/raft/peer";
     let text = "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove";
     subject.expect_of("DELETE", path, 400, text).await;
@@ -113,20 +113,20 @@ async fn remove_peer_responds_after_the_removal() {
 
 #[tokio::test]
 async fn leadership_is_transferred_to_the_named_server_or_to_any() {
-    let subject = Subject::of_three().await;
+    let subject = TestApi::of_three().await;
     let path = "/v1/operator/raft/transfer-leader";
     for (method, query) in [("POST", ""), ("PUT", "?id="), ("PUT", "?id=n3")] {
         subject.expect_of(method, &format!("{path}{query}"), 200, r#"{"Success":true}"#).await;
     }
     let named = Order::Transfer(Some(Which::Id("n3".to_owned())));
     assert_eq!(*subject.consensus.orders.lock(), [Order::Transfer(None), Order::Transfer(None), named]);
-    *subject.consensus.refusal.lock() = Some("n9 is no voter".to_owned());
-    subject.expect_of("PUT", &format!("{path}?id=n9"), 500, "n9 is no voter").await;
+    *subject.consensus.refusal.lock() = Some("n9 is not a voter".to_owned());
+    subject.expect_of("PUT", &format!("{path}?id=n9"), 500, "n9 is not a voter").await;
 }
 
 #[tokio::test]
 async fn server_report_shows_pending_and_last_replacement_and_blocking_reason() {
-    let subject = Subject::of_three().await;
+    let subject = TestApi::of_three().await;
     let quiet = subject.json("/v1/operator/servers", 200).await;
     assert_eq!((&quiet["Mode"], &quiet["ReplaceAfter"]), (&json!("auto"), &json!("30s")));
     assert_eq!((&quiet["Wanted"], &quiet["WantedByOperator"]), (&json!(3), &json!(false)));
@@ -161,7 +161,7 @@ async fn server_report_shows_pending_and_last_replacement_and_blocking_reason() 
             "Leader": false, "Voter": true, "Up": false, "DeadForSeconds": 61, "LastIndex": null,
             "LastContactMs": null})
     );
-    let why = "in the place of n2: it is dead";
+    let why = "in place of n2: it is dead";
     assert_eq!(busy["Pending"], json!({"Node": "n4", "Purpose": why}));
     assert_eq!(busy["Proposal"], json!({"Old": null, "New": "n5"}));
     assert_eq!(busy["Last"], json!({"New": "n3", "Old": "n2", "Purpose": why, "At": "2023-11-14T22:13:20Z"}));
@@ -169,8 +169,8 @@ async fn server_report_shows_pending_and_last_replacement_and_blocking_reason() 
 }
 
 #[tokio::test]
-async fn the_number_of_servers_is_set_within_its_limits() {
-    let subject = Subject::of_three().await;
+async fn server_count_must_be_within_limits() {
+    let subject = TestApi::of_three().await;
     let missing = "Missing or invalid ?count: expected the number of servers";
     for (query, status, body) in [
         ("", 400, missing),
@@ -188,8 +188,8 @@ async fn the_number_of_servers_is_set_within_its_limits() {
 }
 
 #[tokio::test]
-async fn a_server_is_replaced_by_proposal_or_by_name() {
-    let subject = Subject::of_three().await;
+async fn replaces_the_proposed_or_the_named_server() {
+    let subject = TestApi::of_three().await;
     let path = "/v1/operator/servers/replace";
     subject.expect_put(path, "", 200, "true").await;
     subject.expect_put(&format!("{path}?old=n2&new=n4"), "", 200, "true").await;
@@ -201,7 +201,7 @@ async fn a_server_is_replaced_by_proposal_or_by_name() {
 
 #[tokio::test]
 async fn recover_requires_the_cluster_id_and_returns_the_successor_id() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let missing = "Missing or invalid ?cluster: expected the cluster's id";
     subject.expect_put("/v1/operator/recover", "", 400, missing).await;
     subject.expect_put("/v1/operator/recover?cluster=dc1", "", 400, missing).await;
@@ -217,7 +217,7 @@ async fn recover_requires_the_cluster_id_and_returns_the_successor_id() {
 
 #[tokio::test]
 async fn the_autopilot_configuration_is_replaced_as_a_whole() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let path = "/v1/operator/autopilot/configuration";
     let defaults = json!({"CleanupDeadServers": true, "LastContactThreshold": "200ms", "MaxTrailingLogs": 250,
         "MinQuorum": 0, "ServerStabilizationTime": "10s", "RedundancyZoneTag": "", "DisableUpgradeMigration": false,
@@ -250,7 +250,7 @@ async fn the_autopilot_configuration_is_replaced_as_a_whole() {
 
 #[tokio::test]
 async fn an_invalid_autopilot_configuration_changes_nothing() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let path = "/v1/operator/autopilot/configuration";
     let before = subject.json(path, 200).await;
     let wrong = |text: &str| format!("Error parsing autopilot config: {text}");
@@ -278,7 +278,7 @@ async fn an_invalid_autopilot_configuration_changes_nothing() {
 
 #[tokio::test]
 async fn autopilot_health_returns_429_while_a_server_is_down_or_lags() {
-    let subject = Subject::of_three().await;
+    let subject = TestApi::of_three().await;
     let health = subject.json("/v1/operator/autopilot/health", 200).await;
     assert_eq!((&health["Healthy"], &health["FailureTolerance"]), (&json!(true), &json!(1)));
     let row = &health["Servers"][1];
@@ -312,7 +312,7 @@ async fn autopilot_health_returns_429_while_a_server_is_down_or_lags() {
 
 #[tokio::test]
 async fn autopilot_state_names_leader_voters_and_non_voters() {
-    let subject = Subject::of_three().await;
+    let subject = TestApi::of_three().await;
     subject.consensus.report.lock().servers[2].voter = false;
     let state = subject.json("/v1/operator/autopilot/state", 200).await;
     assert_eq!((&state["Healthy"], &state["Leader"]), (&json!(true), &json!("i1")));
@@ -324,7 +324,7 @@ async fn autopilot_state_names_leader_voters_and_non_voters() {
 
 #[tokio::test]
 async fn operator_routes_fail_on_wrong_method_other_datacenter_or_no_leader() {
-    let subject = Subject::of_three().await;
+    let subject = TestApi::of_three().await;
     let recover = format!("recover?cluster={CLUSTER}");
     let all = [
         ("GET", "raft/configuration"),

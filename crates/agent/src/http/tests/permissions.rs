@@ -15,7 +15,7 @@ use corediscover_model::sync::plan_acl;
 use serde_json::Value;
 
 use super::blocking::until;
-use super::{Reply, Settings, Subject};
+use super::{Reply, Settings, TestApi};
 use crate::handle::{Consensus as _, Local as _, Members as _};
 use crate::http::{Permission, Route, routes};
 
@@ -26,7 +26,7 @@ pub(super) const READER: (&str, &str) =
     ("bbbbbbbb-1111-4111-8111-111111111111", "cccccccc-1111-4111-8111-111111111111");
 pub(super) const FILTERED: &str = "X-Consul-Results-Filtered-By-ACLs";
 const REGISTER: &str = "/v1/catalog/register";
-/// A marker that appears in the rows that [`Subject::seed`] registers.
+/// A marker that appears in the rows that [`TestApi::seed`] registers.
 const ADDRESS: &str = "10.9.9.9";
 /// As in Consul, anyone who knows a prepared query's name may execute it. The results are filtered by the
 /// caller's permissions.
@@ -62,8 +62,8 @@ pub(super) struct State {
     orders: usize,
 }
 
-impl Subject {
-    /// Starts a subject with ACLs, a default policy of deny, and the built-in tokens.
+impl TestApi {
+    /// Starts an API with ACLs, a default policy of deny, and the built-in tokens.
     pub(super) async fn guarded() -> Self {
         let acls =
             acl::Settings { enabled: true, default_policy: DefaultPolicy::Deny, ..acl::Settings::default() };
@@ -141,7 +141,7 @@ impl Subject {
         (reply.status, index.map(str::to_owned), reply.text().to_owned())
     }
 
-    /// Like [`Subject::observe`], without a token. Asserts that the request changes nothing.
+    /// Like [`TestApi::observe`], without a token. Asserts that the request changes nothing.
     async fn observe_anonymously(&self, route: &Route, ids: &Ids) -> Observed {
         let before = self.state();
         let observed = self.observe("", route, ids).await;
@@ -173,7 +173,7 @@ pub(super) fn policy(rules: &str) -> Policy {
     }
 }
 
-/// Builds a request path that refers to the data from [`Subject::seed`].
+/// Builds a request path that refers to the data from [`TestApi::seed`].
 fn target(path: &str, ids: &Ids) -> String {
     let parameter: &str = match path {
         "/v1/kv/*" => "kept/key",
@@ -217,7 +217,7 @@ fn body(path: &str) -> &'static str {
 /// must see no difference.
 #[tokio::test]
 async fn no_route_reveals_or_changes_anything_without_a_token() {
-    let subject = Subject::guarded().await;
+    let subject = TestApi::guarded().await;
     let nothing = "eeeeeeee-1111-4111-8111-111111111111";
     let nothing = Ids { session: nothing.to_owned(), query: nothing.to_owned() };
     let decides_itself =
@@ -255,7 +255,7 @@ async fn no_route_reveals_or_changes_anything_without_a_token() {
 
 #[tokio::test]
 async fn anonymous_write_to_an_unknown_object_does_not_reach_the_log() {
-    let subject = Subject::guarded().await;
+    let subject = TestApi::guarded().await;
     subject.seed().await;
     let id = "eeeeeeee-1111-4111-8111-111111111111";
     let nameless = format!(r#"{{"Session":"{id}","Service":{{"Service":"kept"}}}}"#);
@@ -275,7 +275,7 @@ async fn anonymous_write_to_an_unknown_object_does_not_reach_the_log() {
 
 #[tokio::test]
 async fn lists_are_filtered_by_acls_and_set_the_filtered_header() {
-    let subject = Subject::guarded().await;
+    let subject = TestApi::guarded().await;
     subject.grant("node_prefix \"\" { policy = \"read\" }\nservice \"web\" { policy = \"read\" }");
     for service in ["web", "db"] {
         let body = format!(r#"{{"Node":"a","Address":"10.0.0.1","Service":{{"Service":"{service}"}}}}"#);
@@ -298,7 +298,7 @@ async fn lists_are_filtered_by_acls_and_set_the_filtered_header() {
 
 #[tokio::test]
 async fn readable_prepared_query_is_not_marked_as_filtered() {
-    let subject = Subject::guarded().await;
+    let subject = TestApi::guarded().await;
     subject.grant("query \"web\" { policy = \"read\" }");
     let mut paths = vec!["/v1/query".to_owned()];
     for name in ["web", "db"] {
@@ -317,7 +317,7 @@ async fn readable_prepared_query_is_not_marked_as_filtered() {
 
 #[tokio::test]
 async fn blocking_query_ignores_hidden_changes_and_fails_after_revocation() {
-    let subject = Subject::guarded().await;
+    let subject = TestApi::guarded().await;
     subject.grant("service_prefix \"web\" { policy = \"read\" }\nkey_prefix \"web/\" { policy = \"read\" }");
     let service = |name: &str| {
         format!(r#"{{"Node":"a","Address":"10.0.0.1","Service":{{"ID":"{name}","Service":"{name}"}}}}"#)

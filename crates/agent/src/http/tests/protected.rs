@@ -8,13 +8,13 @@ use serde_json::Value;
 
 use super::blocking::until;
 use super::permissions::{FILTERED, MANAGEMENT, READER, policy};
-use super::{Reply, Subject};
+use super::{Reply, TestApi};
 
 const REGISTER: &str = "/v1/catalog/register";
 /// The id of the node `db1`.
 const ID: &str = "ffffffff-1111-4111-8111-111111111111";
 
-impl Subject {
+impl TestApi {
     /// Returns the response to a blocking query by [`READER`] when `change` is applied during the wait.
     async fn response_after(&self, path: &str, change: TableCommand) -> (u16, String) {
         let index = self.send_as(READER.0, "GET", path, "").await.index();
@@ -44,7 +44,7 @@ impl Subject {
 #[tokio::test]
 async fn token_revoked_during_a_blocking_query_gets_403() {
     for path in ["/v1/acl/tokens", "/v1/kv/web"] {
-        let subject = Subject::guarded().await;
+        let subject = TestApi::guarded().await;
         subject.manage("PUT", "/v1/kv/web", "old").await;
         subject.grant("acl = \"write\"\nkey \"web\" { policy = \"read\" }");
         let revoke = AclTokenCommand::Delete { accessor_id: READER.1.to_owned() };
@@ -55,7 +55,7 @@ async fn token_revoked_during_a_blocking_query_gets_403() {
 
 #[tokio::test]
 async fn blocking_query_applies_policy_changes_made_during_the_wait() {
-    let subject = Subject::guarded().await;
+    let subject = TestApi::guarded().await;
     subject.manage("PUT", "/v1/kv/web", "old").await;
     subject.grant("key \"web\" { policy = \"read\" }");
     let less = AclPolicyCommand::Update(Box::new(policy("key \"web\" { policy = \"deny\" }")));
@@ -65,7 +65,7 @@ async fn blocking_query_applies_policy_changes_made_during_the_wait() {
 
 #[tokio::test]
 async fn node_acl_is_not_bypassed_by_case_or_node_id() {
-    let subject = Subject::guarded().await;
+    let subject = TestApi::guarded().await;
     let node = format!(r#"{{"Node":"db1","ID":"{ID}","Address":"10.0.0.1","Service":{{"Service":"db"}}}}"#);
     subject.manage("PUT", REGISTER, &node).await;
     subject.grant(
@@ -100,7 +100,7 @@ async fn node_acl_is_not_bypassed_by_case_or_node_id() {
 
 #[tokio::test]
 async fn acls_protect_objects_missing_from_a_lagging_replica() {
-    let subject = Subject::guarded().await;
+    let subject = TestApi::guarded().await;
     let alive = r#"{"CheckID":"serfHealth","Name":"alive","Status":"passing"}"#;
     let node = |service: &str| {
         let service = format!(r#"{{"ID":"1","Service":"{service}"}}"#);
@@ -135,7 +135,7 @@ async fn acls_protect_objects_missing_from_a_lagging_replica() {
 
 #[tokio::test]
 async fn anonymous_caller_does_not_learn_which_machine_is_rebooting() {
-    let subject = Subject::guarded().await;
+    let subject = TestApi::guarded().await;
     subject.manage("PUT", REGISTER, r#"{"Node":"db1","Address":"10.0.0.1"}"#).await;
     assert_eq!(subject.ask_to_reboot(MANAGEMENT, "db1").await.status, 200);
     let response = subject.ask_to_reboot("", "unknown").await;
@@ -149,7 +149,7 @@ async fn anonymous_caller_does_not_learn_which_machine_is_rebooting() {
 
 #[tokio::test]
 async fn check_list_is_marked_filtered_only_if_a_check_is_hidden() {
-    let subject = Subject::guarded().await;
+    let subject = TestApi::guarded().await;
     subject.grant("node \"a\" { policy = \"read\" }");
     for (node, status) in [("a", "passing"), ("b", "critical")] {
         let body = format!(

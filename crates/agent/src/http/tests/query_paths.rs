@@ -4,10 +4,10 @@ use corediscover_model::catalog::Command;
 use corediscover_model::protocol;
 use serde_json::{Value, json};
 
-use super::{Reply, Subject};
+use super::{Reply, TestApi};
 
-async fn start() -> Subject {
-    let subject = Subject::start().await;
+async fn start() -> TestApi {
+    let subject = TestApi::start().await;
     subject.consensus.apply(&Command::Protocol { number: protocol::CURRENT }).unwrap();
     for (node, tag, status) in [
         ("a", "blue", "passing"),
@@ -23,17 +23,17 @@ async fn start() -> Subject {
     subject
 }
 
-async fn post(subject: &Subject, body: &str) -> Reply {
+async fn post(subject: &TestApi, body: &str) -> Reply {
     subject.connect().await.send("POST", "/v1/query", body).await
 }
 
-async fn create(subject: &Subject, body: &Value) -> String {
+async fn create(subject: &TestApi, body: &Value) -> String {
     let created = post(subject, &body.to_string()).await.json();
     created["ID"].as_str().unwrap().to_owned()
 }
 
 /// Executes a query and returns the node names, sorted if `sorted` is set.
-async fn execute(subject: &Subject, path: &str, sorted: bool) -> Vec<String> {
+async fn execute(subject: &TestApi, path: &str, sorted: bool) -> Vec<String> {
     let reply = subject.get(&format!("/v1/query/{path}")).await;
     assert_eq!(reply.status, 200, "{path}: {}", reply.text());
     let answer: Value = serde_json::from_slice(&reply.body).unwrap();
@@ -46,7 +46,7 @@ async fn execute(subject: &Subject, path: &str, sorted: bool) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_query_finds_the_instances_that_its_definition_selects() {
+async fn executing_a_query_returns_the_matching_instances() {
     let subject = start().await;
     for (number, (service, want)) in [
         (json!({}), vec!["a", "b", "n1"]),

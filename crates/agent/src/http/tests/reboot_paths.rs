@@ -5,13 +5,13 @@ use corediscover_model::catalog::tables::reboot_lock::{Grant, RebootLock, Reboot
 use corediscover_model::catalog::{Command, Reply as Outcome, TableCommand};
 use serde_json::Value;
 
-use super::{Reply, Subject};
+use super::{Reply, TestApi};
 
 const HEADER: &str = "fleet-lock-protocol: true\r\n";
 /// A request from Zincati on n1. Its id does not identify the machine.
 const ZINCATI: &str = r#"{"client_params": {"group": "default", "id": "c988d2509fdf5cdcbed39037c56406fb"}}"#;
 
-impl Subject {
+impl TestApi {
     async fn post(&self, path: &str, header: &str, body: &str) -> Reply {
         let mut client = self.connect().await;
         let length = body.len();
@@ -44,7 +44,7 @@ impl Subject {
 
 #[tokio::test]
 async fn lock_is_exclusive_and_released_only_after_services_recover() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     subject.consensus.apply(&Command::Protocol { number: 2 }).unwrap();
     let other = r#"{"client_params": {"group": "workers", "node_uuid": "n2"}}"#;
     subject.web("n1", "passing").await;
@@ -57,7 +57,7 @@ async fn lock_is_exclusive_and_released_only_after_services_recover() {
     subject.granted("/v1/pre-reboot", ZINCATI).await;
     subject.granted("/v1/pre-reboot", ZINCATI).await;
     let why = subject.refused("/v1/pre-reboot", HEADER, other, 409, "failed_lock_semaphore_full").await;
-    assert_eq!(why, "n1 reboots now, and only one machine reboots at a time");
+    assert_eq!(why, "n1 is rebooting, and only one machine may reboot at a time");
     subject.granted("/v1/steady-state", other).await;
     let shown = subject.get("/v1/operator/reboot-lock").await;
     let shown: Value = serde_json::from_slice(&shown.body).unwrap();
@@ -79,7 +79,7 @@ async fn lock_is_exclusive_and_released_only_after_services_recover() {
 
 #[tokio::test]
 async fn machine_that_stays_down_keeps_the_lock_and_raises_an_alarm() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     subject.consensus.apply(&Command::Protocol { number: 2 }).unwrap();
     let services = [("web".to_owned(), 1)].into();
     let grant = Grant { id: "n2".to_owned(), node: "n2".to_owned(), at: 1000, services };
@@ -90,13 +90,13 @@ async fn machine_that_stays_down_keeps_the_lock_and_raises_an_alarm() {
     let shown = subject.get("/v1/operator/reboot-lock?stale").await;
     let shown: Value = serde_json::from_slice(&shown.body).unwrap();
     let alarm = shown["Alarm"].as_str().unwrap();
-    assert!(alarm.starts_with("n2 went to reboot ") && alarm.contains(": web has 0 of the 1 "), "{alarm}");
+    assert!(alarm.starts_with("n2 started rebooting ") && alarm.contains(": web has 0 of the 1 "), "{alarm}");
     subject.refused("/v1/pre-reboot", HEADER, ZINCATI, 409, "failed_lock_semaphore_full").await;
 }
 
 #[tokio::test]
 async fn rejects_malformed_fleetlock_requests_with_the_reason() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     for (header, body, part) in [
         ("", ZINCATI, "`fleet-lock-protocol: true` is missing"),
         ("fleet-lock-protocol: yes\r\n", ZINCATI, "`fleet-lock-protocol: true` is missing"),

@@ -1,13 +1,13 @@
 //! Tests of `/v1/session` and of locks in `/v1/kv`.
 
-use super::Subject;
+use super::TestApi;
 
 const UNKNOWN: &str = "cccccccc-1111-4111-8111-111111111111";
 /// Not a UUID, but Consul still looks it up.
 const WITHOUT_HYPHENS: &str = "111111111111111111111111111111111111";
 
-impl Subject {
-    /// Starts a subject with this agent's node in the catalog, which sessions require.
+impl TestApi {
+    /// Starts an API with this agent's node in the catalog, which sessions require.
     async fn with_node() -> Self {
         let subject = Self::start().await;
         let node =
@@ -26,7 +26,7 @@ impl Subject {
 
 #[tokio::test]
 async fn a_session_is_shown_renewed_and_destroyed() {
-    let subject = Subject::with_node().await;
+    let subject = TestApi::with_node().await;
     subject.expect("/v1/session/list", 200, "[]").await;
     let id = subject.session(r#"{"Name":"x","TTL":"10s"}"#).await;
     let row = format!(
@@ -46,7 +46,7 @@ async fn a_session_is_shown_renewed_and_destroyed() {
 
 #[tokio::test]
 async fn a_lock_has_one_holder() {
-    let subject = Subject::with_node().await;
+    let subject = TestApi::with_node().await;
     let (one, two) = (subject.session("").await, subject.session(r#"{"LockDelay":"0s"}"#).await);
     for (request, answer) in [
         (format!("acquire={one}"), "true"),
@@ -69,7 +69,7 @@ async fn a_lock_has_one_holder() {
 
 #[tokio::test]
 async fn invalid_requests_get_the_consul_error_messages() {
-    let subject = Subject::with_node().await;
+    let subject = TestApi::with_node().await;
     let no_uuid = "failed session lookup: index error: UUID must be 36 characters";
     let body = r#"{"TTL":"5s"}"#;
     for (path, body, status, text) in [

@@ -5,9 +5,9 @@ use std::time::Duration;
 use corediscover_model::catalog::Command;
 use tokio::io::AsyncWriteExt as _;
 
-use super::{Reply, Subject};
+use super::{Reply, TestApi};
 
-async fn restore(subject: &Subject, path: &str, file: &[u8]) -> Reply {
+async fn restore(subject: &TestApi, path: &str, file: &[u8]) -> Reply {
     let mut client = subject.connect().await;
     let length = file.len();
     client.write(&format!("PUT {path} HTTP/1.1\r\nHost: test\r\nContent-Length: {length}\r\n\r\n")).await;
@@ -17,7 +17,7 @@ async fn restore(subject: &Subject, path: &str, file: &[u8]) -> Reply {
 
 #[tokio::test]
 async fn restore_replaces_all_rows_and_wakes_blocking_queries() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     subject.consensus.apply(&Command::Protocol { number: 2 }).unwrap();
     subject.expect_put("/v1/kv/a", "1", 200, "true").await;
     let saved = subject.get("/v1/snapshot").await;
@@ -41,7 +41,7 @@ async fn restore_replaces_all_rows_and_wakes_blocking_queries() {
 
 #[tokio::test]
 async fn invalid_snapshot_gets_the_consul_error_and_changes_nothing() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     subject.expect_put("/v1/kv/a", "1", 200, "true").await;
     for (path, body, want) in [
         ("/v1/snapshot", "garbage", "failed to decompress snapshot: unexpected EOF"),

@@ -9,7 +9,7 @@ use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
-use super::{Client, Subject};
+use super::{Client, TestApi};
 use crate::http::{Access, Address, Limits, Settings, bind};
 
 /// Longer than any test may take.
@@ -17,7 +17,7 @@ const DEADLINE: Duration = Duration::from_mins(1);
 
 #[tokio::test]
 async fn wrong_methods_get_405_and_unknown_paths_404() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let mut client = subject.connect().await;
     for (method, path, allow) in [
         ("POST", "/v1/kv/a", "OPTIONS,GET,PUT,DELETE"),
@@ -42,17 +42,17 @@ async fn wrong_methods_get_405_and_unknown_paths_404() {
 }
 
 #[tokio::test]
-async fn pretty_is_indented_and_ends_in_a_newline() {
-    let subject = Subject::start().await;
+async fn pretty_output_is_indented_and_ends_in_a_newline() {
+    let subject = TestApi::start().await;
     subject.expect("/v1/catalog/datacenters?pretty=0", 200, "[\n    \"dc1\"\n]\n").await;
-    let always = Subject::start_with(Settings::default(), &[], true).await;
+    let always = TestApi::start_with(Settings::default(), &[], true).await;
     always.expect("/v1/catalog/datacenters", 200, "[\n    \"dc1\"\n]\n").await;
     always.expect("/v1/kv/none", 404, "").await;
 }
 
 #[tokio::test]
 async fn one_connection_serves_many_requests() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let mut client = subject.connect().await;
     for _ in 0..50 {
         assert_eq!(client.send("PUT", "/v1/kv/a", "x").await.text(), "true");
@@ -64,7 +64,7 @@ async fn one_connection_serves_many_requests() {
 async fn slow_request_headers_and_bodies_time_out() {
     let short = Duration::from_millis(50);
     let limits = Limits { head_deadline: short, body_deadline: short, ..Limits::default() };
-    let subject = Subject::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
+    let subject = TestApi::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
     let begin = std::time::Instant::now();
     let mut slow = subject.connect().await;
     slow.write("GET /v1/kv/a HTTP/1.1\r\nHost: t\r\nX: ").await;
@@ -83,7 +83,7 @@ async fn slow_request_headers_and_bodies_time_out() {
 #[tokio::test]
 async fn header_timeout_starts_at_the_first_byte() {
     let limits = Limits { head_deadline: Duration::from_millis(200), ..Limits::default() };
-    let subject = Subject::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
+    let subject = TestApi::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
     let mut patient = subject.connect().await;
     assert_eq!(patient.send("GET", "/v1/kv/a", "").await.status, 404);
     let mut slow = subject.connect().await;
@@ -106,7 +106,7 @@ async fn header_timeout_starts_at_the_first_byte() {
 #[tokio::test]
 async fn idle_connections_are_closed() {
     let limits = Limits { idle_deadline: Duration::from_millis(50), ..Limits::default() };
-    let subject = Subject::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
+    let subject = TestApi::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
     let mut idle = subject.connect().await;
     let rest =
         tokio::time::timeout(DEADLINE, idle.read_to_end()).await.expect("the server closes the connection");
@@ -116,7 +116,7 @@ async fn idle_connections_are_closed() {
 #[tokio::test]
 async fn bodies_have_a_size_limit() {
     let limits = Limits { body_bytes: 100, ..Limits::default() };
-    let subject = Subject::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
+    let subject = TestApi::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
     let reply = subject.put("/v1/agent/service/register", &"x".repeat(101)).await;
     assert_eq!(reply.status, 413);
     assert!(reply.text().starts_with("Request body(101 bytes) too large, max size: 100 bytes. See https://"));
@@ -125,7 +125,7 @@ async fn bodies_have_a_size_limit() {
 #[tokio::test]
 async fn client_sending_a_large_body_still_receives_the_error() {
     let access = Access { blocked: vec!["/v1/kv/secret".to_owned()], ..Access::default() };
-    let subject = Subject::start_with(Settings { access, ..Settings::default() }, &[], false).await;
+    let subject = TestApi::start_with(Settings { access, ..Settings::default() }, &[], false).await;
     let body = "x".repeat(1 << 20);
     let mut client = subject.connect().await;
     for (method, path, status) in [
@@ -143,7 +143,7 @@ async fn client_sending_a_large_body_still_receives_the_error() {
 
 #[tokio::test]
 async fn request_headers_have_a_size_limit() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let mut client = subject.connect().await;
     let reply = client.send("GET", &format!("/v1/kv/{}", "k".repeat(60_000)), "").await;
     assert_eq!(reply.status, 404);
@@ -157,7 +157,7 @@ async fn request_headers_have_a_size_limit() {
 #[tokio::test]
 async fn loopback_is_exempt_from_the_per_client_limit_but_not_the_total() {
     let limits = Limits { connections_per_client: 2, connections: 4, ..Limits::default() };
-    let subject = Subject::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
+    let subject = TestApi::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
     let mut open = Vec::new();
     for _ in 0..4 {
         let mut client = subject.connect().await;
@@ -196,7 +196,7 @@ async fn connection_limit_does_not_evict_a_response_in_progress() {
     // Larger than the kernel's socket buffers.
     const LENGTH: usize = 32 << 20;
     let limits = Limits { connections: 2, ..Limits::default() };
-    let subject = Subject::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
+    let subject = TestApi::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
     let value = vec![b'v'; LENGTH].into();
     let write = KvWrite { key: "long".to_owned(), value, flags: 0, condition: Condition::None };
     subject.consensus.apply(&Command::KvWrite(write)).unwrap();
@@ -221,7 +221,7 @@ async fn a_unix_socket_serves_the_same_api() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("http.sock");
     let address: Address = format!("unix://{}", path.display()).parse().unwrap();
-    let subject = Subject::start_with(Settings::default(), std::slice::from_ref(&address), false).await;
+    let subject = TestApi::start_with(Settings::default(), std::slice::from_ref(&address), false).await;
     let mut client = Client::new(UnixStream::connect(&path).await.unwrap());
     assert_eq!(client.send("GET", "/v1/catalog/datacenters", "").await.text(), r#"["dc1"]"#);
     let error = bind(std::slice::from_ref(&address)).await.err().unwrap();
@@ -254,7 +254,7 @@ async fn does_not_replace_a_unix_socket_with_a_full_backlog() {
 
 #[tokio::test]
 async fn https_serves_the_api_and_rejects_plain_http_with_a_message() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let connector = TlsConnector::from(Arc::new(tls::client(Trust::Anybody, None).unwrap()));
     let stream = TcpStream::connect(subject.https).await.unwrap();
     let stream = connector.connect("localhost".try_into().unwrap(), stream).await.unwrap();
@@ -270,7 +270,7 @@ async fn https_serves_the_api_and_rejects_plain_http_with_a_message() {
 
 #[tokio::test]
 async fn shutdown_closes_idle_connections_and_ends_blocking_queries_with_503() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let mut idle = subject.connect().await;
     assert_eq!(idle.send("GET", "/v1/kv/a", "").await.status, 404);
     let mut waiting = subject.connect().await;

@@ -1,6 +1,6 @@
 //! Tests of `/v1/txn`.
 
-use super::Subject;
+use super::TestApi;
 
 /// The fields that Consul adds to the response of a read-only transaction.
 const READ: &str =
@@ -16,7 +16,7 @@ fn failed(op: usize, what: &str) -> String {
 
 #[tokio::test]
 async fn operations_see_earlier_operations_and_commit_atomically() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let body = format!(r#"[{},{{"KV":{{"Verb":"get","Key":"a"}}}}]"#, set("a", "MQ=="));
     let row = |value| {
         format!(
@@ -59,7 +59,7 @@ async fn operations_see_earlier_operations_and_commit_atomically() {
 
 #[tokio::test]
 async fn nodes_services_and_checks_are_registered_in_one_transaction() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let body = r#"[{"Node":{"Verb":"set","Node":{"Node":"n","Address":"10.0.0.1"}}},
         {"Service":{"Verb":"cas","Node":"n","Service":{"Service":"web","Port":80,"ModifyIndex":0}}},
         {"Check":{"Verb":"set","Check":{"Node":"n","CheckID":"c","ServiceID":"web","Status":"passing"}}}]"#;
@@ -79,7 +79,7 @@ async fn nodes_services_and_checks_are_registered_in_one_transaction() {
 
 #[tokio::test]
 async fn accepts_a_service_in_the_agent_api_format() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let body = r#"[{"Node":{"Verb":"set","Node":{"Node":"n","Address":"10.0.0.1"}}},
         {"Service":{"Verb":"set","Node":"n","Service":{"Service":"web","ContentHash":"1f","Datacenter":"dc1"}}}]"#;
     let reply = subject.put("/v1/txn", body).await;
@@ -89,7 +89,7 @@ async fn accepts_a_service_in_the_agent_api_format() {
 
 #[tokio::test]
 async fn rejects_oversized_and_malformed_transactions() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let many = |count| format!("[{}]", vec![set("a", ""); count].join(","));
     assert_eq!(subject.put("/v1/txn", &many(128)).await.status, 200);
     let too_many = "Transaction contains too many operations (129 > 128)";

@@ -2,12 +2,12 @@
 
 use corediscover_model::history::Change;
 
-use super::{Settings, Subject};
+use super::{Settings, TestApi};
 use crate::http::UiAccess;
 
 #[tokio::test]
 async fn root_redirects_to_the_ui_served_with_a_strict_csp() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     for path in ["/", "/ui", "/ui/dc1/services", "/ui/dc1/services/web.v1/instances"] {
         let reply = subject.expect(path, 307, "").await;
         assert_eq!(reply.header("Location"), Some("/ui/"));
@@ -32,7 +32,7 @@ async fn root_redirects_to_the_ui_served_with_a_strict_csp() {
 #[tokio::test]
 async fn disabled_ui_explains_how_to_enable_it() {
     let settings = Settings { ui: UiAccess::Nobody, ..Settings::default() };
-    let subject = Subject::start_with(settings, &[], false).await;
+    let subject = TestApi::start_with(settings, &[], false).await;
     for (path, status) in [("/", 200), ("/ui/", 404), ("/ui/main.js", 404)] {
         let reply = subject.get(path).await;
         assert_eq!(reply.status, status, "{path}");
@@ -41,8 +41,8 @@ async fn disabled_ui_explains_how_to_enable_it() {
 }
 
 #[tokio::test]
-async fn a_service_is_summarised_with_the_health_of_its_instances() {
-    let subject = Subject::start().await;
+async fn service_summary_counts_checks_and_instances_by_health() {
+    let subject = TestApi::start().await;
     subject.expect("/v1/internal/ui/services", 200, "[]").await;
     let register = |node: &str, status: &str| {
         let service = r#"{"ID":"w","Service":"web","Tags":["b","a"]}"#;
@@ -71,7 +71,7 @@ async fn a_service_is_summarised_with_the_health_of_its_instances() {
 
 #[tokio::test]
 async fn locked_keys_are_listed_without_their_values() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     subject.expect("/v1/session/locks", 200, "[]").await;
     let node = r#"{"Node":"n1","Address":"h"}"#;
     subject.expect_put("/v1/catalog/register", node, 200, "true").await;
@@ -90,7 +90,7 @@ async fn locked_keys_are_listed_without_their_values() {
 
 #[tokio::test]
 async fn history_lists_changes_and_supports_blocking_queries() {
-    let subject = Subject::start().await;
+    let subject = TestApi::start().await;
     let empty = subject.expect("/v1/agent/history", 200, "[]").await;
     assert_eq!(empty.index(), 1);
     let change = Change { node: "n1".into(), to: "added", ..Change::default() };

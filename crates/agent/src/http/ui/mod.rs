@@ -85,7 +85,8 @@ pub(super) fn file(access: UiAccess, client: Option<IpAddr>, method: &str, rest:
     };
     match FILES.iter().find(|file| file.name == name) {
         Some(file) => Answer::page(file.content_type, file.bytes),
-        // Consul has a path for each view, which bookmarks and dashboards may link to.
+        // Consul's UI has a path for each view. Redirect these, because bookmarks and dashboards may link to
+        // them.
         None if name.contains('/') || !name.contains('.') => to_index(),
         None => super::not_found(),
     }
@@ -104,7 +105,7 @@ mod tests {
     use super::{FILES, UiAccess};
 
     #[test]
-    fn every_file_of_the_page_is_served() {
+    fn every_ui_file_is_embedded() {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http/ui/page");
         let found = std::fs::read_dir(dir).unwrap();
         let found: BTreeSet<String> =

@@ -1,6 +1,6 @@
 // The agent's HTTP API: single requests, and data that is kept up to date by blocking queries.
 
-/** The wait time of a blocking query. An agent that disappears silently is detected after this time. */
+/** The wait time of a blocking query. It bounds how long a silently lost agent goes unnoticed. */
 const WAIT_SECONDS = 20;
 /** The request timeout. The agent adds up to 1/16 of jitter to the wait, and needs time to respond. */
 const ANSWER_MS_MAX = WAIT_SECONDS * 1000 * 1.1 + 8000;
@@ -95,11 +95,11 @@ export async function ask(url, { method = 'GET', body, signal, missing } = {}) {
     throw error;
   }
   const isDenied = answer.status === 403 && /^(Permission denied|ACL not found)/.test(text);
-  // A denial always reports that there is no known leader, so ignore the header.
+  // A denied request always has `X-Consul-KnownLeader: false`, so ignore that header.
   const known = isDenied ? null : answer.headers.get('X-Consul-KnownLeader');
   const leader = known === null ? connection.leader : known === 'true';
   const contact = leader ? 0 : Number(answer.headers.get('X-Consul-LastContact') ?? connection.contact);
-  // The filtered header is only sent to callers with a token.
+  // The agent sends `X-Consul-Results-Filtered-By-ACLs` only to callers with a token.
   const isPart = sent ? answer.headers.get('X-Consul-Results-Filtered-By-ACLs') === 'true'
     : answer.headers.get('X-Consul-Default-ACL-Policy') === 'deny';
   // A response to a request with a previous token says nothing about the current token.

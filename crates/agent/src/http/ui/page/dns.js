@@ -1,5 +1,5 @@
-// The DNS view: shows the answer for any name, and for each instance the steps from registration to DNS and
-// which one fails.
+// The DNS view: shows the DNS answer for any name. For each instance, it lists the steps from registration to
+// DNS and marks the step that fails.
 
 import { follow, path } from './api.js';
 import { draw, h } from './dom.js';
@@ -41,10 +41,10 @@ const chain = found => h('li', { 'data-key': `${found.Node} ${found.ID}`, class:
   ]),
   h('div', null, links(found.Links)));
 
-/** A hint about unregistered containers. Only Docker knows them, so only the CLI can include them in the explanation. */
+/** A hint about unregistered containers. Only the CLI can explain those, because it has to query Docker. */
 const elsewhere = asked => [
   h('p', null, 'An unregistered container is only visible on its own machine. Run this there as root:'),
-  // Any other name would have to be quoted for a shell.
+  // Use a placeholder for any name that would need shell quoting.
   command(`corediscover explain ${/^\w[\w.-]*$/.test(asked) ? asked : 'NAME'}`),
 ];
 

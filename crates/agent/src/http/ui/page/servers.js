@@ -6,7 +6,7 @@ import { command, count, facts, link, name, number, refusal, span, state } from 
 
 /** The poll interval. The leader's report does not support blocking queries. */
 const EVERY_MS = 1500;
-/** A server that has not responded to the leader for this long cannot write. It normally responds several times a second. */
+/** A server counts as not responding after this long without contact. Heartbeats come several times a second. */
 const CONTACT_MS_MAX = 10_000;
 const NONE_TO_SPARE = 'none: one more failure stops all writes';
 const MODE = {
