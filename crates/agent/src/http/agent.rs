@@ -21,7 +21,7 @@ use super::Api;
 use super::error::HttpError;
 use super::read::{fits, list};
 use super::request::Request;
-use super::response::Answer;
+use super::response::ApiResponse;
 use crate::handle::{JoinReport, MEETS_IN_ETCD, Topic};
 use crate::telemetry::BLOCKING_QUERIES;
 
@@ -29,7 +29,7 @@ use crate::telemetry::BLOCKING_QUERIES;
 /// changes do not reach the catalog and so wake no watcher.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) fn services(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) fn services(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let filter = request.filter(filter::SERVICE)?;
     let datacenter = &api.agent.identity.datacenter;
     let write = |out: &mut Vec<u8>, service: &Service| rows::service(out, service, datacenter, None);
@@ -40,10 +40,10 @@ pub(super) fn services(api: &Api, request: &Request) -> Result<Answer, HttpError
         reads_service(request, &service.name) && fits(filter.as_ref(), |row| write(row, service))
     });
     json::object(&mut out, wanted, |out, service| write(out, service));
-    Ok(Answer::json(out))
+    Ok(ApiResponse::json(out))
 }
 
-pub(super) fn all_checks(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) fn all_checks(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let filter = request.filter(filter::CHECK)?;
     let checks = api.agent.local.checks();
     let mut out = Vec::new();
@@ -53,7 +53,7 @@ pub(super) fn all_checks(api: &Api, request: &Request) -> Result<Answer, HttpErr
         reads_check(api, request, check) && fits(filter.as_ref(), |row| rows::check(row, check))
     });
     json::object(&mut out, wanted, |out, check| rows::check(out, check));
-    Ok(Answer::json(out))
+    Ok(ApiResponse::json(out))
 }
 
 /// Whether the caller may read a service of this name.
@@ -71,7 +71,7 @@ pub(super) fn reads_check(api: &Api, request: &Request, check: &Check) -> bool {
 }
 
 /// Returns one service with its content hash. `?hash=` blocks until the hash changes.
-pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let id = &*request.rest;
     let identity = &api.agent.identity;
     let options = request.read_options(identity)?;
@@ -93,7 +93,7 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, Http
         if hash != known || deadline <= now {
             let mut out = Vec::new();
             rows::service(&mut out, &service, &identity.datacenter, Some(&hash));
-            return Ok(Answer::json(out).content_hash(&hash));
+            return Ok(ApiResponse::json(out).content_hash(&hash));
         }
         let _waiting = BLOCKING_QUERIES.enter();
         // A registration change normally updates this node in the catalog soon afterwards.
@@ -109,30 +109,30 @@ fn content_hash(bytes: &[u8]) -> String {
     format!("{hash:016x}")
 }
 
-pub(super) fn health_by_id(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) fn health_by_id(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let id = request.name("Missing serviceID")?;
     let services = api.agent.local.services();
     let Some(service) = services.get(id) else {
         let reason = format!("ServiceId {id} not found");
         if wants_text(request) {
-            return Ok(Answer::word(StatusCode::NOT_FOUND, reason.clone()).reason(&reason));
+            return Ok(ApiResponse::word(StatusCode::NOT_FOUND, reason.clone()).reason(&reason));
         }
         let body = r#"{"AggregatedStatus":"critical","Service":null,"Checks":null}"#;
-        return Ok(Answer::json(body).status(StatusCode::NOT_FOUND).reason(&reason));
+        return Ok(ApiResponse::json(body).status(StatusCode::NOT_FOUND).reason(&reason));
     };
     request.caller.check(Resource::Service(&service.name), Access::Read)?;
     let checks = ChecksByService::of(api);
     let status = checks.status(&[service]);
     if wants_text(request) {
-        return Ok(Answer::word(status_code(status), status).reason(status));
+        return Ok(ApiResponse::word(status_code(status), status).reason(status));
     }
     checks.check_limit(&[service])?;
     let mut out = Vec::new();
     service_health(&mut out, api, service, &checks.with_node(service));
-    Ok(Answer::json(out).status(status_code(status)).reason(status))
+    Ok(ApiResponse::json(out).status(status_code(status)).reason(status))
 }
 
-pub(super) fn health_by_name(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) fn health_by_name(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing service Name")?;
     request.caller.check(Resource::Service(name), Access::Read)?;
     let services = api.agent.local.services();
@@ -140,21 +140,21 @@ pub(super) fn health_by_name(api: &Api, request: &Request) -> Result<Answer, Htt
     if found.is_empty() {
         let reason = format!("ServiceName {name} Not Found");
         let answer = if wants_text(request) {
-            Answer::word(StatusCode::NOT_FOUND, reason.clone())
+            ApiResponse::word(StatusCode::NOT_FOUND, reason.clone())
         } else {
-            Answer::json("[]").status(StatusCode::NOT_FOUND)
+            ApiResponse::json("[]").status(StatusCode::NOT_FOUND)
         };
         return Ok(answer.reason(&reason));
     }
     let checks = ChecksByService::of(api);
     let status = checks.status(&found);
     if wants_text(request) {
-        return Ok(Answer::word(status_code(status), status).reason(status));
+        return Ok(ApiResponse::word(status_code(status), status).reason(status));
     }
     checks.check_limit(&found)?;
     let mut out = Vec::new();
     json::list(&mut out, found, |out, service| service_health(out, api, service, &checks.with_node(service)));
-    Ok(Answer::json(out).status(status_code(status)).reason(status))
+    Ok(ApiResponse::json(out).status(status_code(status)).reason(status))
 }
 
 fn wants_text(request: &Request) -> bool {
@@ -212,7 +212,7 @@ fn service_health(out: &mut Vec<u8>, api: &Api, service: &Service, checks: &[Arc
     out.push(b'}');
 }
 
-pub(super) fn members(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) fn members(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     if !["", "_all"].contains(&request.query.text("segment")) {
         let text = "Network segments are not supported in this version of Consul";
         return Err(HttpError::Internal(text.to_owned()));
@@ -225,17 +225,17 @@ pub(super) fn members(api: &Api, request: &Request) -> Result<Answer, HttpError>
     let shown = members.iter().filter(|member| request.query.text("wan").is_empty() && is_visible(member));
     let mut out = Vec::new();
     list(&mut out, filter.as_ref(), shown, rows::member);
-    Ok(Answer::json(out))
+    Ok(ApiResponse::json(out))
 }
 
 /// Lists the configured join addresses at which this agent found a different cluster. Consul has no such
 /// endpoint.
-pub(super) async fn other_clusters(api: &Api, _: &Request) -> Result<Answer, HttpError> {
-    Answer::value(&api.agent.members.other_clusters().await)
+pub(super) async fn other_clusters(api: &Api, _: &Request) -> Result<ApiResponse, HttpError> {
+    ApiResponse::value(&api.agent.members.other_clusters().await)
 }
 
 /// Returns the change history that this agent has recorded, oldest first. Consul has no such endpoint.
-pub(super) async fn history(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn history(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let mut recent = api.agent.history.recent();
     let deadline = Instant::now() + options.wait;
@@ -251,12 +251,12 @@ pub(super) async fn history(api: &Api, request: &Request) -> Result<Answer, Http
         let waits = options.index == index;
         let _waiting = waits.then(|| BLOCKING_QUERIES.enter());
         if !waits || !matches!(tokio::time::timeout_at(deadline, recent.changed()).await, Ok(Ok(()))) {
-            return Ok(Answer::value(&visible)?.index(index));
+            return Ok(ApiResponse::value(&visible)?.index(index));
         }
     }
 }
 
-pub(super) async fn join(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn join(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let address = request.name("Missing address to join")?.to_owned();
     if !request.query.text("wan").is_empty() {
         let text = format!(
@@ -266,7 +266,7 @@ pub(super) async fn join(api: &Api, request: &Request) -> Result<Answer, HttpErr
     }
     let report = api.agent.members.join(&[address]).await;
     if report.joined > 0 {
-        return Ok(Answer::empty());
+        return Ok(ApiResponse::empty());
     }
     let failure = join_failure(&report);
     let advice = match (report.other_clusters.first(), report.locked.first()) {
@@ -304,25 +304,25 @@ fn join_failure(report: &JoinReport) -> String {
     format!("{count} {noun} occurred:\n{}\n", lines.concat())
 }
 
-pub(super) async fn force_leave(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn force_leave(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     api.agent.members.force_leave(name, request.query.has("prune")).await?;
-    Ok(Answer::empty())
+    Ok(ApiResponse::empty())
 }
 
 /// Responds once the agent has left the cluster. The process then exits, after completing open requests such
 /// as this one.
-pub(super) async fn leave(api: &Api, _: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn leave(api: &Api, _: &Request) -> Result<ApiResponse, HttpError> {
     tokio::select! {
         biased;
-        () = api.agent.leaving.leave() => Ok(Answer::empty()),
+        () = api.agent.leaving.leave() => Ok(ApiResponse::empty()),
         // The agent was already stopping without leaving.
         () = api.stop.cancelled() => Err(HttpError::Stopping),
     }
 }
 
 /// Responds once the new configuration is in effect. On error, none of it is applied.
-pub(super) async fn reload(api: &Api, _: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn reload(api: &Api, _: &Request) -> Result<ApiResponse, HttpError> {
     let (request, done) = oneshot::channel();
     let Some(requests) = &api.settings.reload else {
         return Err(HttpError::Internal("this agent cannot reload its configuration".to_owned()));
@@ -331,7 +331,7 @@ pub(super) async fn reload(api: &Api, _: &Request) -> Result<Answer, HttpError> 
         .try_send(request)
         .map_err(|_| HttpError::Internal("another reload of the configuration is in progress".to_owned()))?;
     match done.await {
-        Ok(Ok(())) => Ok(Answer::empty()),
+        Ok(Ok(())) => Ok(ApiResponse::empty()),
         Ok(Err(text)) => Err(HttpError::Internal(text)),
         Err(_) => Err(HttpError::Stopping),
     }

@@ -12,7 +12,7 @@ use super::cache_control::Source;
 use super::error::HttpError;
 use super::read::{fits, list};
 use super::request::{Request, same_datacenter};
-use super::response::Answer;
+use super::response::ApiResponse;
 use super::vet::{CatalogAuthorizer, has};
 use crate::handle::Topic;
 use crate::telemetry::CATALOG_SERVICE;
@@ -20,7 +20,7 @@ use crate::telemetry::CATALOG_SERVICE;
 /// Minimum length of a node ID prefix for lookups. A shorter string is more likely a name, such as `cafe`.
 const NODE_ID_PREFIX_MIN: usize = 8;
 
-pub(super) async fn nodes(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn nodes(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let filter = request.filter(filter::NODE)?;
     let read = api.read(request, Topic::Nodes, Catalog::nodes_index).await?;
     let selects = ["node-meta", "near", "peer"].iter().any(|name| request.query.has(name));
@@ -38,7 +38,7 @@ pub(super) async fn nodes(api: &Api, request: &Request) -> Result<Answer, HttpEr
     Ok(read.json_of_all(encode).await)
 }
 
-pub(super) async fn services(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn services(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let filter = request.filter(filter::SERVICE_NODE)?;
     let read = api.read_cached(request, Topic::Services, Catalog::services_index).await?;
     let selects = ["node-meta", "peer"].iter().any(|name| request.query.has(name));
@@ -62,7 +62,7 @@ pub(super) async fn services(api: &Api, request: &Request) -> Result<Answer, Htt
     Ok(read.json_of_all(encode).await)
 }
 
-pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing service name")?;
     CATALOG_SERVICE.count();
     let filter = request.filter(filter::SERVICE_NODE)?;
@@ -78,7 +78,7 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, Http
     Ok(read.json_of_service(name, encode).await)
 }
 
-pub(super) async fn node(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     let filter = request.filter(filter::SERVICE)?;
     let read = api.read(request, node_topic(api, name), |catalog| node_index(catalog, name)).await?;
@@ -89,7 +89,7 @@ pub(super) async fn node(api: &Api, request: &Request) -> Result<Answer, HttpErr
     }))
 }
 
-pub(super) async fn node_services(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn node_services(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     let filter = request.filter(filter::SERVICE)?;
     let read = api.read(request, node_topic(api, name), |catalog| node_index(catalog, name)).await?;
@@ -127,7 +127,7 @@ fn node_index(catalog: &Catalog, name: &str) -> u64 {
 }
 
 /// Lists service mesh instances. The list is always empty.
-pub(super) async fn connect(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn connect(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing service name")?;
     let topic = Topic::Service(key_of(name));
     let read = api.read_cached(request, topic, |catalog| catalog.service_index(name)).await?;
@@ -135,20 +135,20 @@ pub(super) async fn connect(api: &Api, request: &Request) -> Result<Answer, Http
 }
 
 /// Lists the services behind a gateway. Gateways are not supported, so the response never changes.
-pub(super) async fn gateway(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn gateway(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.name("Missing service name")?;
     let read = api.read_cached(request, Topic::Services, |_| 1).await?;
     Ok(read.json(|out, _| json::raw(out, "[]")))
 }
 
-pub(super) fn datacenters(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) fn datacenters(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let source = request.cached()?.map(|_| Source::Copy(Duration::ZERO));
     let mut out = Vec::new();
     json::texts(&mut out, [&api.agent.identity.datacenter]);
-    Ok(Answer::json(out).source(source))
+    Ok(ApiResponse::json(out).source(source))
 }
 
-pub(super) async fn register(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn register(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let identity = &api.agent.identity;
     request.write_options(identity)?;
     let (mut registration, datacenter) = rows::decode_register(&request.json()?)?;
@@ -165,14 +165,14 @@ pub(super) async fn register(api: &Api, request: &Request) -> Result<Answer, Htt
     if vet.only_repeats_node(&registration) {
         // Consul accepts this without a token. It is a no-op, so it must not cause a disk write on every
         // server.
-        return Ok(Answer::boolean(true));
+        return Ok(ApiResponse::boolean(true));
     }
     limits::check_registration(&catalog, &registration)?;
     api.agent.consensus.propose(Command::Register(Box::new(registration))).await?;
-    Ok(Answer::boolean(true))
+    Ok(ApiResponse::boolean(true))
 }
 
-pub(super) async fn deregister(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn deregister(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let (deregistration, datacenter) = rows::decode_deregister(&request.json()?)?;
     same_datacenter(&datacenter, &api.agent.identity)?;
@@ -182,5 +182,5 @@ pub(super) async fn deregister(api: &Api, request: &Request) -> Result<Answer, H
     let catalog = api.knowing(request, knows).await?;
     CatalogAuthorizer { caller: &request.caller, catalog: &catalog }.deregistration(&deregistration)?;
     api.agent.consensus.propose(Command::Deregister(deregistration)).await?;
-    Ok(Answer::boolean(true))
+    Ok(ApiResponse::boolean(true))
 }

@@ -15,7 +15,7 @@ use super::Api;
 use super::error::HttpError;
 use super::read::Read;
 use super::request::{Request, parse_number};
-use super::response::{Answer, ReadMeta};
+use super::response::{ApiResponse, ReadMeta};
 use crate::handle::Topic;
 
 impl From<ConfigEntryError> for HttpError {
@@ -27,7 +27,7 @@ impl From<ConfigEntryError> for HttpError {
     }
 }
 
-pub(super) async fn put(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn put(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let body = syntax::parse_first(&request.body).map_err(ConfigEntryError::from)?;
     let entry = decode_config_entry(&body)?;
@@ -38,11 +38,11 @@ pub(super) async fn put(api: &Api, request: &Request) -> Result<Answer, HttpErro
         content: entry.content,
         if_index: if_index(request)?,
     };
-    propose(api, command).await.map(Answer::boolean)
+    propose(api, command).await.map(ApiResponse::boolean)
 }
 
 /// Returns one entry for `KIND/NAME`, and a list for `KIND` or an empty path.
-pub(super) async fn get(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn get(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let (kind, name) = place(request);
     if !kind.is_empty() {
         check_kind(kind).map_err(HttpError::Internal)?;
@@ -61,12 +61,12 @@ pub(super) async fn get(api: &Api, request: &Request) -> Result<Answer, HttpErro
     };
     let Some(entry) = entries.get(kind, name) else {
         let text = format!("Config entry not found for {kind:?} / {name:?}");
-        return Ok(Answer::text(StatusCode::NOT_FOUND, text).meta(read.meta));
+        return Ok(ApiResponse::text(StatusCode::NOT_FOUND, text).meta(read.meta));
     };
     Ok(read.json(|out, _| config_entry(out, entry)))
 }
 
-pub(super) async fn delete(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn delete(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let (kind, name) = place(request);
     let Some(name) = name.filter(|_| !kind.is_empty()) else {
@@ -77,7 +77,7 @@ pub(super) async fn delete(api: &Api, request: &Request) -> Result<Answer, HttpE
     let if_index = if_index(request)?;
     let command = ConfigEntryCommand::Delete { kind: kind.to_owned(), name: name.to_owned(), if_index };
     let deleted = propose(api, command).await?;
-    Ok(if if_index.is_some() { Answer::boolean(deleted) } else { Answer::json("{}") })
+    Ok(if if_index.is_some() { ApiResponse::boolean(deleted) } else { ApiResponse::json("{}") })
 }
 
 /// The kind and the name in the path.

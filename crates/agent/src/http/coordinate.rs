@@ -14,7 +14,7 @@ use super::Api;
 use super::error::HttpError;
 use super::read::Read;
 use super::request::{Request, same_datacenter};
-use super::response::{Answer, ReadMeta};
+use super::response::{ApiResponse, ReadMeta};
 use super::vet::names_of;
 use crate::handle::{Identity, Topic};
 
@@ -50,25 +50,25 @@ struct ServersOf<'a> {
     coordinates: Vec<Row<'a>>,
 }
 
-pub(super) async fn nodes(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn nodes(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let read = read(api, request).await?;
     let all: Vec<Row<'_>> =
         read.catalog.nodes().filter_map(|row| of(&read.catalog, &row.node.node)).collect();
-    Ok(Answer::value(&all)?.meta(read.meta))
+    Ok(ApiResponse::value(&all)?.meta(read.meta))
 }
 
-pub(super) async fn node(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     let read = read(api, request).await?;
     match of(&read.catalog, name) {
-        Some(row) => Ok(Answer::value(&[row])?.meta(read.meta)),
-        None => Ok(Answer::empty_with(StatusCode::NOT_FOUND).meta(read.meta)),
+        Some(row) => Ok(ApiResponse::value(&[row])?.meta(read.meta)),
+        None => Ok(ApiResponse::empty_with(StatusCode::NOT_FOUND).meta(read.meta)),
     }
 }
 
 /// Lists the servers of the only datacenter. This agent is always listed, at the origin until the catalog has
 /// its coordinate.
-pub(super) fn datacenters(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) fn datacenters(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let Identity { datacenter, node_name, .. } = &*api.agent.identity;
     request.write_options(&api.agent.identity)?;
     let catalog = request.caller.look(&api.agent.replica, Extent::ReadableNodes).part;
@@ -78,10 +78,10 @@ pub(super) fn datacenters(api: &Api, request: &Request) -> Result<Answer, HttpEr
         let start = || (node == node_name).then(|| Row { node: node.clone(), segment: "", coord: &origin });
         of(&catalog, node).or_else(start)
     });
-    Answer::value(&[ServersOf { datacenter, area: "wan", coordinates: servers.collect() }])
+    ApiResponse::value(&[ServersOf { datacenter, area: "wan", coordinates: servers.collect() }])
 }
 
-pub(super) async fn update(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn update(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let body = request.json()?;
     let fields = UPDATE.take(&body).map_err(ApiError::from)?;
@@ -93,7 +93,7 @@ pub(super) async fn update(api: &Api, request: &Request) -> Result<Answer, HttpE
     names_of(&api.agent.replica.snapshot(), &update.node)
         .try_for_each(|name| request.caller.check(Resource::Node(name), Access::Write))?;
     api.agent.consensus.propose(Command::Table(TableCommand::Coordinates(update))).await?;
-    Ok(Answer::empty())
+    Ok(ApiResponse::empty())
 }
 
 async fn read(api: &Api, request: &Request) -> Result<Read, HttpError> {

@@ -6,7 +6,7 @@ use corediscover_model::limits::LimitError;
 use hyper::StatusCode;
 
 use super::browser;
-use super::response::Answer;
+use super::response::ApiResponse;
 use crate::acl::Denied;
 use crate::handle::{LocalError, NoLeader, NoSuchMember, ProposeError, ReadError};
 
@@ -123,8 +123,8 @@ impl From<ReadError> for HttpError {
     }
 }
 
-impl From<Answer> for Result<Answer, HttpError> {
-    fn from(answer: Answer) -> Self {
+impl From<ApiResponse> for Result<ApiResponse, HttpError> {
+    fn from(answer: ApiResponse) -> Self {
         Ok(answer)
     }
 }
@@ -170,7 +170,7 @@ impl HttpError {
     }
 
     /// Converts the error to a response.
-    pub(super) fn answer(&self) -> Answer {
-        Answer::text(self.status(), self.to_string())
+    pub(super) fn answer(&self) -> ApiResponse {
+        ApiResponse::text(self.status(), self.to_string())
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::Api;
 use super::error::HttpError;
 use super::request::Request;
-use super::response::Answer;
+use super::response::ApiResponse;
 use crate::telemetry::BLOCKING_QUERIES;
 
 /// The version of Consul's user event format, which has never changed.
@@ -48,7 +48,7 @@ impl<'a> From<&'a UserEvent> for Row<'a> {
     }
 }
 
-pub(super) async fn fire(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn fire(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let text = |name| request.query.text(name).to_owned();
     let event = UserEvent {
@@ -62,7 +62,7 @@ pub(super) async fn fire(api: &Api, request: &Request) -> Result<Answer, HttpErr
         tag_filter: text("tag"),
     };
     check(&event).await?;
-    let answer = Answer::value(&Row::from(&event))?;
+    let answer = ApiResponse::value(&Row::from(&event))?;
     api.agent.members.fire(event).await;
     Ok(answer)
 }
@@ -93,7 +93,7 @@ async fn check(event: &UserEvent) -> Result<(), HttpError> {
 
 /// Lists events. The index is derived from the latest event and is not monotonic, so a blocking query waits
 /// until it differs.
-pub(super) async fn list(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let name = request.query.text("name");
     let mut recent = api.agent.members.user_events().recent();
@@ -114,7 +114,7 @@ pub(super) async fn list(api: &Api, request: &Request) -> Result<Answer, HttpErr
         let waits = options.index > 0 && options.index == index;
         let _waiting = waits.then(|| BLOCKING_QUERIES.enter());
         if !waits || !matches!(tokio::time::timeout_at(deadline, recent.changed()).await, Ok(Ok(()))) {
-            return Ok(Answer::value(&wanted)?.index(index));
+            return Ok(ApiResponse::value(&wanted)?.index(index));
         }
     }
 }

@@ -13,7 +13,7 @@ use super::Api;
 use super::agent::{reads_check, reads_service};
 use super::error::HttpError;
 use super::request::Request;
-use super::response::Answer;
+use super::response::ApiResponse;
 use crate::handle::{Identity, ReadMode};
 
 /// Maximum name length in bytes. The name is compared with every name in the catalog, to suggest similar ones.
@@ -21,7 +21,7 @@ const NAME_BYTES_MAX: usize = 1024;
 
 /// Explains the name in the path. If the path has no name, explains everything that is missing from DNS.
 /// `?type=SRV` selects the record type.
-pub(super) async fn explain(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn explain(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let agent = &api.agent;
     let identity = &*agent.identity;
     let options = request.read_options(identity)?;
@@ -82,7 +82,7 @@ pub(super) async fn explain(api: &Api, request: &Request) -> Result<Answer, Http
         last_contact: freshness.last_contact,
         api: &own_url(identity),
     };
-    Answer::value(&explain::explain(&facts, &request.rest, record))
+    ApiResponse::value(&explain::explain(&facts, &request.rest, record))
 }
 
 fn record_type(text: &str) -> Result<Option<RecordType>, HttpError> {

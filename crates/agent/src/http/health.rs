@@ -11,11 +11,11 @@ use super::cache::Listing;
 use super::error::HttpError;
 use super::read::list;
 use super::request::Request;
-use super::response::Answer;
+use super::response::ApiResponse;
 use crate::handle::Topic;
 use crate::telemetry::HEALTH_SERVICE;
 
-pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing service name")?;
     HEALTH_SERVICE.count();
     let only_passing = request.truth("passing")?;
@@ -34,7 +34,7 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, Http
     Ok(read.json_of_service(name, encode).await)
 }
 
-pub(super) async fn node(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     let filter = request.filter(filter::CHECK)?;
     let read = api.read(request, Topic::Checks, Catalog::checks_index).await?;
@@ -46,7 +46,7 @@ pub(super) async fn node(api: &Api, request: &Request) -> Result<Answer, HttpErr
     }))
 }
 
-pub(super) async fn checks(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn checks(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing service name")?;
     let filter = request.filter(filter::CHECK)?;
     let read = api.read(request, Topic::Service(key_of(name)), |catalog| catalog.service_index(name)).await?;
@@ -61,7 +61,7 @@ pub(super) async fn checks(api: &Api, request: &Request) -> Result<Answer, HttpE
     Ok(read.json_of_service(name, encode).await)
 }
 
-pub(super) async fn state(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn state(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let state = request.name("Missing check state")?;
     let filter = request.filter(filter::CHECK)?;
     let read = api.read(request, Topic::Checks, Catalog::checks_index).await?;

@@ -10,29 +10,29 @@ use hyper::StatusCode;
 use super::Api;
 use super::error::HttpError;
 use super::request::Request;
-use super::response::Answer;
+use super::response::ApiResponse;
 use crate::handle::Topic;
 
-pub(super) async fn nodes(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn nodes(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let read = api.read(request, Topic::Discovery, Catalog::discovery_index).await?;
     Repeats::default().checks(read.catalog.checks())?;
     Ok(read.json_of_all(|out, catalog| json::list(out, catalog.nodes(), node_with_all)).await)
 }
 
-pub(super) async fn node(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     let read = api.read(request, Topic::Discovery, Catalog::discovery_index).await?;
     Repeats::default().checks(read.catalog.node(name).into_iter().flat_map(|row| row.checks.iter()))?;
     Ok(match read.catalog.node(name) {
         Some(row) => read.json(|out, _| node_with_all(out, row)),
-        None => Answer::empty_with(StatusCode::NOT_FOUND).meta(read.meta),
+        None => ApiResponse::empty_with(StatusCode::NOT_FOUND).meta(read.meta),
     })
 }
 
-pub(super) async fn services(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn services(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let read = api.read(request, Topic::Discovery, Catalog::discovery_index).await?;
     let summary = |row| ServiceSummary::of(&read.catalog, row, &api.agent.identity.datacenter);
-    let all = || Answer::value(&read.catalog.services().map(summary).collect::<Vec<_>>());
+    let all = || ApiResponse::value(&read.catalog.services().map(summary).collect::<Vec<_>>());
     Ok(compute(read.is_large(), all).await?.meta(read.meta))
 }
 

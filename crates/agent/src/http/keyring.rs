@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::Api;
 use super::error::HttpError;
 use super::request::{Request, parse_truth};
-use super::response::Answer;
+use super::response::ApiResponse;
 
 const KEY: Table = Table { type_name: "agent.keyringArgs", names: &["Key", "Token"], aliases: &[] };
 /// Consul's maximum for `relay-factor`, the number of members that relay a response.
@@ -41,7 +41,7 @@ struct Pool<'a> {
     num_nodes: usize,
 }
 
-pub(super) fn list(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let local_only = check(api, request)?;
     let Some(ring) = api.agent.keys.current().ring else {
         return Err(refused(api, "Keyring is empty (encryption not enabled)", local_only));
@@ -71,22 +71,22 @@ pub(super) fn list(api: &Api, request: &Request) -> Result<Answer, HttpError> {
     };
     let pools: Vec<Pool<'_>> =
         [true, false].into_iter().filter(|wan| !(*wan && local_only)).map(pool).collect();
-    Answer::value(&pools)
+    ApiResponse::value(&pools)
 }
 
-pub(super) async fn install(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn install(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let ring = changed(api, request, KeyRing::install)?;
     spread(api, ring).await
 }
 
 /// Makes a key the primary one.
-pub(super) async fn use_key(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn use_key(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let ring = changed(api, request, |ring, key| ring.make_primary(&key))?;
     spread(api, ring).await
 }
 
 /// Removes an encryption key. Without `?force`, fails if a server would have none of the remaining keys.
-pub(super) async fn remove(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn remove(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let ring = changed(api, request, |ring, key| ring.remove(&key))?;
     let members = api.agent.members.members();
     let has_one = |state: RingState| ring.keys().any(|key| state.has(key.id()));
@@ -105,12 +105,12 @@ pub(super) async fn remove(api: &Api, request: &Request) -> Result<Answer, HttpE
 
 /// Installs the first encryption key of a cluster on this agent. The agent keeps communicating with agents
 /// that do not have the key yet.
-pub(super) async fn begin(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn begin(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let key = given(request)?;
     check(api, request)?;
     let key = key.parse::<ClusterKey>().map_err(|wrong| HttpError::invalid(wrong.to_string()))?;
     match api.agent.keys.current().ring {
-        Some(ring) if ring.get(key.id()).is_some() => return Ok(Answer::empty()),
+        Some(ring) if ring.get(key.id()).is_some() => return Ok(ApiResponse::empty()),
         Some(_) => {
             return Err(HttpError::invalid(
                 "this agent already has a different encryption key: install the new one, then use it (`keyring -install`, `-use`)",
@@ -121,7 +121,7 @@ pub(super) async fn begin(api: &Api, request: &Request) -> Result<Answer, HttpEr
     let mut changes = api.agent.keys.changes();
     api.agent.keys.offer(KeyRing::for_moving(key));
     match timeout(FOLLOW_WAIT, changes.wait_for(|keys| keys.ring.is_some())).await {
-        Ok(Ok(_)) => Ok(Answer::empty()),
+        Ok(Ok(_)) => Ok(ApiResponse::empty()),
         _ => Err(HttpError::Internal(
             "the agent did not install the key; see its log for the reason".to_owned(),
         )),
@@ -130,7 +130,7 @@ pub(super) async fn begin(api: &Api, request: &Request) -> Result<Answer, HttpEr
 
 /// Sets whether unencrypted traffic is accepted, which is needed while a cluster enables or disables
 /// encryption.
-pub(super) async fn plain_text(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn plain_text(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     check_origin(api, request)?;
     let mut ring = current(api)?;
@@ -179,13 +179,13 @@ fn given(request: &Request) -> Result<String, HttpError> {
 }
 
 /// Distributes the keyring to all members and waits until they have applied it.
-async fn spread(api: &Api, ring: KeyRing) -> Result<Answer, HttpError> {
+async fn spread(api: &Api, ring: KeyRing) -> Result<ApiResponse, HttpError> {
     let wanted = ring.state();
     api.agent.keys.offer(ring);
     let mut members = api.agent.members.changes();
     let done = members.wait_for(|members| behind(members, &wanted).is_empty());
     if matches!(timeout(FOLLOW_WAIT, done).await, Ok(Ok(_))) {
-        return Ok(Answer::empty());
+        return Ok(ApiResponse::empty());
     }
     let members = api.agent.members.members();
     let behind = behind(&members, &wanted);

@@ -13,14 +13,14 @@ use super::Api;
 use super::error::HttpError;
 use super::read::{BYTES_MANY, ROWS_MANY};
 use super::request::{Request, parse_number};
-use super::response::{Answer, ReadMeta};
+use super::response::{ApiResponse, ReadMeta};
 use crate::handle::{Blocking, ProposeError, ReadError, ReadMode, ServerRead};
 
 /// The hint for a list that exceeds the size of one message from a server to this agent.
 const TOO_LONG_ADVICE: &str =
     "read fewer keys with a longer prefix, or only their names with ?keys, or query a server directly";
 
-pub(super) async fn get(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn get(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let caller = &request.caller;
     let is_list = request.query.has("keys") || request.query.has("recurse");
@@ -59,18 +59,18 @@ pub(super) async fn get(api: &Api, request: &Request) -> Result<Answer, HttpErro
     let meta = ReadMeta { index: answer.index, freshness, consistency: None };
     let found = answer.rows.into_keys();
     if found.is_empty() && !root_keys {
-        return Ok(Answer::empty_with(StatusCode::NOT_FOUND).meta(meta));
+        return Ok(ApiResponse::empty_with(StatusCode::NOT_FOUND).meta(meta));
     }
     if !is_list
         && request.query.has("raw")
         && let KvRows::Entries(entries) = &found
         && let Some(entry) = entries.first()
     {
-        return Ok(Answer::raw(entry.value.clone()).meta(meta));
+        return Ok(ApiResponse::raw(entry.value.clone()).meta(meta));
     }
     let mut out = Vec::with_capacity(256);
     compute(is_long(&found), || rows::rows(&mut out, &found)).await;
-    Ok(Answer::json(out).meta(meta))
+    Ok(ApiResponse::json(out).meta(meta))
 }
 
 /// Whether encoding the rows takes long enough to delay other tasks.
@@ -93,7 +93,7 @@ pub(super) fn readable(request: &Request, query: ServerQuery) -> ServerQuery {
     }
 }
 
-pub(super) async fn put(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn put(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let key = request.name("Missing key name")?.to_owned();
     refuse_conflict(request, &["cas", "acquire", "release"])?;
@@ -109,7 +109,7 @@ pub(super) async fn put(api: &Api, request: &Request) -> Result<Answer, HttpErro
     propose(api, Command::KvWrite(write)).await
 }
 
-pub(super) async fn delete(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn delete(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     refuse_conflict(request, &["recurse", "cas"])?;
     let recurse = request.query.has("recurse");
@@ -123,10 +123,10 @@ pub(super) async fn delete(api: &Api, request: &Request) -> Result<Answer, HttpE
     propose(api, Command::KvDelete(delete)).await
 }
 
-async fn propose(api: &Api, command: Command) -> Result<Answer, HttpError> {
+async fn propose(api: &Api, command: Command) -> Result<ApiResponse, HttpError> {
     match api.agent.consensus.propose(command).await {
-        Ok(Reply::Bool(done)) => Ok(Answer::boolean(done)),
-        Ok(_) => Ok(Answer::boolean(true)),
+        Ok(Reply::Bool(done)) => Ok(ApiResponse::boolean(done)),
+        Ok(_) => Ok(ApiResponse::boolean(true)),
         Err(ProposeError::Rejected(error)) => Err(HttpError::Internal(format!("raft apply failed: {error}"))),
         Err(error) => Err(error.into()),
     }

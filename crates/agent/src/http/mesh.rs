@@ -7,16 +7,16 @@ use corediscover_model::catalog::Catalog;
 use super::Api;
 use super::error::HttpError;
 use super::request::Request;
-use super::response::Answer;
+use super::response::ApiResponse;
 use crate::handle::Topic;
 
 /// Clients, including Consul's UI, detect a disabled mesh by this message.
-pub(super) fn disabled(_: &Api, _: &Request) -> Result<Answer, HttpError> {
+pub(super) fn disabled(_: &Api, _: &Request) -> Result<ApiResponse, HttpError> {
     Err(HttpError::Internal("Connect must be enabled in order to use this endpoint".to_owned()))
 }
 
 /// Lists intentions. The list is always empty.
-pub(super) async fn intentions(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn intentions(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let read = api.read(request, Topic::Services, Catalog::services_index).await?;
     Ok(read.json(|out, _| json::raw(out, "[]")))
 }

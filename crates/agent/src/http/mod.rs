@@ -5,8 +5,8 @@
 //! status codes.
 //!
 //! To add an endpoint, write its handler in a new module and add a line to the table in `router.rs`. A
-//! handler is a `fn(&Api, &Request)`, optionally `async`, that returns `Answer` or
-//! `Result<Answer, HttpError>`.
+//! handler is a `fn(&Api, &Request)`, optionally `async`, that returns `ApiResponse` or
+//! `Result<ApiResponse, HttpError>`.
 
 mod access;
 mod acl;
@@ -78,7 +78,7 @@ pub use self::listeners::{Address, AddressError, Listeners, bind};
 pub use self::permission::Permission;
 use self::request::Request;
 pub use self::request::Waits;
-use self::response::{Answer, ReadMeta};
+use self::response::{ApiResponse, ReadMeta};
 pub use self::router::{Route, routes};
 pub use self::server::{Limits, run, start, start_with};
 pub use self::ui::UiAccess;
@@ -120,7 +120,7 @@ struct Api {
 
 impl Api {
     /// Handles a request whose route is resolved and whose body has been read.
-    async fn answer(&self, route: &Route, request: &Request) -> Answer {
+    async fn answer(&self, route: &Route, request: &Request) -> ApiResponse {
         let dispatched = if request.has_costly_filter() {
             Box::pin(compute_each_poll(self.dispatch(route, request))).await
         } else {
@@ -139,7 +139,7 @@ impl Api {
         answer
     }
 
-    async fn dispatch(&self, route: &Route, request: &Request) -> Result<Answer, HttpError> {
+    async fn dispatch(&self, route: &Route, request: &Request) -> Result<ApiResponse, HttpError> {
         if !request.may_wait() {
             return router::dispatch(route, self, request).await;
         }
@@ -152,7 +152,7 @@ impl Api {
 
 /// Builds the response to a failed request. As in Consul, a read that fails or is denied on a server has the
 /// index headers of an empty result, whereas a request that the agent itself rejects has no index headers.
-fn refusal(route: &Route, error: &HttpError) -> Answer {
+fn refusal(route: &Route, error: &HttpError) -> ApiResponse {
     let answer = error.answer();
     let was_forbidden = matches!(error, HttpError::Denied(_)) && !route.takes_value();
     if !route.is_indexed() || !(was_forbidden || error.status() == StatusCode::INTERNAL_SERVER_ERROR) {
@@ -162,6 +162,6 @@ fn refusal(route: &Route, error: &HttpError) -> Answer {
     answer.meta(ReadMeta { index: 1, freshness, consistency: None })
 }
 
-fn not_found() -> Answer {
-    Answer::text(StatusCode::NOT_FOUND, "Invalid URL path: not a recognized HTTP API endpoint\n")
+fn not_found() -> ApiResponse {
+    ApiResponse::text(StatusCode::NOT_FOUND, "Invalid URL path: not a recognized HTTP API endpoint\n")
 }

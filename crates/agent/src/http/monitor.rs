@@ -13,7 +13,7 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 use super::Api;
 use super::error::HttpError;
 use super::request::Request;
-use super::response::Answer;
+use super::response::ApiResponse;
 
 /// Streams log lines until the client disconnects or the agent stops.
 pub(super) struct Lines {
@@ -42,7 +42,7 @@ impl Body for Lines {
     }
 }
 
-pub(super) fn monitor(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) fn monitor(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let level = match request.query.text("loglevel") {
         "" => "INFO",
         level => level,
@@ -50,5 +50,5 @@ pub(super) fn monitor(api: &Api, request: &Request) -> Result<Answer, HttpError>
     let verbosity =
         Verbosity::parse(level).ok_or_else(|| HttpError::invalid(format!("Unknown log level: {level}")))?;
     let log = follow(verbosity, request.truth("logjson")?);
-    Ok(Answer::lines(Lines { log, stop: Box::pin(api.stop.clone().cancelled_owned()) }))
+    Ok(ApiResponse::lines(Lines { log, stop: Box::pin(api.stop.clone().cancelled_owned()) }))
 }

@@ -19,14 +19,14 @@ use serde_json::Value;
 use super::Api;
 use super::error::HttpError;
 use super::request::Request;
-use super::response::Answer;
+use super::response::ApiResponse;
 use crate::handle::{ConsensusState, ConsensusStatus, Freshness, Members};
 use crate::rpc::decode;
 use crate::telemetry::Metrics;
 
 type Stats = BTreeMap<&'static str, BTreeMap<&'static str, String>>;
 
-pub(super) async fn myself(api: &Api, _: &Request) -> Answer {
+pub(super) async fn myself(api: &Api, _: &Request) -> ApiResponse {
     let agent = &api.agent;
     let identity = &agent.identity;
     let members = agent.members.members();
@@ -56,7 +56,7 @@ pub(super) async fn myself(api: &Api, _: &Request) -> Answer {
             meta: &identity.node_meta,
         },
     );
-    Answer::json(out)
+    ApiResponse::json(out)
 }
 
 /// Adds the ACL state that `status` and `doctor` use to find members that may not enforce ACLs.
@@ -175,16 +175,16 @@ fn raft(status: &ConsensusStatus, freshness: Freshness) -> BTreeMap<&'static str
     raft
 }
 
-pub(super) fn version(_: &Api, _: &Request) -> Answer {
+pub(super) fn version(_: &Api, _: &Request) -> ApiResponse {
     let mut out = Vec::new();
     json::field(&mut out, "{\"SHA\":", REVISION);
     json::field(&mut out, ",\"BuildDate\":", "1970-01-01T00:00:00Z");
     json::field(&mut out, ",\"HumanVersion\":", CONSUL_VERSION);
     json::raw(&mut out, ",\"FIPS\":\"\"}");
-    Answer::json(out)
+    ApiResponse::json(out)
 }
 
-pub(super) fn host(_: &Api, _: &Request) -> Answer {
+pub(super) fn host(_: &Api, _: &Request) -> ApiResponse {
     let system = rustix::system::sysinfo();
     let name = rustix::system::uname();
     let unit = u64::from(system.mem_unit.max(1));
@@ -199,11 +199,11 @@ pub(super) fn host(_: &Api, _: &Request) -> Answer {
     json::field(&mut out, ",\"kernelArch\":", &name.machine().to_string_lossy());
     json::number_field(&mut out, "},\"Disk\":null,\"CollectionTime\":", HostPlatform.wall_nanoseconds());
     json::raw(&mut out, ",\"Errors\":null}");
-    Answer::json(out)
+    ApiResponse::json(out)
 }
 
 /// Returns the metrics of the last ten seconds as JSON, or the totals since startup in Prometheus format.
-pub(super) async fn metrics(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn metrics(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let settings = &api.settings.telemetry;
     let for_prometheus = request.query.text("format") == "prometheus";
     if for_prometheus && !settings.prometheus {
@@ -211,7 +211,7 @@ pub(super) async fn metrics(api: &Api, request: &Request) -> Result<Answer, Http
     }
     let metrics = Metrics::collect(&api.agent, settings).await;
     if for_prometheus {
-        return Ok(Answer::text(StatusCode::OK, metrics.prometheus()));
+        return Ok(ApiResponse::text(StatusCode::OK, metrics.prometheus()));
     }
-    metrics.json().map(Answer::json).map_err(|error| HttpError::Internal(error.to_string()))
+    metrics.json().map(ApiResponse::json).map_err(|error| HttpError::Internal(error.to_string()))
 }

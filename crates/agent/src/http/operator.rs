@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 use super::Api;
 use super::error::HttpError;
 use super::request::{Request, parse_number};
-use super::response::Answer;
+use super::response::ApiResponse;
 use crate::handle::{Order, OrderError, OrderReply, Which};
 
 /// The Raft protocol version that Consul reports.
@@ -76,7 +76,7 @@ fn server_of(api: &Api, report: &Report, id: &str) -> Which {
 }
 
 /// Lists the Raft peers. With `?stale`, this agent responds without contacting the leader.
-pub(super) async fn raft_configuration(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn raft_configuration(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let id = |name: &str, incarnation: &str| node_id(&api.agent.replica.load(), name, incarnation);
     let servers: Vec<Value> = if options.mode == crate::handle::ReadMode::Stale {
@@ -98,10 +98,10 @@ pub(super) async fn raft_configuration(api: &Api, request: &Request) -> Result<A
         });
         rows.collect()
     };
-    Answer::value(&json!({ "Servers": servers, "Index": 0 }))
+    ApiResponse::value(&json!({ "Servers": servers, "Index": 0 }))
 }
 
-pub(super) async fn remove_peer(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn remove_peer(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let (id, address) = (request.query.text("id"), request.query.text("address"));
     match (id, address) {
@@ -137,22 +137,22 @@ pub(super) async fn remove_peer(api: &Api, request: &Request) -> Result<Answer, 
             duration::format(REMOVAL_WAIT)
         ))
     })??;
-    Ok(Answer::empty())
+    Ok(ApiResponse::empty())
 }
 
-pub(super) async fn transfer_leader(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn transfer_leader(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let to = match request.query.text("id") {
         "" => None,
         id => Some(server_of(api, &report(api).await?, id)),
     };
     api.agent.consensus.order(Order::Transfer(to)).await?;
-    Answer::value(&json!({ "Success": true }))
+    ApiResponse::value(&json!({ "Success": true }))
 }
 
 /// Lists the servers, the pending and the most recent server replacement and, if no replacement is possible,
 /// the reason.
-pub(super) async fn servers(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn servers(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let report = report(api).await?;
     let seconds = |millis: Option<u64>| millis.map(|millis| millis / 1000);
@@ -169,7 +169,7 @@ pub(super) async fn servers(api: &Api, request: &Request) -> Result<Answer, Http
         })
         .collect();
     let pending = report.pending.as_ref();
-    Answer::value(&json!({
+    ApiResponse::value(&json!({
         "Mode": report.mode,
         "ReplaceAfter": duration::format(Duration::from_millis(report.replace_after_ms)),
         "Wanted": report.wanted,
@@ -200,7 +200,7 @@ pub(super) fn time(seconds: u64) -> String {
 }
 
 /// `?count=N` sets the desired number of servers.
-pub(super) async fn set_servers(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn set_servers(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let count = parse_number(request.query.text("count"))
         .map_err(|_| HttpError::invalid("Missing or invalid ?count: expected the number of servers"))?;
@@ -211,31 +211,31 @@ pub(super) async fn set_servers(api: &Api, request: &Request) -> Result<Answer, 
     }
     let servers = u32::try_from(count).unwrap_or(1);
     api.agent.consensus.order(Order::Want(servers)).await?;
-    Ok(Answer::boolean(true))
+    Ok(ApiResponse::boolean(true))
 }
 
 /// `?old=NAME&new=NAME` replaces a server. Without names, applies the proposed replacement.
-pub(super) async fn replace_server(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn replace_server(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let name = |key: &str| Some(request.query.text(key)).filter(|text| !text.is_empty()).map(str::to_owned);
     api.agent.consensus.order(Order::Replace { old: name("old"), new: name("new") }).await?;
-    Ok(Answer::boolean(true))
+    Ok(ApiResponse::boolean(true))
 }
 
 /// `?cluster=ID` starts a successor of a cluster that has lost its quorum, and returns the successor's ID.
-pub(super) async fn recover(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn recover(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let cluster = request.query.text("cluster").parse();
     let cluster =
         cluster.map_err(|_| HttpError::invalid("Missing or invalid ?cluster: expected the cluster's id"))?;
     let successor = api.agent.consensus.recover(cluster, request.truth("force")?).await?;
-    Answer::value(&json!(successor.as_str()))
+    ApiResponse::value(&json!(successor.as_str()))
 }
 
-pub(super) async fn autopilot(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn autopilot(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     api.agent.consensus.barrier(options.mode).await?;
-    Answer::value(&autopilot_json(&api.agent.replica.load().servers().autopilot))
+    ApiResponse::value(&autopilot_json(&api.agent.replica.load().servers().autopilot))
 }
 
 fn autopilot_json(autopilot: &Autopilot) -> Value {
@@ -254,7 +254,7 @@ fn autopilot_json(autopilot: &Autopilot) -> Value {
     })
 }
 
-pub(super) async fn set_autopilot(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn set_autopilot(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let wrong = |error: DecodeError| HttpError::invalid(format!("Error parsing autopilot config: {error}"));
     let body = syntax::parse_first(&request.body).map_err(wrong)?;
@@ -268,7 +268,7 @@ pub(super) async fn set_autopilot(api: &Api, request: &Request) -> Result<Answer
     };
     let command = ServersCommand::Configure { autopilot, if_index };
     let reply = api.agent.consensus.propose(Command::Servers(command)).await?;
-    Ok(Answer::boolean(reply != Reply::Bool(false)))
+    Ok(ApiResponse::boolean(reply != Reply::Bool(false)))
 }
 
 /// Parses an autopilot configuration. Missing and `null` fields get Consul's defaults; the Go client sends
@@ -351,7 +351,7 @@ fn serf(server: &ServerReport) -> &'static str {
 }
 
 /// Reports the health of the servers. Responds with 429 if any server is unhealthy.
-pub(super) async fn autopilot_health(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn autopilot_health(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let judged = ServerHealth::read(api).await?;
     let health = judged.health();
@@ -370,10 +370,10 @@ pub(super) async fn autopilot_health(api: &Api, request: &Request) -> Result<Ans
     let healthy = health.of_all();
     let body = json!({ "Healthy": healthy, "FailureTolerance": health.tolerance(), "Servers": servers });
     let status = if healthy { StatusCode::OK } else { StatusCode::TOO_MANY_REQUESTS };
-    Ok(Answer::value(&body)?.status(status))
+    Ok(ApiResponse::value(&body)?.status(status))
 }
 
-pub(super) async fn autopilot_state(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn autopilot_state(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let judged = ServerHealth::read(api).await?;
     let health = judged.health();
@@ -402,5 +402,5 @@ pub(super) async fn autopilot_state(api: &Api, request: &Request) -> Result<Answ
         "Leader": leader.map(|server| judged.id(server)).unwrap_or_default(),
         "Voters": voters.map(|server| judged.id(server)).collect::<Vec<_>>(),
     });
-    Answer::value(&body)
+    ApiResponse::value(&body)
 }

@@ -8,7 +8,7 @@ use hyper::header::AUTHORIZATION;
 
 use super::error::HttpError;
 use super::request::{Query, Request};
-use super::response::Answer;
+use super::response::ApiResponse;
 use super::router::dispatch;
 use super::{Api, Route};
 use crate::acl::{Caller, Denied};
@@ -134,7 +134,7 @@ impl Api {
         &self,
         route: &Route,
         request: &Request,
-    ) -> Result<Answer, HttpError> {
+    ) -> Result<ApiResponse, HttpError> {
         let answer = dispatch(route, self, request).await?;
         if route.method != "GET" || route.permission == Permission::Anyone {
             return Ok(answer);

@@ -21,7 +21,7 @@ use serde_json::value::RawValue;
 use super::error::HttpError;
 use super::read::{ROWS_MANY, Read};
 use super::request::{Request, parse_truth};
-use super::response::Answer;
+use super::response::ApiResponse;
 use super::{Api, cache_control};
 use crate::handle::{ProposeError, ReadMode, Topic};
 
@@ -84,7 +84,7 @@ impl Meta {
     }
 }
 
-pub(super) async fn list(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let read = table(api, request).await?;
     // Only management tokens can list unnamed queries, so those do not count as filtered.
     read.note_hidden(request, |catalog| {
@@ -92,14 +92,14 @@ pub(super) async fn list(api: &Api, request: &Request) -> Result<Answer, HttpErr
         all.filter(|query| query.ruled_name().is_some()).count()
     });
     let all: Vec<_> = read.catalog.table::<PreparedQueries>().all().collect();
-    Ok(Answer::value(&all)?.meta(read.meta))
+    Ok(ApiResponse::value(&all)?.meta(read.meta))
 }
 
-pub(super) async fn get(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn get(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let id = id_of(request, "failed prepared query lookup")?;
     let read = table(api, request).await?;
     match read.whole.table::<PreparedQueries>().get(id) {
-        Some(query) => Ok(Answer::value(&[shown(request, query.clone())?])?.meta(read.meta)),
+        Some(query) => Ok(ApiResponse::value(&[shown(request, query.clone())?])?.meta(read.meta)),
         None => Ok(not_found()),
     }
 }
@@ -147,7 +147,7 @@ async fn table(api: &Api, request: &Request) -> Result<Read, HttpError> {
     api.read(request, Topic::Table(PreparedQueries::NAME), Catalog::table_index::<PreparedQueries>).await
 }
 
-pub(super) async fn create(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn create(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let mut query = definition::decode(&request.json()?)?;
     if !query.id.is_empty() {
@@ -160,10 +160,10 @@ pub(super) async fn create(api: &Api, request: &Request) -> Result<Answer, HttpE
     let id = uuid_text(rand::random());
     query.id.clone_from(&id);
     propose(api, PreparedQueryCommand::Create(Box::new(query))).await?;
-    Answer::value(&Created { id: &id })
+    ApiResponse::value(&Created { id: &id })
 }
 
-pub(super) async fn update(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn update(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = id_of(request, "Prepared Query lookup failed: failed prepared query lookup")?;
     let query = PreparedQuery { id: id.to_owned(), ..definition::decode(&request.json()?)? };
@@ -175,7 +175,7 @@ pub(super) async fn update(api: &Api, request: &Request) -> Result<Answer, HttpE
     propose(api, PreparedQueryCommand::Update(Box::new(query))).await
 }
 
-pub(super) async fn delete(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn delete(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = id_of(request, "Prepared Query lookup failed: failed prepared query lookup")?;
     let exists = may_change(api, request, id).await?;
@@ -183,9 +183,9 @@ pub(super) async fn delete(api: &Api, request: &Request) -> Result<Answer, HttpE
     propose(api, PreparedQueryCommand::Delete { id: id.to_owned() }).await
 }
 
-async fn propose(api: &Api, command: PreparedQueryCommand) -> Result<Answer, HttpError> {
+async fn propose(api: &Api, command: PreparedQueryCommand) -> Result<ApiResponse, HttpError> {
     api.agent.consensus.propose(Command::Table(TableCommand::PreparedQueries(command))).await?;
-    Ok(Answer::empty())
+    Ok(ApiResponse::empty())
 }
 
 /// Validates a definition and its limits. This compiles and interpolates a template, so check permissions
@@ -217,11 +217,11 @@ fn id_of<'a>(request: &'a Request, failed: &str) -> Result<&'a str, HttpError> {
 }
 
 /// The 404 response for an unknown query. As in Consul, it has no query metadata headers.
-fn not_found() -> Answer {
-    Answer::text(StatusCode::NOT_FOUND, NOT_FOUND)
+fn not_found() -> ApiResponse {
+    ApiResponse::text(StatusCode::NOT_FOUND, NOT_FOUND)
 }
 
-pub(super) async fn execute(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn execute(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     // Always report a cache miss, regardless of the age that the client accepts.
     let fetched = request.cached()?.map(|_| cache_control::Source::Fetched);
     let read = api.read_now(request).await?;
@@ -231,7 +231,7 @@ pub(super) async fn execute(api: &Api, request: &Request) -> Result<Answer, Http
     });
     let (limit, connect) = match options {
         Ok(options) => options,
-        Err(text) => return Ok(Answer::text(StatusCode::INTERNAL_SERVER_ERROR, text)),
+        Err(text) => return Ok(ApiResponse::text(StatusCode::INTERNAL_SERVER_ERROR, text)),
     };
     let Some(mut query) = resolve(&read.whole, request)? else { return Ok(not_found()) };
     query.service.connect |= connect;
@@ -267,10 +267,10 @@ pub(super) async fn execute(api: &Api, request: &Request) -> Result<Answer, Http
         failovers: 0,
         meta: Meta::of(&read),
     };
-    Ok(Answer::value(&executed)?.meta(read.meta).source(fetched))
+    Ok(ApiResponse::value(&executed)?.meta(read.meta).source(fetched))
 }
 
-pub(super) async fn explain(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn explain(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let read = api.read_now(request).await?;
     // A template is interpolated only for a caller who may see the result.
     if let Some(stored) = read.whole.table::<PreparedQueries>().find(&request.rest) {
@@ -278,7 +278,7 @@ pub(super) async fn explain(api: &Api, request: &Request) -> Result<Answer, Http
     }
     let Some(query) = resolve(&read.whole, request)? else { return Ok(not_found()) };
     let query = shown(request, query)?;
-    Ok(Answer::value(&Explained { query: &query, meta: Meta::of(&read) })?.meta(read.meta))
+    Ok(ApiResponse::value(&Explained { query: &query, meta: Meta::of(&read) })?.meta(read.meta))
 }
 
 /// Finds the query that the path names, and interpolates it if it is a template.

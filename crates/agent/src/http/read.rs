@@ -14,7 +14,7 @@ use super::cache_control::Source;
 use super::error::HttpError;
 use super::filter::RowFilter;
 use super::request::{ReadOptions, Request};
-use super::response::{Answer, ReadMeta};
+use super::response::{ApiResponse, ReadMeta};
 use crate::handle::{Freshness, ReadMode, Topic, blocking};
 
 /// The row count above which a response is slow to build: encoding takes milliseconds, and filtering ten
@@ -36,7 +36,7 @@ pub(super) struct Read {
 
 impl Read {
     /// Builds a response whose body is encoded from this catalog.
-    pub(super) fn json(&self, encode: impl FnOnce(&mut Vec<u8>, &Catalog)) -> Answer {
+    pub(super) fn json(&self, encode: impl FnOnce(&mut Vec<u8>, &Catalog)) -> ApiResponse {
         let mut out = Vec::with_capacity(1024);
         encode(&mut out, &self.catalog);
         self.answer(out)
@@ -47,13 +47,13 @@ impl Read {
         &self,
         name: &str,
         encode: impl FnOnce(&mut Vec<u8>, &Catalog),
-    ) -> Answer {
+    ) -> ApiResponse {
         let is_long = self.catalog.service(name).is_some_and(|row| row.instances.len() >= ROWS_MANY);
         compute(is_long, || self.json(encode)).await
     }
 
     /// Like [`Read::json`], for a body built from all nodes, services or checks.
-    pub(super) async fn json_of_all(&self, encode: impl FnOnce(&mut Vec<u8>, &Catalog)) -> Answer {
+    pub(super) async fn json_of_all(&self, encode: impl FnOnce(&mut Vec<u8>, &Catalog)) -> ApiResponse {
         compute(self.is_large(), || self.json(encode)).await
     }
 
@@ -72,8 +72,8 @@ impl Read {
     }
 
     /// Builds a response with an already encoded body.
-    pub(super) fn answer(&self, body: impl Into<Bytes>) -> Answer {
-        Answer::json(body).meta(self.meta).source(self.source)
+    pub(super) fn answer(&self, body: impl Into<Bytes>) -> ApiResponse {
+        ApiResponse::json(body).meta(self.meta).source(self.source)
     }
 }
 
@@ -204,7 +204,7 @@ impl Api {
         listing: Listing,
         read: &Read,
         encode: impl FnOnce(&mut Vec<u8>, &Catalog),
-    ) -> Answer {
+    ) -> ApiResponse {
         if request.caller.is_restricted() {
             return read.json_of_all(encode).await;
         }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::error::HttpError;
 use super::request::Request;
-use super::response::Answer;
+use super::response::ApiResponse;
 use super::{Api, operator};
 use crate::acl::TokenKind;
 use crate::handle::ReadMode;
@@ -38,25 +38,25 @@ struct ClientParams {
     id: String,
 }
 
-pub(super) async fn pre_reboot(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn pre_reboot(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     answer(take(api, request).await)
 }
 
-pub(super) async fn steady_state(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn steady_state(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     answer(give_back(api, request).await)
 }
 
 /// Encodes errors in the form that FleetLock clients log: a kind and a message.
-fn answer(outcome: Result<Result<(), Denial>, HttpError>) -> Result<Answer, HttpError> {
+fn answer(outcome: Result<Result<(), Denial>, HttpError>) -> Result<ApiResponse, HttpError> {
     let (status, kind, value) = match outcome {
-        Ok(Ok(())) => return Ok(Answer::empty()),
+        Ok(Ok(())) => return Ok(ApiResponse::empty()),
         Ok(Err(denial)) => (StatusCode::CONFLICT, denial.kind(), denial.to_string()),
         Err(error) if error.status().is_client_error() => {
             (error.status(), "invalid_client_identity", error.to_string())
         }
         Err(error) => (error.status(), "failed_lock", error.to_string()),
     };
-    Ok(Answer::value(&json!({ "kind": kind, "value": value }))?.status(status))
+    Ok(ApiResponse::value(&json!({ "kind": kind, "value": value }))?.status(status))
 }
 
 async fn take(api: &Api, request: &Request) -> Result<Result<(), Denial>, HttpError> {
@@ -117,7 +117,7 @@ async fn check(api: &Api, request: &Request, node: &str) -> Result<(), HttpError
 
 /// Returns the lock holder or `null`, with an alarm if the machine has not come back. With `?stale`, does not
 /// contact the leader.
-pub(super) async fn show(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn show(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     api.agent.consensus.barrier(options.mode).await?;
     let catalog = api.agent.replica.snapshot();
@@ -129,11 +129,11 @@ pub(super) async fn show(api: &Api, request: &Request) -> Result<Answer, HttpErr
             "Alarm": alarm(&catalog, grant, now()),
         })
     });
-    Answer::value(&shown)
+    ApiResponse::value(&shown)
 }
 
 /// `?id=ID` force-releases the lock of that client. Returns false if the client does not hold it.
-pub(super) async fn free(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn free(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = request.query.text("id");
     if id.is_empty() {
@@ -141,7 +141,7 @@ pub(super) async fn free(api: &Api, request: &Request) -> Result<Answer, HttpErr
             "Missing ?id: expected the ID returned by GET /v1/operator/reboot-lock",
         ));
     }
-    Ok(Answer::boolean(propose(api, RebootLockCommand::Free { id: id.to_owned() }).await?))
+    Ok(ApiResponse::boolean(propose(api, RebootLockCommand::Free { id: id.to_owned() }).await?))
 }
 
 async fn propose(api: &Api, command: RebootLockCommand) -> Result<bool, HttpError> {

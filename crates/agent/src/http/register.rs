@@ -9,7 +9,7 @@ use corediscover_model::{limits, reserved};
 use super::Api;
 use super::error::HttpError;
 use super::request::{Request, parse_truth};
-use super::response::Answer;
+use super::response::ApiResponse;
 use super::vet::CatalogAuthorizer;
 use crate::acl::Denied;
 use crate::handle::Maintenance;
@@ -74,7 +74,7 @@ impl LocalAuthorizer<'_> {
     }
 }
 
-pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.refuse_enterprise()?;
     let mut registration = {
         let body = request.json()?;
@@ -93,17 +93,17 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<Answer, Http
         registration.token.clone_from(request.caller.secret());
     }
     api.agent.local.register_service(registration).await?;
-    Ok(Answer::empty())
+    Ok(ApiResponse::empty())
 }
 
-pub(super) async fn remove_service(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn remove_service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let service_id = request.name("Missing service ID")?;
     LocalAuthorizer { api, request }.present_service(service_id)?;
     api.agent.local.deregister_service(service_id).await?;
-    Ok(Answer::empty())
+    Ok(ApiResponse::empty())
 }
 
-pub(super) async fn check(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn check(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.refuse_enterprise()?;
     let mut registration = decode_check(&request.json()?)?;
     let own = LocalAuthorizer { api, request };
@@ -117,58 +117,62 @@ pub(super) async fn check(api: &Api, request: &Request) -> Result<Answer, HttpEr
         registration.token.clone_from(request.caller.secret());
     }
     api.agent.local.register_check(registration).await?;
-    Ok(Answer::empty())
+    Ok(ApiResponse::empty())
 }
 
-pub(super) async fn remove_check(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn remove_check(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let check_id = request.name("Missing check ID")?;
     LocalAuthorizer { api, request }.present_check(check_id)?;
     api.agent.local.deregister_check(check_id).await?;
-    Ok(Answer::empty())
+    Ok(ApiResponse::empty())
 }
 
-pub(super) async fn pass(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn pass(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     note(api, request, Status::Passing).await
 }
 
-pub(super) async fn warn(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn warn(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     note(api, request, Status::Warning).await
 }
 
-pub(super) async fn fail(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn fail(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     note(api, request, Status::Critical).await
 }
 
-async fn note(api: &Api, request: &Request, status: Status) -> Result<Answer, HttpError> {
+async fn note(api: &Api, request: &Request, status: Status) -> Result<ApiResponse, HttpError> {
     let check_id = request.name("Missing check ID")?;
     LocalAuthorizer { api, request }.present_check(check_id)?;
     api.agent.local.update_ttl(check_id, status, request.query.text("note")).await?;
-    Ok(Answer::empty())
+    Ok(ApiResponse::empty())
 }
 
-pub(super) async fn update(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn update(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let (status, output) = rows::decode_check_update(&request.json()?)?;
     let check_id = request.name("Missing check ID")?;
     LocalAuthorizer { api, request }.present_check(check_id)?;
     api.agent.local.update_ttl(check_id, status, &output).await?;
-    Ok(Answer::empty())
+    Ok(ApiResponse::empty())
 }
 
-pub(super) async fn service_maintenance(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn service_maintenance(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let service_id = request.name("Missing service ID")?.to_owned();
     LocalAuthorizer { api, request }.present_service(&service_id)?;
     maintain(api, request, Some(service_id)).await
 }
 
-pub(super) async fn node_maintenance(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn node_maintenance(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     maintain(api, request, None).await
 }
 
-async fn maintain(api: &Api, request: &Request, service_id: Option<String>) -> Result<Answer, HttpError> {
+async fn maintain(
+    api: &Api,
+    request: &Request,
+    service_id: Option<String>,
+) -> Result<ApiResponse, HttpError> {
     let text = request.query.first("enable").ok_or_else(|| HttpError::invalid("Missing value for enable"))?;
     let enable =
         parse_truth(text).ok_or_else(|| HttpError::invalid(format!("Invalid value for enable: {text:?}")))?;
     let reason = request.query.text("reason").to_owned();
     api.agent.local.maintain(Maintenance { service_id, enable, reason }).await?;
-    Ok(Answer::empty())
+    Ok(ApiResponse::empty())
 }

@@ -80,7 +80,7 @@ pub(super) type Body = Either<Full<Bytes>, Lines>;
 
 /// A handler's response.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct ApiResponse {
     status: StatusCode,
     kind: Kind,
     body: Bytes,
@@ -94,7 +94,7 @@ pub(super) struct Answer {
     extra: Option<(HeaderName, HeaderValue)>,
 }
 
-impl Answer {
+impl ApiResponse {
     fn new(status: StatusCode, kind: Kind, body: Bytes) -> Self {
         Self {
             status,

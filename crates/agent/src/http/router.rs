@@ -7,7 +7,7 @@ use super::Api;
 use super::error::HttpError;
 use super::permission::Permission;
 use super::request::{Request, decode};
-use super::response::Answer;
+use super::response::ApiResponse;
 use crate::telemetry::{Timer, http_timer};
 
 /// Determines a route's index headers and body size limit.
@@ -122,7 +122,7 @@ macro_rules! routes {
             route: &Route,
             api: &Api,
             request: &Request,
-        ) -> Result<Answer, HttpError> {
+        ) -> Result<ApiResponse, HttpError> {
             match (route.path, route.method) {
                 $(($path, $method) => super::$module::$handler(api, request)$(.$await)?.into(),)*
                 _ => Ok(super::not_found()),

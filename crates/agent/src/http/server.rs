@@ -23,7 +23,7 @@ use super::error::HttpError;
 use super::listeners::{Listeners, Stream};
 use super::permission::{Permission, may_send_large_body, token_of};
 use super::request::{Query, Request, Waits};
-use super::response::{Answer, Body, deny_by_default};
+use super::response::{ApiResponse, Body, deny_by_default};
 use super::router::{Route, Target, find};
 use super::{Api, Settings, browser, cache, https, not_found, refusal, ui};
 use crate::acl::Caller;
@@ -248,7 +248,7 @@ impl Api {
     }
 
     /// Routes a request.
-    async fn direct(&self, head: &mut Parts, body: Incoming, client: Option<IpAddr>) -> Answer {
+    async fn direct(&self, head: &mut Parts, body: Incoming, client: Option<IpAddr>) -> ApiResponse {
         let begin = Instant::now();
         let method = head.method.as_str();
         let answer = match find(method, head.uri.path()) {
@@ -258,17 +258,17 @@ impl Api {
                 route.timer().record(begin.elapsed());
                 return answer;
             }
-            Target::Options(allow) => Answer::empty().allow(&allow),
-            Target::MethodNotAllowed(allow) => Answer::method_not_allowed(method, &allow),
+            Target::Options(allow) => ApiResponse::empty().allow(&allow),
+            Target::MethodNotAllowed(allow) => ApiResponse::method_not_allowed(method, &allow),
             Target::Moved(mut path) => {
                 if let Some(query) = head.uri.query() {
                     path = format!("{path}?{query}");
                 }
-                Answer::moved_to(&path).of_no_route()
+                ApiResponse::moved_to(&path).of_no_route()
             }
             Target::Root => ui::root(self.settings.ui, client).of_no_route(),
             Target::Ui(rest) => ui::file(self.settings.ui, client, method, rest).of_no_route(),
-            Target::BadPath => Answer::text(StatusCode::BAD_REQUEST, BAD_PATH).of_no_route(),
+            Target::BadPath => ApiResponse::text(StatusCode::BAD_REQUEST, BAD_PATH).of_no_route(),
             Target::NotFound => not_found().of_no_route(),
         };
         self.skip(head, body).await.map_or_else(|error| error.answer(), |()| answer)
@@ -281,7 +281,7 @@ impl Api {
         rest: String,
         body: Incoming,
         client: Option<IpAddr>,
-    ) -> Answer {
+    ) -> ApiResponse {
         let Some(query) = Query::parse(head.uri.query().unwrap_or("")) else {
             let error = HttpError::invalid("Invalid query parameters");
             return refusal(route, &self.skip(head, body).await.err().unwrap_or(error));

@@ -14,7 +14,7 @@ use super::Api;
 use super::error::HttpError;
 use super::kv::readable;
 use super::request::Request;
-use super::response::{Answer, ReadMeta};
+use super::response::{ApiResponse, ReadMeta};
 use super::vet::names_of;
 use crate::handle::{
     Blocking, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadMode, ServerRead, Topic,
@@ -22,7 +22,7 @@ use crate::handle::{
 
 const MISSING: &str = "Missing session";
 
-pub(super) async fn create(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn create(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let identity = &api.agent.identity;
     request.write_options(identity)?;
     let body = if request.body.is_empty() { Value::Null } else { request.json()? };
@@ -35,10 +35,10 @@ pub(super) async fn create(api: &Api, request: &Request) -> Result<Answer, HttpE
         .try_for_each(|name| request.caller.check(Resource::Session(name), Access::Write))?;
     limits::check_session(&session)?;
     write(api, SessionCommand::Create(Box::new(session))).await?;
-    Answer::value(&std::collections::BTreeMap::from([("ID", id)]))
+    ApiResponse::value(&std::collections::BTreeMap::from([("ID", id)]))
 }
 
-pub(super) async fn destroy(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn destroy(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = session_id(request.name(MISSING)?)
         .map_err(|error| HttpError::Internal(format!("apply failed: {error}")))?;
@@ -47,10 +47,10 @@ pub(super) async fn destroy(api: &Api, request: &Request) -> Result<Answer, Http
     if has_sessions(api).await? && may_end(api, request, &id).await? {
         write(api, SessionCommand::Destroy { id }).await?;
     }
-    Ok(Answer::boolean(true))
+    Ok(ApiResponse::boolean(true))
 }
 
-pub(super) async fn renew(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn renew(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let name = request.name(MISSING)?;
     let id = known_id(name)?;
@@ -69,22 +69,22 @@ pub(super) async fn renew(api: &Api, request: &Request) -> Result<Answer, HttpEr
     }
 }
 
-pub(super) async fn info(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn info(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let id = known_id(request.name(MISSING)?)?;
     read(api, request, |sessions| sessions.get(&id).into_iter().cloned().collect()).await
 }
 
-pub(super) async fn node(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     read(api, request, |sessions| sessions.of_node(name).cloned().collect()).await
 }
 
-pub(super) async fn list(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     read(api, request, |sessions| sessions.iter().cloned().collect()).await
 }
 
 /// Lists the locked KV entries in the format of `/v1/kv`, without their values. Consul has no such endpoint.
-pub(super) async fn locks(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn locks(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let blocking = (options.index > 0).then_some(Blocking { index: options.index, wait: options.wait });
     let query = readable(request, ServerQuery::Locks);
@@ -94,7 +94,7 @@ pub(super) async fn locks(api: &Api, request: &Request) -> Result<Answer, HttpEr
     let meta = ReadMeta { index: answer.index, freshness, consistency: None };
     let mut out = Vec::new();
     kv::rows(&mut out, &answer.rows.into_keys());
-    Ok(Answer::json(out).meta(meta))
+    Ok(ApiResponse::json(out).meta(meta))
 }
 
 /// Rejects a caller who lacks `session:write` on the session's node. Returns whether to forward the request
@@ -113,15 +113,15 @@ fn known_id(text: &str) -> Result<String, HttpError> {
     session_id(text).map_err(|error| HttpError::Internal(error.to_string()))
 }
 
-fn rows(sessions: &[Arc<Session>]) -> Result<Answer, HttpError> {
-    Answer::value(&sessions.iter().map(|session| SessionRow::from(&**session)).collect::<Vec<_>>())
+fn rows(sessions: &[Arc<Session>]) -> Result<ApiResponse, HttpError> {
+    ApiResponse::value(&sessions.iter().map(|session| SessionRow::from(&**session)).collect::<Vec<_>>())
 }
 
 async fn read(
     api: &Api,
     request: &Request,
     find: impl Fn(&Sessions) -> Vec<Arc<Session>>,
-) -> Result<Answer, HttpError> {
+) -> Result<ApiResponse, HttpError> {
     let read = api.read(request, Topic::Table(Sessions::NAME), Catalog::table_index::<Sessions>).await?;
     read.note_hidden(request, |catalog| find(catalog.table::<Sessions>()).len());
     let found = find(read.catalog.table::<Sessions>());

@@ -10,13 +10,13 @@ use corediscover_model::snapshot_file::{self, Meta, SnapshotFileError};
 use super::Api;
 use super::error::HttpError;
 use super::request::Request;
-use super::response::{Answer, ReadMeta};
+use super::response::{ApiResponse, ReadMeta};
 use crate::handle::ServerRead;
 
 /// Snapshot bytes per Raft log entry, small enough not to delay other writes.
 const PART_BYTES: usize = 256 << 10;
 
-pub(super) async fn save(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn save(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let consensus = &api.agent.consensus;
     let read = ServerRead::new(ServerQuery::Snapshot, options.mode);
@@ -39,11 +39,11 @@ pub(super) async fn save(api: &Api, request: &Request) -> Result<Answer, HttpErr
     let file =
         off_thread(move || snapshot_file::write(&Meta::new(&state, index, term, now.as_millis()), &state));
     let meta = ReadMeta { index, freshness, consistency: None };
-    Ok(Answer::archive(file.await?).meta(meta))
+    Ok(ApiResponse::archive(file.await?).meta(meta))
 }
 
 /// Validates the whole file before the first write. The last write replaces the catalog atomically.
-pub(super) async fn restore(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn restore(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     if request.query.has("stale") {
         return Err(HttpError::Internal("stale not allowed for restore".to_owned()));
@@ -73,7 +73,7 @@ pub(super) async fn restore(api: &Api, request: &Request) -> Result<Answer, Http
         }
     }
     tracing::warn!(id = file.meta.id, "restored the catalog from a snapshot");
-    Ok(Answer::empty())
+    Ok(ApiResponse::empty())
 }
 
 /// Runs slow work on a blocking thread, so that a large catalog does not delay other requests.

@@ -15,11 +15,11 @@ use super::Api;
 use super::error::HttpError;
 use super::read::{BYTES_MANY, ROWS_MANY};
 use super::request::Request;
-use super::response::{Answer, ReadMeta};
+use super::response::{ApiResponse, ReadMeta};
 use super::vet::{CatalogAuthorizer, has};
 use crate::handle::{Freshness, ReadMode, ServerRead};
 
-pub(super) async fn run(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let identity = &api.agent.identity;
     let options = request.read_options(identity)?;
     let decoded = syntax::parse_first(&request.body)
@@ -28,7 +28,7 @@ pub(super) async fn run(api: &Api, request: &Request) -> Result<Answer, HttpErro
     let mut transaction = match decoded {
         Ok(transaction) => transaction,
         Err(error @ TxnBodyError::TooMany(_)) => {
-            return Ok(Answer::text(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()));
+            return Ok(ApiResponse::text(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()));
         }
         Err(error) => return Err(HttpError::Invalid(error.to_string())),
     };
@@ -138,12 +138,12 @@ async fn read(api: &Api, ops: Vec<TxnOp>, mode: ReadMode) -> Result<(TxnAnswer, 
     Ok((result, freshness))
 }
 
-async fn written(result: &TxnAnswer, read: Option<ReadFields>) -> Answer {
+async fn written(result: &TxnAnswer, read: Option<ReadFields>) -> ApiResponse {
     let mut out = Vec::with_capacity(256);
     let value_bytes = |row: &TxnRow| if let TxnRow::Kv(entry) = row { entry.value.len() } else { 0 };
     let is_long =
         result.rows.len() >= ROWS_MANY || result.rows.iter().map(value_bytes).sum::<usize>() >= BYTES_MANY;
     compute(is_long, || answer(&mut out, result, read)).await;
     let status = if result.errors.is_empty() { StatusCode::OK } else { StatusCode::CONFLICT };
-    Answer::json(out).status(status)
+    ApiResponse::json(out).status(status)
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::Api;
 use super::error::HttpError;
 use super::request::Request;
-use super::response::Answer;
+use super::response::ApiResponse;
 use crate::handle::{ReadMode, Topic};
 
 const CONNECT_NATIVE: &str = "connect-native";
@@ -16,7 +16,7 @@ const CONNECT_NATIVE: &str = "connect-native";
 const OF_A_MESH: [&str; 5] =
     [CONNECT_NATIVE, "connect-proxy", "ingress-gateway", "mesh-gateway", "terminating-gateway"];
 
-pub(super) async fn usage(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(super) async fn usage(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let read = api.read(request, Topic::Services, Catalog::services_index).await?;
     let datacenter = api.agent.identity.datacenter.clone();
     let usage: BTreeMap<String, Value> = [(datacenter, counts(&read.whole))].into();
@@ -32,7 +32,7 @@ pub(super) async fn usage(api: &Api, request: &Request) -> Result<Answer, HttpEr
         "Backend": 0,
         "ResultsFilteredByACLs": false,
     });
-    Ok(Answer::value(&body)?.meta(meta))
+    Ok(ApiResponse::value(&body)?.meta(meta))
 }
 
 fn counts(catalog: &Catalog) -> Value {

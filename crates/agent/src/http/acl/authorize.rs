@@ -6,13 +6,13 @@ use super::decoded;
 use crate::http::Api;
 use crate::http::error::HttpError;
 use crate::http::request::Request;
-use crate::http::response::Answer;
+use crate::http::response::ApiResponse;
 
 /// Maximum number of authorizations in one request, as in Consul.
 const QUESTIONS_MAX: usize = 64;
 
 /// Requires no permission, because trying the operation would reveal the same information.
-pub(in crate::http) fn authorize(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) fn authorize(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let questions = decoded(request, "Failed to decode request body", decode_questions)?;
     if questions.len() > QUESTIONS_MAX {
@@ -22,5 +22,5 @@ pub(in crate::http) fn authorize(api: &Api, request: &Request) -> Result<Answer,
     let answers = questions
         .into_iter()
         .map(|question| question.answer(|resource, access| request.caller.allows(resource, access)));
-    Answer::value(&answers.collect::<Result<Vec<_>, _>>().map_err(HttpError::Internal)?)
+    ApiResponse::value(&answers.collect::<Result<Vec<_>, _>>().map_err(HttpError::Internal)?)
 }

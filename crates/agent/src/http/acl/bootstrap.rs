@@ -19,13 +19,13 @@ use crate::handle::ProposeError;
 use crate::http::Api;
 use crate::http::error::HttpError;
 use crate::http::request::Request;
-use crate::http::response::{Answer, ReadMeta};
+use crate::http::response::{ApiResponse, ReadMeta};
 
 /// The file in the data directory that an operator creates to allow another ACL bootstrap.
 const RESET_FILE: &str = "acl-bootstrap-reset";
 
 /// Creates the first management token. Requires no permission; only the first request succeeds.
-pub(in crate::http) async fn bootstrap(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn bootstrap(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let wanted = if request.body.is_empty() {
         Secret::default()
@@ -57,7 +57,7 @@ pub(in crate::http) async fn bootstrap(api: &Api, request: &Request) -> Result<A
             } else {
                 String::new()
             };
-            return Ok(Answer::text(StatusCode::FORBIDDEN, format!("Permission denied: {over}{hint}")));
+            return Ok(ApiResponse::text(StatusCode::FORBIDDEN, format!("Permission denied: {over}{hint}")));
         }
         written => written?,
     };
@@ -72,7 +72,7 @@ pub(in crate::http) async fn bootstrap(api: &Api, request: &Request) -> Result<A
             "the server's response does not contain the written object".to_owned(),
         ));
     };
-    Answer::value(&TokenRow::first(token))
+    ApiResponse::value(&TokenRow::first(token))
 }
 
 /// Reads the index from the reset file.
@@ -80,27 +80,27 @@ async fn reset_index(path: Option<PathBuf>) -> Option<u64> {
     tokio::fs::read_to_string(path?).await.ok()?.trim().parse().ok()
 }
 
-pub(in crate::http) fn replication(_api: &Api, _request: &Request) -> Result<Answer, HttpError> {
-    Answer::value(&ReplicationRow::default())
+pub(in crate::http) fn replication(_api: &Api, _request: &Request) -> Result<ApiResponse, HttpError> {
+    ApiResponse::value(&ReplicationRow::default())
 }
 
 /// Lists auth methods or binding rules. The list is always empty.
-pub(in crate::http) async fn nothing(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn nothing(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let (_, meta) = read(api, request, AclQuery::RoleNamed { name: String::new() }).await?;
-    Ok(Answer::json("[]").meta(ReadMeta { index: 1, ..meta }))
+    Ok(ApiResponse::json("[]").meta(ReadMeta { index: 1, ..meta }))
 }
 
-pub(in crate::http) fn login(_api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) fn login(_api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let method = decoded(request, "Failed to decode request body", |body| {
         Ok::<_, DecodeError>(body["AuthMethod"].as_str().unwrap_or_default().to_owned())
     })?;
     let text = format!("{}: auth method {method:?} not found", Denied::NotFound);
-    Ok(Answer::text(StatusCode::FORBIDDEN, text))
+    Ok(ApiResponse::text(StatusCode::FORBIDDEN, text))
 }
 
-pub(in crate::http) fn logout(_api: &Api, request: &Request) -> Answer {
+pub(in crate::http) fn logout(_api: &Api, request: &Request) -> ApiResponse {
     if request.caller.secret().is_empty() {
-        return Answer::text(StatusCode::UNAUTHORIZED, "Supplied token does not exist");
+        return ApiResponse::text(StatusCode::UNAUTHORIZED, "Supplied token does not exist");
     }
-    Answer::text(StatusCode::FORBIDDEN, "Permission denied: token wasn't created via login")
+    ApiResponse::text(StatusCode::FORBIDDEN, "Permission denied: token wasn't created via login")
 }

@@ -33,7 +33,7 @@ pub(super) use self::tokens::{
 use super::Api;
 use super::error::HttpError;
 use super::request::Request;
-use super::response::{Answer, ReadMeta};
+use super::response::{ApiResponse, ReadMeta};
 use crate::acl::Denied;
 use crate::handle::{Blocking, ProposeError, ServerRead};
 
@@ -60,9 +60,9 @@ async fn write(api: &Api, command: TableCommand) -> Result<AclRow, HttpError> {
 }
 
 /// Removes a row. As in Consul, the response does not reveal whether it existed.
-async fn remove(api: &Api, command: TableCommand) -> Result<Answer, HttpError> {
+async fn remove(api: &Api, command: TableCommand) -> Result<ApiResponse, HttpError> {
     api.agent.consensus.propose(Command::Table(command)).await?;
-    Ok(Answer::boolean(true))
+    Ok(ApiResponse::boolean(true))
 }
 
 /// Decodes the body. `what` is the prefix of the error message.
@@ -83,9 +83,9 @@ fn same_id(request: &Request, in_body: &str, what: &str) -> Result<String, HttpE
     Err(HttpError::Invalid(format!("{what} ID in URL and payload do not match")))
 }
 
-fn missing(kind: &str, meta: ReadMeta) -> Answer {
+fn missing(kind: &str, meta: ReadMeta) -> ApiResponse {
     let text = format!("Requested {kind} does not exist: ACL not found");
-    Answer::text(StatusCode::NOT_FOUND, text).meta(meta)
+    ApiResponse::text(StatusCode::NOT_FOUND, text).meta(meta)
 }
 
 fn new_id() -> String {

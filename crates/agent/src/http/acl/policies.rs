@@ -8,30 +8,31 @@ use super::{decoded, missing, new_id, read, remove, same_id, write};
 use crate::http::Api;
 use crate::http::error::HttpError;
 use crate::http::request::Request;
-use crate::http::response::Answer;
+use crate::http::response::ApiResponse;
 
 const NOT_DECODED: &str = "Policy decoding failed";
 
-pub(in crate::http) async fn policies(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn policies(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let (rows, meta) = read(api, request, AclQuery::Policies).await?;
-    Ok(Answer::value(&rows.iter().filter_map(found).map(PolicyStub::from).collect::<Vec<_>>())?.meta(meta))
+    Ok(ApiResponse::value(&rows.iter().filter_map(found).map(PolicyStub::from).collect::<Vec<_>>())?
+        .meta(meta))
 }
 
-pub(in crate::http) async fn policy(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn policy(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let id = request.name("Missing policy ID")?;
     check_id(id).map_err(|error| HttpError::Internal(format!("failed acl policy lookup: {error}")))?;
     one(api, request, AclQuery::Policy { id: id.to_owned() }).await
 }
 
-pub(in crate::http) async fn policy_by_name(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn policy_by_name(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing policy Name")?.to_owned();
     one(api, request, AclQuery::PolicyNamed { name }).await
 }
 
-async fn one(api: &Api, request: &Request, query: AclQuery) -> Result<Answer, HttpError> {
+async fn one(api: &Api, request: &Request, query: AclQuery) -> Result<ApiResponse, HttpError> {
     let (rows, meta) = read(api, request, query).await?;
     match rows.iter().find_map(found) {
-        Some(policy) => Ok(Answer::value(&PolicyRow::from(policy))?.meta(meta)),
+        Some(policy) => Ok(ApiResponse::value(&PolicyRow::from(policy))?.meta(meta)),
         None => Ok(missing("policy", meta)),
     }
 }
@@ -40,7 +41,7 @@ fn found(row: &AclRow) -> Option<&Policy> {
     if let AclRow::Policy(policy) = row { Some(policy) } else { None }
 }
 
-pub(in crate::http) async fn create_policy(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn create_policy(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let policy = decoded(request, NOT_DECODED, decode_policy)?;
     if !policy.id.is_empty() {
@@ -50,7 +51,7 @@ pub(in crate::http) async fn create_policy(api: &Api, request: &Request) -> Resu
     set(api, policy, AclPolicyCommand::Create).await
 }
 
-pub(in crate::http) async fn update_policy(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn update_policy(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let policy = decoded(request, NOT_DECODED, decode_policy)?;
     let policy = Policy { id: same_id(request, &policy.id, "Policy")?, ..policy };
@@ -61,13 +62,13 @@ async fn set(
     api: &Api,
     policy: Policy,
     command: impl FnOnce(Box<Policy>) -> AclPolicyCommand,
-) -> Result<Answer, HttpError> {
+) -> Result<ApiResponse, HttpError> {
     check_policy(&policy).map_err(HttpError::Internal)?;
     let written = write(api, TableCommand::AclPolicies(command(Box::new(policy)))).await?;
-    Answer::value(&found(&written).map(PolicyRow::from))
+    ApiResponse::value(&found(&written).map(PolicyRow::from))
 }
 
-pub(in crate::http) async fn delete_policy(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn delete_policy(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = request.name("Missing policy ID")?.to_owned();
     remove(api, TableCommand::AclPolicies(AclPolicyCommand::Delete { id })).await

@@ -8,34 +8,34 @@ use super::{decoded, missing, new_id, read, remove, same_id, write};
 use crate::http::Api;
 use crate::http::error::HttpError;
 use crate::http::request::Request;
-use crate::http::response::Answer;
+use crate::http::response::ApiResponse;
 
 const NOT_DECODED: &str = "Role decoding failed";
 
 /// Lists roles. `?policy=ID` selects the roles linked to that policy.
-pub(in crate::http) async fn roles(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn roles(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let policy = request.query.text("policy");
     let (rows, meta) = read(api, request, AclQuery::Roles).await?;
     let fits = |role: &&Role| policy.is_empty() || role.grants.policies.iter().any(|link| link.id == policy);
     let fitting = rows.iter().filter_map(found).filter(fits);
-    Ok(Answer::value(&fitting.map(RoleRow::from).collect::<Vec<_>>())?.meta(meta))
+    Ok(ApiResponse::value(&fitting.map(RoleRow::from).collect::<Vec<_>>())?.meta(meta))
 }
 
-pub(in crate::http) async fn role(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn role(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let id = request.name("Missing role ID")?;
     check_id(id).map_err(|error| HttpError::Internal(format!("failed acl role lookup: {error}")))?;
     one(api, request, AclQuery::Role { id: id.to_owned() }).await
 }
 
-pub(in crate::http) async fn role_by_name(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn role_by_name(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing role Name")?.to_owned();
     one(api, request, AclQuery::RoleNamed { name }).await
 }
 
-async fn one(api: &Api, request: &Request, query: AclQuery) -> Result<Answer, HttpError> {
+async fn one(api: &Api, request: &Request, query: AclQuery) -> Result<ApiResponse, HttpError> {
     let (rows, meta) = read(api, request, query).await?;
     match rows.iter().find_map(found) {
-        Some(role) => Ok(Answer::value(&RoleRow::from(role))?.meta(meta)),
+        Some(role) => Ok(ApiResponse::value(&RoleRow::from(role))?.meta(meta)),
         None => Ok(missing("role", meta)),
     }
 }
@@ -44,7 +44,7 @@ fn found(row: &AclRow) -> Option<&Role> {
     if let AclRow::Role(role) = row { Some(role) } else { None }
 }
 
-pub(in crate::http) async fn create_role(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn create_role(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let role = decoded(request, NOT_DECODED, decode_role)?;
     if !role.id.is_empty() {
@@ -53,7 +53,7 @@ pub(in crate::http) async fn create_role(api: &Api, request: &Request) -> Result
     set(api, Role { id: new_id(), ..role }, AclRoleCommand::Create).await
 }
 
-pub(in crate::http) async fn update_role(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn update_role(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let role = decoded(request, NOT_DECODED, decode_role)?;
     let role = Role { id: same_id(request, &role.id, "Role")?, ..role };
@@ -64,13 +64,13 @@ async fn set(
     api: &Api,
     role: Role,
     command: impl FnOnce(Box<Role>) -> AclRoleCommand,
-) -> Result<Answer, HttpError> {
+) -> Result<ApiResponse, HttpError> {
     check_role(&role).map_err(HttpError::Internal)?;
     let written = write(api, TableCommand::AclRoles(command(Box::new(role)))).await?;
-    Answer::value(&found(&written).map(RoleRow::from))
+    ApiResponse::value(&found(&written).map(RoleRow::from))
 }
 
-pub(in crate::http) async fn delete_role(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn delete_role(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = request.name("Missing role ID")?.to_owned();
     remove(api, TableCommand::AclRoles(AclRoleCommand::Delete { id })).await

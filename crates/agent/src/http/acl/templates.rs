@@ -9,22 +9,22 @@ use super::decoded;
 use crate::http::Api;
 use crate::http::error::HttpError;
 use crate::http::request::Request;
-use crate::http::response::Answer;
+use crate::http::response::ApiResponse;
 
-pub(in crate::http) fn templates(_api: &Api, _request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) fn templates(_api: &Api, _request: &Request) -> Result<ApiResponse, HttpError> {
     let all = TEMPLATES.map(|template| (template.name, TemplateRow::from(template)));
-    Answer::value(&BTreeMap::from(all))
+    ApiResponse::value(&BTreeMap::from(all))
 }
 
-pub(in crate::http) fn template(_api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) fn template(_api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing templated policy Name")?;
     let unknown = || HttpError::Invalid(format!("Invalid templated policy Name: {name}"));
-    Answer::value(&TemplateRow::from(Template::named(name).ok_or_else(unknown)?))
+    ApiResponse::value(&TemplateRow::from(Template::named(name).ok_or_else(unknown)?))
 }
 
 /// Renders a template with the given name and returns the resulting policy.
-pub(in crate::http) fn preview_template(_api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) fn preview_template(_api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing templated policy Name")?;
     let variable = decoded(request, "Failed to decode request body", template_variable)?;
-    Answer::value(&PolicyRow::from(&preview(name, &variable).map_err(HttpError::Invalid)?))
+    ApiResponse::value(&PolicyRow::from(&preview(name, &variable).map_err(HttpError::Invalid)?))
 }

@@ -13,13 +13,13 @@ use crate::handle::{ReadMode, ServerRead};
 use crate::http::Api;
 use crate::http::error::HttpError;
 use crate::http::request::Request;
-use crate::http::response::{Answer, ReadMeta};
+use crate::http::response::{ApiResponse, ReadMeta};
 
 const NOT_DECODED: &str = "Token decoding failed";
 const NO_ID: &str = "Missing token ID";
 
 /// Lists tokens, optionally filtered by `?policy=`, `?role=` and `?servicename=`.
-pub(in crate::http) async fn tokens(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn tokens(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let (rows, meta) = read(api, request, AclQuery::Tokens { now: now() }).await?;
     let given = |name: &str| Some(request.query.text(name)).filter(|text| !text.is_empty());
     let (policy, role, service) = (given("policy"), given("role"), given("servicename"));
@@ -33,13 +33,13 @@ pub(in crate::http) async fn tokens(api: &Api, request: &Request) -> Result<Answ
     };
     let may_see = sees_secrets(request);
     let shown = rows.iter().filter_map(found).filter(fits).map(|token| TokenRow::new(token, may_see));
-    Ok(Answer::value(&shown.collect::<Vec<_>>())?.meta(meta))
+    Ok(ApiResponse::value(&shown.collect::<Vec<_>>())?.meta(meta))
 }
 
-pub(in crate::http) async fn token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let (rows, meta) = with_id(api, request).await?;
     match rows.iter().find_map(found) {
-        Some(token) => Ok(Answer::value(&TokenRow::new(token, sees_secrets(request)))?.meta(meta)),
+        Some(token) => Ok(ApiResponse::value(&TokenRow::new(token, sees_secrets(request)))?.meta(meta)),
         None => Ok(unknown(meta)),
     }
 }
@@ -53,20 +53,20 @@ pub(super) async fn with_id(api: &Api, request: &Request) -> Result<(Vec<AclRow>
 }
 
 /// Returns the request's own token. A request without a token gets "not found", not the anonymous token.
-pub(in crate::http) async fn own_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn own_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let secret = request.caller.secret();
     let query = AclQuery::TokenWithSecret { secret: secret.hash(), now: now() };
     let (rows, meta) = read(api, request, query).await?;
     match rows.iter().find_map(found).filter(|_| !secret.is_empty()) {
-        Some(token) => Ok(Answer::value(&TokenRow::new(token, true))?.meta(meta)),
+        Some(token) => Ok(ApiResponse::value(&TokenRow::new(token, true))?.meta(meta)),
         None => Ok(unknown(meta)),
     }
 }
 
 /// The response for an unknown token. Clients rely on 403 here, although Consul returns 404 for policies and
 /// roles.
-pub(super) fn unknown(meta: ReadMeta) -> Answer {
-    Answer::text(StatusCode::FORBIDDEN, Denied::NotFound.to_string()).meta(meta)
+pub(super) fn unknown(meta: ReadMeta) -> ApiResponse {
+    ApiResponse::text(StatusCode::FORBIDDEN, Denied::NotFound.to_string()).meta(meta)
 }
 
 fn found(row: &AclRow) -> Option<&Token> {
@@ -78,7 +78,7 @@ fn sees_secrets(request: &Request) -> bool {
     request.caller.allows(Resource::Acl, Access::Write)
 }
 
-pub(in crate::http) async fn create_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn create_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let given = decoded(request, NOT_DECODED, decode_token)?;
     let mut token = new_token(given, now()).map_err(HttpError::Internal)?;
@@ -91,7 +91,7 @@ pub(in crate::http) async fn create_token(api: &Api, request: &Request) -> Resul
     set(api, AclTokenCommand::Create(Box::new(token))).await
 }
 
-pub(in crate::http) async fn update_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn update_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let mut given = decoded(request, NOT_DECODED, decode_token)?;
     given.token.accessor_id = same_id(request, &given.token.accessor_id, "Token Accessor")?;
@@ -99,7 +99,7 @@ pub(in crate::http) async fn update_token(api: &Api, request: &Request) -> Resul
     set(api, AclTokenCommand::Update(Box::new(token))).await
 }
 
-pub(in crate::http) async fn clone_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn clone_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let given = decoded(request, NOT_DECODED, decode_token)?;
     let token = Token {
@@ -112,12 +112,12 @@ pub(in crate::http) async fn clone_token(api: &Api, request: &Request) -> Result
     set(api, AclTokenCommand::Clone { of: request.name(NO_ID)?.to_owned(), token: Box::new(token) }).await
 }
 
-async fn set(api: &Api, command: AclTokenCommand) -> Result<Answer, HttpError> {
+async fn set(api: &Api, command: AclTokenCommand) -> Result<ApiResponse, HttpError> {
     let written = write(api, TableCommand::AclTokens(command)).await?;
-    Answer::value(&found(&written).map(|token| TokenRow::new(token, true)))
+    ApiResponse::value(&found(&written).map(|token| TokenRow::new(token, true)))
 }
 
-pub(in crate::http) async fn delete_token(api: &Api, request: &Request) -> Result<Answer, HttpError> {
+pub(in crate::http) async fn delete_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let accessor_id = request.name(NO_ID)?.to_owned();
     if !is_uuid(&accessor_id) {

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use hyper::StatusCode;
 
-use super::response::Answer;
+use super::response::ApiResponse;
 
 /// Consul's response when its UI is disabled. The instructions also apply here.
 const DISABLED: &str = "Consul Agent: UI disabled. To enable, set ui_config.enabled=true in the agent configuration and restart.";
@@ -65,18 +65,18 @@ const FILES: &[File] = files! {
 };
 
 /// Handles `/` by redirecting to the UI.
-pub(super) fn root(access: UiAccess, client: Option<IpAddr>) -> Answer {
-    if access.admits(client) { to_index() } else { Answer::text(StatusCode::OK, DISABLED) }
+pub(super) fn root(access: UiAccess, client: Option<IpAddr>) -> ApiResponse {
+    if access.admits(client) { to_index() } else { ApiResponse::text(StatusCode::OK, DISABLED) }
 }
 
 /// Serves a UI file. `rest` is the path after `/ui`.
-pub(super) fn file(access: UiAccess, client: Option<IpAddr>, method: &str, rest: &str) -> Answer {
+pub(super) fn file(access: UiAccess, client: Option<IpAddr>, method: &str, rest: &str) -> ApiResponse {
     if !access.admits(client) {
-        return Answer::text(StatusCode::NOT_FOUND, DISABLED);
+        return ApiResponse::text(StatusCode::NOT_FOUND, DISABLED);
     }
     // Monitoring tools send `HEAD`.
     if !["GET", "HEAD"].contains(&method) {
-        return Answer::method_not_allowed(method, "GET,HEAD");
+        return ApiResponse::method_not_allowed(method, "GET,HEAD");
     }
     let name = match rest {
         "" => return to_index(),
@@ -84,7 +84,7 @@ pub(super) fn file(access: UiAccess, client: Option<IpAddr>, method: &str, rest:
         other => other.trim_start_matches('/'),
     };
     match FILES.iter().find(|file| file.name == name) {
-        Some(file) => Answer::page(file.content_type, file.bytes),
+        Some(file) => ApiResponse::page(file.content_type, file.bytes),
         // Consul's UI has a path for each view. Redirect these, because bookmarks and dashboards may link to
         // them.
         None if name.contains('/') || !name.contains('.') => to_index(),
@@ -93,8 +93,8 @@ pub(super) fn file(access: UiAccess, client: Option<IpAddr>, method: &str, rest:
 }
 
 /// Redirects temporarily, because browsers cache a permanent redirect forever.
-fn to_index() -> Answer {
-    Answer::moved_to("/ui/").status(StatusCode::TEMPORARY_REDIRECT)
+fn to_index() -> ApiResponse {
+    ApiResponse::moved_to("/ui/").status(StatusCode::TEMPORARY_REDIRECT)
 }
 
 #[cfg(test)]
