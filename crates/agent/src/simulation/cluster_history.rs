@@ -1,5 +1,5 @@
-//! Everything that one simulated cluster committed: the original cluster, or a successor, which begins with its
-//! founder's data.
+//! The committed log of one simulated cluster: either the original cluster, or a successor created by
+//! recovery from the data of its initial server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use crate::rpc::decode;
 pub(super) struct ClusterHistory {
     /// The index of the cluster that this one succeeds.
     pub(super) parent: Option<usize>,
-    /// Whether it has committed anything itself. A successor that has not does not count.
+    /// Whether this cluster has committed an entry of its own. Until then, a successor is ignored.
     pub(super) has_begun: bool,
     /// All servers that ever had a vote.
     pub(super) ever: BTreeSet<u64>,
@@ -29,7 +29,7 @@ pub(super) struct ClusterHistory {
     catalogs: BTreeMap<u64, Catalog>,
     /// The voters in the last committed configuration; two sets during a change.
     voters: Vec<BTreeSet<u64>>,
-    /// Whether a nomination was withdrawn; then that machine may not be nominated again for a while.
+    /// Whether a nomination was withdrawn. That machine then cannot be nominated again for a while.
     pub(super) withdrawn: bool,
 }
 
@@ -38,12 +38,16 @@ impl ClusterHistory {
     pub(super) fn knows(&self, applied: &Applied) -> bool {
         let Applied { process, index, term, command, .. } = applied;
         let Some(known) = self.entries.get(index) else { return false };
-        assert_eq!(*known, (*term, command.clone()), "process {process} applied another entry {index}");
+        assert_eq!(
+            *known,
+            (*term, command.clone()),
+            "process {process} applied a different entry at {index}"
+        );
         true
     }
 
-    /// Adds a new entry. `past` are the voters of the clusters that this one succeeds, `leavers` the servers that
-    /// were told to leave.
+    /// Adds a new entry. `past` holds the voters of predecessor clusters, and `leavers` the servers that were
+    /// asked to leave.
     pub(super) fn commit(&mut self, applied: Applied, past: &BTreeSet<u64>, leavers: &BTreeSet<u64>) {
         let Applied { index, term, command, voters, .. } = applied;
         let (last, mut catalog) = self
@@ -72,10 +76,13 @@ impl ClusterHistory {
         self.has_begun = true;
     }
 
-    /// Checks a change of the voters (I4). At most one server is added at a time, and never one that was retired or
-    /// given up. A server is only removed together with an addition, unless there are more than wanted or it was told
-    /// to leave. One is only added together with a removal, unless there are fewer than wanted or it replaces a
-    /// leader that is removed after it has handed over.
+    /// Checks a membership change (I4):
+    ///
+    /// - At most one server is added at a time, and never a retired server or a voter of a predecessor cluster.
+    /// - A removal requires an addition, unless there are more voters than wanted or the server was asked to
+    ///   leave.
+    /// - An addition requires a removal, unless there are fewer voters than wanted or the new server replaces
+    ///   a leader, which is removed after it has transferred leadership.
     fn change_voters(
         &mut self,
         index: u64,
@@ -90,9 +97,9 @@ impl ClusterHistory {
         let new: Vec<u64> = all(&voters).difference(&before).copied().collect();
         for id in &new {
             assert!(!table.retired.contains(id), "at {index} server {id:x}, which was retired, votes again");
-            assert!(!past.contains(id), "at {index} server {id:x} of the cluster before votes");
+            assert!(!past.contains(id), "at {index} server {id:x} of a predecessor cluster is a voter");
         }
-        assert!(before.is_empty() || new.len() <= 1, "at {index} {} servers come at once", new.len());
+        assert!(before.is_empty() || new.len() <= 1, "at {index} {} servers are added at once", new.len());
         let wanted = table.wanted.unwrap_or(table.born) as usize;
         let count = self.voters.last().map_or(0, BTreeSet::len);
         let for_one_that_lives = table.nomination.as_ref().is_some_and(|nomination| {
@@ -116,8 +123,9 @@ impl ClusterHistory {
         self.voters = voters;
     }
 
-    /// Creates the history of a successor of this cluster (which has the index `parent`) from its founder's data:
-    /// what was committed up to the founder's snapshot, then the founder's log, committed or not.
+    /// Creates the log of a successor of this cluster, which has the index `parent`. The successor starts
+    /// with the entries committed up to its initial server's snapshot, followed by that server's log,
+    /// committed or not.
     pub(super) fn succeeded(&self, parent: usize, founded: Founded) -> Self {
         let Founded { founder, catalog: first, last, from, tail } = founded;
         let mut entries: BTreeMap<_, _> =
@@ -135,9 +143,9 @@ impl ClusterHistory {
             entries.insert(index, (term, command));
         }
         let cluster = first.cluster().cloned().expect("a cluster");
-        assert_eq!(catalog.index(), last, "the founder of {cluster} read its whole log");
+        assert_eq!(catalog.index(), last, "the initial server of {cluster} must read its whole log");
         let expected = catalog.succeeded_by(cluster, first.servers().born);
-        assert!(expected == first, "the successor does not begin with what its founder had");
+        assert!(expected == first, "the successor does not start from its initial server's data");
         catalogs.insert(last, first);
         let voters = BTreeSet::from([founder]);
         Self {
@@ -160,7 +168,7 @@ impl ClusterHistory {
         entries.find(|(index, entry)| successor.entries.get(index) != Some(entry)).map(|(index, _)| *index)
     }
 
-    /// The cluster's id, once it is founded.
+    /// The cluster's id, once it has been bootstrapped.
     pub(super) fn cluster(&self) -> Option<&ClusterId> {
         self.catalog()?.cluster()
     }

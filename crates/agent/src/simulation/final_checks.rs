@@ -1,4 +1,4 @@
-//! The end of each history: all faults are removed, and the cluster must recover completely.
+//! The final phase of each simulation run: all faults are removed, and the cluster must recover completely.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display};
@@ -13,14 +13,14 @@ use tokio::time::Instant;
 use super::World;
 use crate::testing::poll;
 
-/// Longest time for the cluster to recover after all faults are removed.
+/// Timeout for the cluster to recover after all faults are removed.
 const QUIET_MAX: Duration = Duration::from_secs(90);
 /// Time before an operator recovers a cluster that lost its quorum, and between two attempts.
 const RECOVERY_INTERVAL: Duration = Duration::from_secs(10);
-/// Longest delay of replacements by their hourly limit.
+/// Maximum time for which the hourly replacement limit can delay a replacement.
 const HELD_BACK_MAX: Duration = Duration::from_mins(61);
-/// Longest time for user requests to finish after that. Requests to a machine that stopped answering fail after 7 s;
-/// requests to a server's old address fail as soon as gossip knows the new one.
+/// Timeout for user requests to finish after recovery. Requests to an unresponsive machine fail after 7 s.
+/// Requests to a server's old address fail as soon as gossip has spread the new one.
 const SERVED_MAX: Duration = Duration::from_secs(10);
 
 impl World {
@@ -40,7 +40,7 @@ impl World {
                 if self.machines[number].process.is_none()
                     && let Some(error) = self.start(number).await
                 {
-                    panic!("{} does not start on a disk that works: {error}", self.machines[number].name);
+                    panic!("{} does not start on a healthy disk: {error}", self.machines[number].name);
                 }
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -57,7 +57,7 @@ impl World {
                     tokio::time::advance(HELD_BACK_MAX).await;
                     (waited, begin) = (true, Instant::now());
                 }
-                Some(wrong) => panic!("after {QUIET_MAX:?} of quiet: {wrong}"),
+                Some(wrong) => panic!("after {QUIET_MAX:?} without faults: {wrong}"),
             }
         }
         let before = self.users.acknowledged();
@@ -65,14 +65,14 @@ impl World {
         poll(SERVED_MAX, self.but_pending("no request succeeds"), served).await;
         self.users.stop();
         let answered = || !self.users.are_at_work();
-        poll(SERVED_MAX, self.but_pending("a request is not answered"), answered).await;
+        poll(SERVED_MAX, self.but_pending("a request gets no response"), answered).await;
         self.look().await;
         self.users.check(&self.oracle);
     }
 
     /// Describes a failure, with the requests that are pending at that moment.
     fn but_pending(&self, what: &str) -> impl Display {
-        fmt::from_fn(move |text| write!(text, "{what} though everything works: {}", self.users.pending()))
+        fmt::from_fn(move |text| write!(text, "{what} although no fault is active: {}", self.users.pending()))
     }
 
     /// Whether the hourly limit of replacements may be the reason for the delay.
@@ -90,14 +90,14 @@ impl World {
         })
     }
 
-    /// Describes the first deviation from a healthy cluster: the wanted number of living voters, all other machines
-    /// clients, one leader, and the same data and keys everywhere.
+    /// Describes the first deviation from a healthy cluster. A healthy cluster has the wanted number of live
+    /// voters, only clients besides them, one leader, and the same data and keyring everywhere.
     fn what_is_wrong(&self) -> Option<String> {
         let mut leaders = 0;
         let mut servers = BTreeSet::new();
         for machine in &self.machines {
             let Some(process) = &machine.process else {
-                return Some(format!("{} does not run", machine.name));
+                return Some(format!("{} is not running", machine.name));
             };
             if process.leave.is_cancelled() {
                 return Some(format!("{} is leaving", machine.name));
@@ -122,7 +122,7 @@ impl World {
                 return Some(format!("{} is at index {index} of {}", machine.name, self.oracle.last()));
             }
         }
-        if let Some(wrong) = self.who_has_other_keys() {
+        if let Some(wrong) = self.keyring_mismatch() {
             return Some(wrong);
         }
         if leaders != 1 {

@@ -1,4 +1,4 @@
-//! Cluster keys during faults: a running cluster gets one, and changes it.
+//! Simulates enabling encryption on a running cluster and rotating the cluster key while faults occur.
 
 use std::time::Duration;
 
@@ -8,26 +8,26 @@ use corediscover_model::key_ring::RingState;
 use super::World;
 use super::machine::{End, Machine};
 
-/// How long an operator looks at a machine that was restarted before the next one.
+/// Delay between machines in a rolling restart.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The key with this number.
 pub(super) fn key(number: u8) -> ClusterKey {
-    ClusterKey::new(&[number; 32]).expect("a key's length")
+    ClusterKey::new(&[number; 32]).expect("32 bytes is a valid key length")
 }
 
 impl World {
-    /// Gives this key to the configurations of all machines.
+    /// Sets this key in the configuration of every machine.
     pub(super) fn configure_key(&mut self, key: &ClusterKey) {
         self.machines.iter_mut().for_each(|machine| machine.key = Some(key.clone()));
     }
 
-    /// Restarts all machines, one after the other, with a key in their configurations.
+    /// Performs a rolling restart that adds a key to every machine's configuration.
     pub(super) async fn move_to_a_key(&mut self) -> Option<String> {
-        // Without a look at the others, a lone server with a new disk begins a cluster.
+        // A single server with an empty disk would bootstrap a new cluster if it could not see the others.
         let may_begin = self.machines.iter().any(Machine::would_begin_alone);
         if !self.oracle.is_born() || may_begin || self.machines.iter().any(|machine| machine.key.is_some()) {
-            return Some("not now".to_owned());
+            return Some("skipped".to_owned());
         }
         let key = key(self.next_key());
         for number in 0..self.machines.len() {
@@ -41,10 +41,10 @@ impl World {
         None
     }
 
-    /// The next step of an operator at this machine who changes the key: installs a new one, then uses it. When all machines
-    /// have it, its predecessors are removed and it is the one in all configurations.
+    /// Performs the next step of a key rotation on this machine: install a new key, then make it primary.
+    /// Once all machines have it, the old keys are removed and the new key is written to every configuration.
     pub(super) fn change_key(&mut self, at: usize) -> String {
-        let Some(process) = &self.machines[at].process else { return "it is down".to_owned() };
+        let Some(process) = &self.machines[at].process else { return "the machine is down".to_owned() };
         let keys = process.keys.clone();
         let Some(ring) = keys.current().ring else { return "there is no key".to_owned() };
         let mut ring = (*ring).clone();
@@ -58,7 +58,7 @@ impl World {
                 self.configure_key(&primary);
                 others.iter().try_for_each(|old| ring.remove(old))
             }
-            Some(_) => return "not all have the new key".to_owned(),
+            Some(_) => return "not all machines have the new key".to_owned(),
         };
         let told = format!("{changed:?}: {} keys, plain text: {:?}", ring.keys().count(), ring.plain());
         keys.offer(ring);
@@ -70,8 +70,8 @@ impl World {
         self.keys_made
     }
 
-    /// The first machine whose keys are not those of the others.
-    pub(super) fn who_has_other_keys(&self) -> Option<String> {
+    /// Describes the first machine whose keyring differs from the others.
+    pub(super) fn keyring_mismatch(&self) -> Option<String> {
         let rings: Vec<Option<RingState>> = self.machines.iter().map(Machine::ring).collect();
         let other = rings.iter().position(|ring| *ring != rings[0])?;
         let shown = |ring: &Option<RingState>| ring.as_ref().map(RingState::to_string);

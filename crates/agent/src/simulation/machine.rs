@@ -31,13 +31,13 @@ use crate::{Birth, GOSSIP_BIRTH_FILE};
 const PORT_GOSSIP: u16 = 8301;
 /// The data directory.
 const DATA: &str = "/data";
-/// How long a server must be dead before it is replaced; short, so that it happens within short histories.
+/// How long a server must be dead before it is replaced. Kept low so that replacements happen in short runs.
 const REPLACE_AFTER: Duration = Duration::from_secs(4);
 
-/// How an agent's process ends.
+/// How an agent's process is terminated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
-    /// Only the process ends: the kernel closes its connections and writes its unsynced data.
+    /// Only the process dies. The kernel closes its connections and writes its unsynced data.
     Killed,
     /// The machine loses power: connections are not closed, and unsynced data may be lost or torn.
     PowerLost,
@@ -54,13 +54,13 @@ pub(super) struct Machine {
     /// The cluster key in its configuration.
     pub(super) key: Option<ClusterKey>,
     pub(super) disk: SimulatedDisk,
-    /// Its last raft id as a server, unless its disk was replaced.
+    /// The machine's last Raft id as a server, unless its disk was replaced.
     pub(super) raft_id: Option<u64>,
-    /// Whether it can take part in founding a cluster: its disk is new, and it has not been in a cluster since.
+    /// Whether the machine can take part in a bootstrap: its disk is new and has never been in a cluster.
     blank: bool,
-    /// Error of its clock in seconds.
+    /// Wall-clock skew in seconds.
     pub(super) wall_error: i64,
-    /// How many machines have taken its place so far.
+    /// How many times this machine has been replaced.
     generation: u32,
     pub(super) process: Option<Process>,
 }
@@ -70,11 +70,11 @@ pub(super) struct Process {
     pub(super) number: u64,
     spawner: Spawner,
     supervisor: AbortHandle,
-    /// Cancelled when the process ends; pending requests then get no answer.
+    /// Cancelled when the process exits. Pending requests then get no response.
     pub(super) gone: CancellationToken,
     /// Cancelled to make the agent leave.
     pub(super) leave: CancellationToken,
-    /// The reason, if the process ended by itself.
+    /// The exit reason, if the process exited by itself.
     pub(super) ended: watch::Receiver<Option<String>>,
     running: RunningNode,
     pub(super) consensus: Arc<dyn Consensus>,
@@ -88,7 +88,7 @@ impl Process {
         self.running.roles.part()
     }
 
-    /// The raft server, if it is one, even without a vote.
+    /// The Raft server, if the agent is a server, voting or not.
     pub(super) fn server(&self) -> Option<Server> {
         self.part().server
     }
@@ -98,7 +98,7 @@ impl Process {
         self.running.roles.clone()
     }
 
-    /// Whether its replica has all of a server's data.
+    /// Whether the agent's replica holds the full server state.
     pub(super) fn has_all(&self) -> bool {
         self.running.roles.is_whole_server()
     }
@@ -142,20 +142,20 @@ impl Machine {
         }
     }
 
-    /// Replaces the disk by an empty one. Returns the raft id that it had.
+    /// Replaces the disk with an empty one. Returns the machine's previous Raft id.
     pub(super) fn wipe(&mut self) -> Option<u64> {
         self.disk = SimulatedDisk::new(seed());
         self.blank = true;
         self.raft_id.take()
     }
 
-    /// Whether it would found a cluster alone if it were not told to join one.
+    /// Whether the machine would bootstrap a single-server cluster unless it is configured to join one.
     pub(super) fn would_begin_alone(&self) -> bool {
         let birth = Path::new(DATA).join(GOSSIP_BIRTH_FILE);
         self.expect == Some(1) && !self.disk.exists(&birth).is_ok_and(|there| there)
     }
 
-    /// Whether its flags make it a server and it knows no cluster.
+    /// Whether the machine is configured as a server and has never been in a cluster.
     pub(super) fn is_blank_server(&self) -> bool {
         self.server && self.blank
     }
@@ -167,12 +167,12 @@ impl Machine {
         }
     }
 
-    /// Changes its flags: join a cluster, as a client.
+    /// Reconfigures the machine to join a cluster as a client.
     pub(super) fn tell_to_join(&mut self) {
         (self.server, self.expect) = (false, None);
     }
 
-    /// Replaces it by another machine, which may have flags to be a server and to join.
+    /// Turns this into a different machine, with a new name, that joins a cluster as a server or as a client.
     pub(super) fn rename(&mut self, server: bool) {
         self.generation += 1;
         (self.server, self.expect) = (server, None);
@@ -180,7 +180,7 @@ impl Machine {
         self.name = format!("{name}x{}", self.generation);
     }
 
-    /// Records its current raft id.
+    /// Records the machine's current Raft id.
     pub(super) fn note_raft_id(&mut self) {
         if let Some(process) = &self.process {
             let part = process.part();
@@ -205,7 +205,7 @@ impl Machine {
 
     /// Starts an agent. If that fails, the machine counts as stopped.
     pub(super) async fn start(&mut self, number: u64, net: &Net, join: &[SocketAddr]) -> Result<(), String> {
-        assert!(self.process.is_none(), "{} runs", self.name);
+        assert!(self.process.is_none(), "{} is already running", self.name);
         running::set_wall_error(number, self.wall_error);
         let started = running::within(number, self.open(number, net, join)).await;
         running::note((11, number, started.is_ok()));
@@ -274,12 +274,12 @@ impl Machine {
         })
     }
 
-    /// The state of its keys.
+    /// The state of the machine's keyring.
     pub(super) fn ring(&self) -> Option<RingState> {
         Some(self.process.as_ref()?.keys.current().ring?.state())
     }
 
-    /// Whether its gossip sees a living member at that address.
+    /// Whether the machine's gossip sees a live member at this address.
     pub(super) fn sees(&self, other: SocketAddr) -> bool {
         let Some(process) = &self.process else { return false };
         let members = process.running.gossip.members();
@@ -290,13 +290,12 @@ impl Machine {
         })
     }
 
-    /// The address of its gossip.
     pub(super) fn gossip_address(&self) -> SocketAddr {
         SocketAddr::new(self.ip, PORT_GOSSIP)
     }
 }
 
-/// The key as a user writes it.
+/// Converts a key to the form in which a configuration supplies it.
 fn given(key: &ClusterKey) -> GivenKey {
     key.to_base64().parse().expect("a key")
 }

@@ -1,6 +1,6 @@
-//! Simulates whole clusters in one thread. The real code for servers, clients, role changes, gossip, founding and
-//! leadership runs with a fake clock, a simulated network and simulated disks, while users send requests and faults
-//! occur.
+//! Simulates whole clusters in one thread. The real code for servers, clients, role changes, gossip,
+//! bootstrap and leadership runs with a fake clock, a simulated network and simulated disks, while users send
+//! requests and faults occur.
 
 mod cluster_history;
 mod copies;
@@ -32,23 +32,23 @@ use tokio::time::Instant;
 use self::machine::{End, Machine};
 use self::oracle::Oracle;
 use self::plan::{Setup, Step};
-use self::ruin::Ruin;
+use self::ruin::QuorumLoss;
 use self::workload::{Access, Users};
 use crate::consensus::RaftView;
 
-/// A quarter of an hour, the unit of [`Step::Clock`].
+/// The unit of [`Step::SkewClock`], 15 minutes.
 const CLOCK_SECONDS: i64 = 900;
-/// Longest time for a machine with a new disk to look for other machines.
-const LOOK_MAX: Duration = Duration::from_secs(12);
+/// Timeout for a machine with a new disk to finish probing for an existing cluster.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Histories of whole clusters.
+/// The whole-cluster simulation.
 struct Clusters;
 
 impl Histories for Clusters {
     type Step = Step;
 
     fn name(&self) -> &'static str {
-        "clusters_keep_every_promise_whatever_happens"
+        "cluster_invariants_hold_under_random_faults"
     }
 
     fn plan(&self, seed: u64) -> Vec<Step> {
@@ -60,12 +60,12 @@ impl Histories for Clusters {
     }
 
     fn play(&self, seed: u64, steps: &[Step], story: Option<&mut Vec<String>>) -> u64 {
-        let key = (steps.first() == Some(&Step::Keyed)).then(|| keys::key(0));
+        let key = (steps.first() == Some(&Step::StartEncrypted)).then(|| keys::key(0));
         in_world_with(key.as_ref(), seed, async |world| world.take_all(steps, story).await)
     }
 }
 
-/// Plays a history of a cluster without a key.
+/// Executes a run on a cluster without encryption.
 fn in_world(seed: u64, happens: impl AsyncFnOnce(&mut World)) -> u64 {
     in_world_with(None, seed, happens)
 }
@@ -98,7 +98,7 @@ fn in_world_with(key: Option<&ClusterKey>, seed: u64, happens: impl AsyncFnOnce(
 struct World {
     net: Net,
     machines: Vec<Machine>,
-    /// Number of machines that are servers by their flags at the beginning.
+    /// Number of machines that are initially configured as servers.
     servers: usize,
     oracle: Oracle,
     users: Users,
@@ -112,15 +112,15 @@ struct World {
     had_bad_disk: bool,
     /// Number of machines started with a copied disk.
     copies: u8,
-    /// Number of cluster keys that operators have made.
+    /// Number of cluster keys generated so far.
     keys_made: u8,
-    /// A loss of the quorum that was not recovered from yet.
-    ruin: Option<Ruin>,
+    /// The current quorum loss, until the cluster is recovered.
+    ruin: Option<QuorumLoss>,
     /// Time of the last loss of a server's disk.
     last_loss: Option<Instant>,
     /// Time of the last operator command.
     last_order: Option<Instant>,
-    /// Operator commands that were not answered yet.
+    /// Operator commands that are still waiting for a response.
     under_way: Vec<AbortHandle>,
 }
 
@@ -165,8 +165,8 @@ impl World {
             return None;
         }
         let is_new = self.oracle.is_born() && self.machines[number].would_begin_alone();
-        if is_new && !self.anybody_can_tell(number) {
-            // The new disk knows nothing of the cluster, so the operator configures the machine to join.
+        if is_new && !self.can_reach_a_server(number) {
+            // The new disk has no record of the cluster, so the operator configures the machine to join.
             self.machines[number].tell_to_join();
         }
         self.processes += 1;
@@ -175,13 +175,13 @@ impl World {
         let started = self.machines[number].start(self.processes, &self.net, &join).await;
         self.give_access();
         if is_new {
-            self.until_it_has_looked(number).await;
+            self.wait_for_probe(number).await;
         }
         started.err()
     }
 
-    /// Whether a server of the cluster can answer this machine.
-    fn anybody_can_tell(&self, number: usize) -> bool {
+    /// Whether a server of the cluster is reachable from this machine and can respond.
+    fn can_reach_a_server(&self, number: usize) -> bool {
         let here = self.machines[number].ip;
         let mut others = self.machines.iter().enumerate().filter(|(other, _)| *other != number);
         others.any(|(_, other)| {
@@ -197,10 +197,11 @@ impl World {
         })
     }
 
-    /// Waits until a machine with a new disk has looked for others. No other fault happens meanwhile.
-    async fn until_it_has_looked(&self, number: usize) {
+    /// Waits until a machine with a new disk has probed for an existing cluster. No other fault is injected
+    /// meanwhile.
+    async fn wait_for_probe(&self, number: usize) {
         let begin = Instant::now();
-        while begin.elapsed() < LOOK_MAX
+        while begin.elapsed() < PROBE_TIMEOUT
             && self.machines[number].would_begin_alone()
             && self.machines[number].process.as_ref().is_some_and(|process| process.ended.borrow().is_none())
         {
@@ -226,7 +227,7 @@ impl World {
         self.users.set_access(access.collect());
     }
 
-    /// Executes steps, and writes a description to `story` if there is one.
+    /// Executes the steps, and appends a trace to `story` if it is given.
     async fn take_all(&mut self, steps: &[Step], mut story: Option<&mut Vec<String>>) {
         for step in steps {
             if let Some(story) = &mut story {
@@ -246,82 +247,91 @@ impl World {
     /// Executes a step; returns a note on the outcome if it is not obvious.
     async fn take(&mut self, step: Step) -> Option<String> {
         match step {
-            Step::Wait(time) => tokio::time::sleep(Duration::from_millis(10) * u32::from(time)).await,
-            Step::Linger(time) => tokio::time::sleep(Duration::from_millis(100) * u32::from(time)).await,
-            Step::Kill(machine) => self.end(machine.into(), End::Killed),
-            Step::PowerOff(machine) => self.end(machine.into(), End::PowerLost),
-            Step::Start(machine) => return self.start(machine.into()).await,
-            Step::Wipe(machine) => return self.lose(machine.into()),
-            Step::Cut(from, to) => {
+            Step::Wait { ms } | Step::LongWait { ms } => {
+                tokio::time::sleep(Duration::from_millis(ms.into())).await;
+            }
+            Step::Kill { machine } => self.end(machine.into(), End::Killed),
+            Step::PowerOff { machine } => self.end(machine.into(), End::PowerLost),
+            Step::Start { machine } => return self.start(machine.into()).await,
+            Step::WipeDisk { machine } => return self.lose(machine.into()),
+            Step::DropPackets { from, to } => {
                 let (from, to) = (&self.machines[usize::from(from)], &self.machines[usize::from(to)]);
                 self.net.cut(from.ip, to.ip);
             }
-            Step::Isolate(machine) => {
+            Step::Isolate { machine } => {
                 let ip = self.machines[usize::from(machine)].ip;
                 for other in &self.machines {
                     self.net.cut(ip, other.ip);
                     self.net.cut(other.ip, ip);
                 }
             }
-            Step::Heal => self.net.heal(),
-            Step::Weather(delay, lost, doubled) => self.net.weather(Weather {
-                delay_max: Duration::from_millis(delay.into()),
-                lost: lost.into(),
-                doubled: doubled.into(),
+            Step::HealNetwork => self.net.heal(),
+            Step::SetNetwork { max_delay_ms, loss_percent, duplicate_percent } => self.net.weather(Weather {
+                delay_max: Duration::from_millis(max_delay_ms.into()),
+                lost: loss_percent.into(),
+                doubled: duplicate_percent.into(),
             }),
-            Step::SlowDisk(machine, millis) => {
-                let slowest = Duration::from_millis(millis.into());
+            Step::SlowDisk { machine, max_delay_ms } => {
+                let slowest = Duration::from_millis(max_delay_ms.into());
                 let disk = &self.machines[usize::from(machine)].disk;
                 disk.set(|faults| faults.delay = Some(Duration::ZERO..slowest));
             }
-            Step::FullDisk(machine) => {
+            Step::FillDisk { machine } => {
                 self.had_bad_disk = true;
                 let disk = &self.machines[usize::from(machine)].disk;
                 let used = disk.used();
                 disk.set(|faults| faults.capacity = Some(used));
             }
-            Step::FailSync(machine) => {
+            Step::FailSync { machine } => {
                 self.had_bad_disk = true;
                 self.machines[usize::from(machine)].disk.set(|faults| faults.fail_sync = true);
             }
-            Step::Rot(machine) => return self.rot(machine.into()).await,
-            Step::MendDisk(machine) => {
+            Step::CorruptLog { machine } => return self.rot(machine.into()).await,
+            Step::RepairDisk { machine } => {
                 self.machines[usize::from(machine)].disk.set(|faults| *faults = Faults::default());
             }
-            Step::Freeze(machine) => self.each_process(machine, |_, process| running::pause(process)),
-            Step::Thaw(machine) => self.each_process(machine, |_, process| running::resume(process)),
-            Step::Clock(machine, error) => {
+            Step::Pause { machine } => self.each_process(machine, |_, process| running::pause(process)),
+            Step::Resume { machine } => self.each_process(machine, |_, process| running::resume(process)),
+            Step::SkewClock { machine, quarter_hours } => {
                 self.each_process(machine, |machine, process| {
-                    machine.wall_error = i64::from(error) * CLOCK_SECONDS;
+                    machine.wall_error = i64::from(quarter_hours) * CLOCK_SECONDS;
                     running::set_wall_error(process, machine.wall_error);
                 });
             }
-            Step::Move(machine) => return self.move_to(machine.into(), None).await,
-            Step::Swap(machine, other) => return self.move_to(machine.into(), Some(other.into())).await,
-            Step::Renew(machine) => {
+            Step::ChangeAddress { machine } => return self.move_to(machine.into(), None).await,
+            Step::SwapAddresses { machine, other } => {
+                return self.move_to(machine.into(), Some(other.into())).await;
+            }
+            Step::ReplaceMachine { machine } => {
                 let told = self.lose(machine.into());
                 if told.is_none() {
-                    // A cluster founded by a single server may grow by this one; any other has enough servers.
+                    // A single-server cluster may grow by this machine. Any other cluster has enough servers.
                     let server = self.servers > 1;
                     self.machines[usize::from(machine)].rename(server);
                 }
                 return told;
             }
-            Step::Ruin(machine, wiped) => return self.give_up_a_majority(machine.into(), wiped),
-            Step::Clone(machine, namesake) => return self.start_copy(machine.into(), namesake).await,
-            Step::Recover(machine) => return self.recover(machine.into(), None).await,
-            Step::RecoverAll(machine, how) => return self.recover(machine.into(), Some(how)).await,
-            Step::Leave(machine) => return self.leave(machine.into()),
-            Step::Transfer(at, to) => return self.order_transfer(at.into(), to.into()).await,
-            Step::Want(at, servers) => return self.order_servers(at.into(), servers).await,
-            Step::Retire(at, server) => return self.order_retirement(at.into(), server.into()).await,
-            Step::Exchange(at, old, new) => {
-                return self.order_exchange(at.into(), old.into(), new.into()).await;
+            Step::LoseQuorum { first, wipe_mask } => return self.lose_quorum(first.into(), wipe_mask),
+            Step::CloneDisk { machine, same_name } => {
+                return self.start_copy(machine.into(), same_name).await;
             }
-            Step::Keyed => {}
-            Step::GiveKey => return self.move_to_a_key().await,
-            Step::ChangeKey(at) => return Some(self.change_key(at.into())),
-            Step::Sleep(seconds) => tokio::time::advance(Duration::from_secs(seconds.into())).await,
+            Step::Recover { first } => return self.recover(first.into(), None).await,
+            Step::RecoverAll { first, fault_mask } => {
+                return self.recover(first.into(), Some(fault_mask)).await;
+            }
+            Step::Leave { machine } => return self.leave(machine.into()),
+            Step::TransferLeader { via, to } => return self.order_transfer(via.into(), to.into()).await,
+            Step::SetServerCount { via, servers } => return self.order_servers(via.into(), servers).await,
+            Step::RetireServer { via, server } => {
+                return self.order_retirement(via.into(), server.into()).await;
+            }
+            Step::ReplaceServer { via, old, new } => {
+                return self.order_exchange(via.into(), old.into(), new.into()).await;
+            }
+            Step::StartEncrypted => {}
+            Step::EnableEncryption => return self.move_to_a_key().await,
+            Step::RotateKey { via } => return Some(self.change_key(via.into())),
+            Step::SuspendAll { seconds } => tokio::time::advance(Duration::from_secs(seconds.into())).await,
         }
         None
     }
@@ -333,10 +343,10 @@ impl World {
         }
     }
 
-    /// A machine loses power and its disk, unless that could lose confirmed writes.
+    /// Cuts a machine's power and erases its disk, unless that could lose acknowledged writes.
     fn lose(&mut self, number: usize) -> Option<String> {
         if !self.can_bear_the_loss_of(number) {
-            return Some("not now".to_owned());
+            return Some("skipped".to_owned());
         }
         self.end(number, End::PowerLost);
         self.wipe(number);
@@ -351,11 +361,11 @@ impl World {
         }
     }
 
-    /// Restarts a machine at an unused address, or swaps its address with another one. Not before the cluster is
-    /// founded, since the founding uses addresses.
+    /// Restarts a machine at an unused address, or swaps its address with another machine's. Skipped until
+    /// the cluster has formed, because bootstrap relies on addresses.
     async fn move_to(&mut self, number: usize, other: Option<usize>) -> Option<String> {
         if !self.oracle.is_born() {
-            return Some("not now".to_owned());
+            return Some("skipped".to_owned());
         }
         self.end(number, End::PowerLost);
         let Some(other) = other else {
@@ -370,19 +380,20 @@ impl World {
         first.or(self.start(other).await)
     }
 
-    /// Damages the log of a stopped machine. The machine must detect that; then its disk counts as lost.
+    /// Stops a machine and corrupts its log. If the machine detects that and fails to start, its disk is
+    /// erased.
     async fn rot(&mut self, number: usize) -> Option<String> {
         if !self.can_bear_the_loss_of(number) {
-            return Some("not now".to_owned());
+            return Some("skipped".to_owned());
         }
         self.end(number, End::PowerLost);
         let machine = &mut self.machines[number];
         let Ok(files) = machine.disk.list(Path::new("/data/raft/log")) else {
-            return Some("it is no server".to_owned());
+            return Some("the machine is not a server".to_owned());
         };
         let written = files.first().map(|path| (path, machine.disk.read(path).expect("a file")));
         let Some((path, bytes)) = written.filter(|(_, bytes)| !bytes.is_empty()) else {
-            return Some("it has written nothing".to_owned());
+            return Some("the machine's log is empty".to_owned());
         };
         let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
         // Only in the older half: damage at the end of the log would look like an interrupted write.
@@ -393,20 +404,20 @@ impl World {
         Some(refused)
     }
 
-    /// Whether this disk can be lost without losing a confirmed write: it belongs to no server, or all servers have
-    /// their disks and every earlier loss was repaired.
+    /// Whether this disk can be lost without losing an acknowledged write. That holds if the machine is not a
+    /// server, or if all servers have their disks and every earlier loss was repaired.
     fn can_bear_the_loss_of(&mut self, number: usize) -> bool {
         if !self.oracle.is_born() {
             return false;
         }
         self.machines.iter_mut().for_each(Machine::note_raft_id);
         let bearable = self.machines[number].raft_id.is_none() || self.is_whole();
-        bearable && !self.would_be_born_again_without(number)
+        bearable && !self.would_bootstrap_again_without(number)
     }
 
-    /// Whether erasing this disk would leave enough blank servers to found a new cluster. If they reach no machine of
-    /// the old one, they cannot know that it exists.
-    fn would_be_born_again_without(&self, number: usize) -> bool {
+    /// Whether erasing this disk would leave enough blank servers to bootstrap a new cluster. If they reach
+    /// no machine of the old cluster, they cannot tell that it exists.
+    fn would_bootstrap_again_without(&self, number: usize) -> bool {
         if histories::mutants::is(histories::mutants::Mutant::TooManyDisksErased) {
             return false;
         }
@@ -415,7 +426,7 @@ impl World {
             && others.filter(|(_, machine)| machine.is_blank_server()).count() + 1 >= self.servers
     }
 
-    /// Whether all wanted servers exist with their disks, and no lost quorum is still to be recovered.
+    /// Whether all wanted servers exist with their disks, and no quorum loss is awaiting recovery.
     fn is_whole(&mut self) -> bool {
         let Some(leader) = self.leader() else { return false };
         self.lost.retain(|lost| leader.voters.contains(lost));
@@ -429,7 +440,7 @@ impl World {
             && self.is_settled(&leader)
     }
 
-    /// The wanted number of servers: as the last operator command set it, else as at the founding.
+    /// The wanted number of servers: the last value set by an operator, or else the number at bootstrap.
     fn wanted(&self) -> usize {
         let said = self.oracle.catalog().and_then(|catalog| catalog.servers().wanted);
         said.map_or(self.servers, |servers| servers as usize)

@@ -1,5 +1,5 @@
-//! Commands of operators during faults: agents leave, the leadership moves, and servers are added, removed or
-//! replaced.
+//! Simulates operator commands during faults: agents leave, leadership is transferred, and servers are added,
+//! removed or replaced.
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -15,17 +15,19 @@ use crate::consensus::RaftView;
 use crate::handle::{Consensus, Order, Which};
 
 /// How long an operator waits for the result of a command before the next step. The command continues anyway.
-const GLANCE: Duration = Duration::from_millis(200);
-/// Longest time for a command to complete. Until then no disk is lost, because there may be fewer servers.
+const RESPONSE_WAIT: Duration = Duration::from_millis(200);
+/// Time allowed for a command to complete. No disk is erased during it, because the command may reduce the
+/// number of servers.
 const SETTLED: Duration = Duration::from_secs(20);
-/// Time until all machines have noticed a loss. Until then no operator reduces the number of servers.
+/// Time allowed for all machines to notice a lost disk. No operator command is issued during it, so that none
+/// reduces the number of servers.
 const KNOWN: Duration = Duration::from_secs(8);
 
 impl World {
-    /// Tells an agent to leave.
+    /// Makes an agent leave the cluster gracefully.
     pub(super) fn leave(&mut self, number: usize) -> Option<String> {
         if !self.may_order() {
-            return Some("not now".to_owned());
+            return Some("skipped".to_owned());
         }
         match &self.machines[number].process {
             Some(process) => {
@@ -33,7 +35,7 @@ impl World {
                 self.oracle.leavers.insert(process.part().raft_id);
                 None
             }
-            None => Some("it is down".to_owned()),
+            None => Some("the machine is down".to_owned()),
         }
     }
 
@@ -58,7 +60,7 @@ impl World {
         self.tell(at, |consensus| async move { consensus.order(order).await }).await
     }
 
-    /// Whether all machines have noticed the last loss.
+    /// Whether all machines have noticed the last lost disk. If so, records that a command is being issued.
     fn may_order(&mut self) -> bool {
         let may = self.last_loss.is_none_or(|at| at.elapsed() > KNOWN);
         if may {
@@ -78,16 +80,16 @@ impl World {
             && !leader.voters.iter().any(retired)
     }
 
-    /// Sends a command to a machine's agent; returns its immediate answer.
+    /// Sends a command to a machine's agent, and describes the response if it arrives promptly.
     async fn tell<T, F>(&mut self, at: usize, order: impl FnOnce(Arc<dyn Consensus>) -> F) -> Option<String>
     where
         T: Debug + Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
         if !self.may_order() {
-            return Some("not now".to_owned());
+            return Some("skipped".to_owned());
         }
-        let Some(process) = &self.machines[at].process else { return Some("it is down".to_owned()) };
+        let Some(process) = &self.machines[at].process else { return Some("the machine is down".to_owned()) };
         let gone = process.gone.clone();
         let ordered = running::within(process.number, order(process.consensus.clone()));
         let answer = running::spawn(async move {
@@ -98,10 +100,10 @@ impl World {
             }
         });
         self.under_way.push(answer.abort_handle());
-        Some(match tokio::time::timeout(GLANCE, answer).await {
-            Err(_) => "under way".to_owned(),
+        Some(match tokio::time::timeout(RESPONSE_WAIT, answer).await {
+            Err(_) => "still in progress".to_owned(),
             Ok(Ok(Some(answer))) => format!("{answer:?}"),
-            Ok(_) => "no answer".to_owned(),
+            Ok(_) => "no response".to_owned(),
         })
     }
 }

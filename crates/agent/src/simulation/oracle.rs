@@ -1,4 +1,5 @@
-//! Knows what the cluster as a whole has committed and who led it, and checks that the machines agree with that.
+//! The test oracle: tracks committed entries and leaders across the cluster, and checks every machine against
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,12 +13,13 @@ use tokio::time::Instant;
 use super::cluster_history::ClusterHistory;
 use super::machine::Machine;
 
-/// The hour of the replacement limit, less the duration of a step, because commits are only checked after each step.
+/// The one-hour window of the replacement limit, minus the duration of a step, because commits are only
+/// checked after each step.
 const LIMITED: Duration = Duration::from_mins(58);
 
 /// All committed entries in order, for the original cluster and each successor.
 pub(super) struct Oracle {
-    /// The first is the original cluster.
+    /// One log per cluster. The first is that of the original cluster.
     histories: Vec<ClusterHistory>,
     /// The last index that each process applied.
     applied: BTreeMap<u64, u64>,
@@ -27,7 +29,7 @@ pub(super) struct Oracle {
     survivors: BTreeMap<ClusterId, Vec<(u64, u64)>>,
     /// The dead servers replaced in each cluster, with the time.
     replaced: BTreeMap<usize, Vec<(Swap, Instant)>>,
-    /// Raft ids of servers that were told to leave.
+    /// Raft ids of servers that were asked to leave.
     pub(super) leavers: BTreeSet<u64>,
 }
 
@@ -91,13 +93,13 @@ impl Oracle {
         }
     }
 
-    /// The history of a cluster. Before the founding there is only the first one.
+    /// The index of a cluster in `histories`. Before bootstrap, only index 0 exists.
     fn history_of(&self, cluster: Option<&ClusterId>) -> usize {
         let Some(cluster) = cluster else { return 0 };
         let found = self.histories.iter().position(|history| history.cluster() == Some(cluster));
         let unborn = self.histories[0].cluster().is_none();
         found.unwrap_or_else(|| {
-            assert!(unborn, "cluster {cluster} is neither the one that was born nor a successor");
+            assert!(unborn, "cluster {cluster} is neither the original cluster nor a successor");
             0
         })
     }
@@ -119,8 +121,8 @@ impl Oracle {
             .collect()
     }
 
-    /// Records a successor. It must begin with all of its founder's data, and with every committed entry that any
-    /// reachable server had.
+    /// Records a successor. It must start with all the data of its initial server, and with every committed
+    /// entry that any reachable server had.
     fn found(&mut self, founded: Founded) {
         let predecessor = founded.catalog.servers().predecessors.last().cloned();
         let predecessor = predecessor.expect("a predecessor");
@@ -128,7 +130,9 @@ impl Oracle {
         let history = self.histories[parent].succeeded(parent, founded);
         let survivors = self.survivors.get(&predecessor).map(Vec::as_slice).unwrap_or_default();
         if let Some(lost) = self.histories[parent].first_lost(&history, survivors) {
-            panic!("entry {lost} is not in the successor, and a survivor had it: they had {survivors:?}");
+            panic!(
+                "entry {lost} is missing from the successor although a survivor had it; logs: {survivors:?}"
+            );
         }
         self.histories.push(history);
     }
@@ -160,7 +164,8 @@ impl Oracle {
         self.present().catalog()
     }
 
-    /// Whether a nomination was withdrawn; the operator's command behind it may still be pending.
+    /// Whether a nomination was withdrawn. The operator command that caused the nomination may still be
+    /// pending.
     pub(super) fn had_failures(&self) -> bool {
         self.present().withdrawn
     }
@@ -177,8 +182,7 @@ impl Oracle {
         self.cluster().is_some()
     }
 
-    /// The histories from which a request to this cluster may have been answered: its own and those of its
-    /// successors.
+    /// The logs that may have served a request sent to this cluster: its own and those of its successors.
     pub(super) fn histories_since(
         &self,
         cluster: Option<&ClusterId>,
@@ -211,18 +215,18 @@ impl Oracle {
             }
             let Some(committed) = self.histories[history].catalog_at(index) else {
                 panic!(
-                    "{} shows index {index}, committed is {}",
+                    "{} is at index {index}, but the last committed index is {}",
                     machine.name,
                     self.histories[history].last()
                 );
             };
             if process.has_all() {
-                assert!(*catalog == *committed, "{} shows another catalog at {index}", machine.name);
+                assert!(*catalog == *committed, "{} has the wrong catalog at {index}", machine.name);
             } else {
                 let same = catalog.nodes().eq(committed.nodes())
                     && catalog.services().eq(committed.services())
                     && catalog.cluster() == committed.cluster();
-                assert!(same, "the replica of {} shows something else at {index}", machine.name);
+                assert!(same, "the replica of {} differs from the committed state at {index}", machine.name);
             }
         }
     }

@@ -1,80 +1,82 @@
-//! The steps of a simulated history, and their random selection from a seed.
+//! The steps of a simulation run, and their random generation from a seed.
 
 use histories::chance::Chance;
 
-/// One step. The first number usually selects the machine.
+/// One step of a simulation run. Machines are identified by their index; `via` is the machine that receives an
+/// operator command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Waits for this many times 10 ms.
-    Wait(u8),
-    /// Kills its process.
-    Kill(u8),
-    /// Cuts its power.
-    PowerOff(u8),
-    /// Starts it if it is down.
-    Start(u8),
-    /// Cuts its power and erases its disk, if the cluster can bear it.
-    Wipe(u8),
-    /// Drops all packets from the first machine to the second.
-    Cut(u8, u8),
-    /// Separates it from all others.
-    Isolate(u8),
-    /// Repairs the network.
-    Heal,
-    /// Sets the network's longest delay in milliseconds, and the percentages of lost and duplicated packets.
-    Weather(u8, u8, u8),
-    /// Makes its disk take up to this many milliseconds per write.
-    SlowDisk(u8, u8),
-    /// Makes its disk full.
-    FullDisk(u8),
-    /// Makes the next sync of its disk fail.
-    FailSync(u8),
-    /// Cuts its power and changes a byte in the older part of its log.
-    Rot(u8),
-    /// Repairs its disk.
-    MendDisk(u8),
-    /// Waits for this many times 100 ms.
-    Linger(u8),
-    /// Stops its process as SIGSTOP does, while time goes on.
-    Freeze(u8),
-    /// Continues a stopped process; everything that waited for it happens at once.
-    Thaw(u8),
-    /// Sets its clock wrong by this many quarters of an hour.
-    Clock(u8, i8),
-    /// Restarts it at another address.
-    Move(u8),
-    /// Restarts two machines with swapped addresses.
-    Swap(u8, u8),
-    /// Replaces it, if the cluster can bear it, by a blank machine with another name at the same address.
-    Renew(u8),
-    /// Suspends all machines for this many seconds.
-    Sleep(u8),
-    /// Cuts the power of a majority of the servers, beginning with this one. The bits select those that also lose
-    /// their disks.
-    Ruin(u8, u8),
-    /// Starts a machine with a copy of its disk, with the same name or another.
-    Clone(u8, bool),
-    /// After a lost quorum, recovers the cluster at this machine, or at the next one that may do it.
-    Recover(u8),
-    /// As `Recover`, but commands all remaining servers, beginning with this one. The bits select faults during the
-    /// recovery.
-    RecoverAll(u8, u8),
-    /// Tells its agent to leave.
-    Leave(u8),
-    /// Asks the first machine to make the second one the leader.
-    Transfer(u8, u8),
-    /// Asks the first machine for this number of servers.
-    Want(u8, u8),
-    /// Asks the first machine to remove the second from the servers.
-    Retire(u8, u8),
-    /// Asks the first machine to replace the second, a server, by the third.
-    Exchange(u8, u8, u8),
-    /// As the first step: all machines have had a cluster key from the beginning.
-    Keyed,
+    /// Lets time pass. The generator may insert operator commands and key rotations after it.
+    Wait { ms: u32 },
+    /// Kills the agent's process.
+    Kill { machine: u8 },
+    /// Cuts the machine's power.
+    PowerOff { machine: u8 },
+    /// Starts the machine if it is down.
+    Start { machine: u8 },
+    /// Cuts the machine's power and erases its disk, if the cluster can tolerate that.
+    WipeDisk { machine: u8 },
+    /// Drops all packets in one direction between two machines.
+    DropPackets { from: u8, to: u8 },
+    /// Partitions the machine from all others.
+    Isolate { machine: u8 },
+    /// Removes all partitions.
+    HealNetwork,
+    /// Sets the network's delay, packet loss and packet duplication.
+    SetNetwork { max_delay_ms: u8, loss_percent: u8, duplicate_percent: u8 },
+    /// Delays each write to the machine's disk.
+    SlowDisk { machine: u8, max_delay_ms: u8 },
+    /// Leaves no free space on the machine's disk.
+    FillDisk { machine: u8 },
+    /// Makes the next sync of the machine's disk fail.
+    FailSync { machine: u8 },
+    /// Cuts the machine's power and changes a byte in the older half of its Raft log.
+    CorruptLog { machine: u8 },
+    /// Removes all faults from the machine's disk.
+    RepairDisk { machine: u8 },
+    /// Lets time pass, typically several seconds. The generator inserts no operator command after it.
+    LongWait { ms: u32 },
+    /// Pauses the agent's process as SIGSTOP does, while time goes on.
+    Pause { machine: u8 },
+    /// Resumes a paused process. Everything that was waiting for it happens at once.
+    Resume { machine: u8 },
+    /// Sets the offset of the machine's wall clock.
+    SkewClock { machine: u8, quarter_hours: i8 },
+    /// Restarts the machine at a new address.
+    ChangeAddress { machine: u8 },
+    /// Restarts two machines with their addresses swapped.
+    SwapAddresses { machine: u8, other: u8 },
+    /// Replaces the machine with a blank one that has a new name and the same address, if the cluster can
+    /// tolerate that.
+    ReplaceMachine { machine: u8 },
+    /// Suspends all machines.
+    SuspendAll { seconds: u8 },
+    /// Cuts the power of a majority of the servers, starting at `first`. The bits of `wipe_mask` select those that
+    /// also lose their disks.
+    LoseQuorum { first: u8, wipe_mask: u8 },
+    /// Starts a new machine with a copy of this machine's disk.
+    CloneDisk { machine: u8, same_name: bool },
+    /// After a quorum loss, recovers the cluster on `first`, or on the next eligible machine.
+    Recover { first: u8 },
+    /// Like `Recover`, but sends the command to all surviving servers. The bits of `fault_mask` select faults during
+    /// the recovery.
+    RecoverAll { first: u8, fault_mask: u8 },
+    /// Makes the agent leave the cluster gracefully.
+    Leave { machine: u8 },
+    /// Requests a leadership transfer.
+    TransferLeader { via: u8, to: u8 },
+    /// Sets the wanted number of servers.
+    SetServerCount { via: u8, servers: u8 },
+    /// Requests the removal of a server from the voters.
+    RetireServer { via: u8, server: u8 },
+    /// Requests the replacement of the server `old` with the machine `new`.
+    ReplaceServer { via: u8, old: u8, new: u8 },
+    /// Gives all machines a cluster key from the start. Only has an effect as the first step.
+    StartEncrypted,
     /// Restarts all machines with a cluster key, one after the other.
-    GiveKey,
-    /// Changes the cluster key at this machine, by one step at a time.
-    ChangeKey(u8),
+    EnableEncryption,
+    /// Performs the next step of a key rotation.
+    RotateKey { via: u8 },
 }
 
 #[derive(PartialEq, Eq)]
@@ -99,54 +101,64 @@ pub(super) fn plan(seed: u64) -> Vec<Step> {
     let length = chance.pick(&[12, 20, 30]);
     let early = chance.one_in(3);
     let (crashing, network, disks) = (chance.one_in(3), chance.one_in(3), chance.one_in(2));
-    // In most histories the cluster is founded before the first fault.
-    let mut steps = if early { Vec::new() } else { vec![Step::Wait(250)] };
+    // In most runs, the cluster forms before the first fault.
+    let mut steps = if early { Vec::new() } else { vec![Step::Wait { ms: 2500 }] };
     let (mut frozen, mut ruined) = (Vec::new(), false);
     for _ in 0..length {
         let machine = chance.byte() % count;
         let step = match chance.below(20) {
-            0 => Step::Kill(machine),
-            1 => Step::PowerOff(chance.byte() % servers),
-            4 if !crashing => Step::PowerOff(machine),
-            5 if !early && chance.one_in(4) => Step::Rot(machine),
-            5 if !early => Step::Wipe(machine),
-            6 if !network => Step::Cut(machine, chance.byte() % count),
-            7 if !network => Step::Isolate(machine),
-            8 if !network => Step::Heal,
-            9 if !network => Step::Weather(chance.byte() % 80, chance.byte() % 30, chance.byte() % 20),
+            0 => Step::Kill { machine },
+            1 => Step::PowerOff { machine: chance.byte() % servers },
+            4 if !crashing => Step::PowerOff { machine },
+            5 if !early && chance.one_in(4) => Step::CorruptLog { machine },
+            5 if !early => Step::WipeDisk { machine },
+            6 if !network => Step::DropPackets { from: machine, to: chance.byte() % count },
+            7 if !network => Step::Isolate { machine },
+            8 if !network => Step::HealNetwork,
+            9 if !network => Step::SetNetwork {
+                max_delay_ms: chance.byte() % 80,
+                loss_percent: chance.byte() % 30,
+                duplicate_percent: chance.byte() % 20,
+            },
             10 if !disks => match chance.below(4) {
-                0 => Step::SlowDisk(machine, chance.byte()),
-                1 => Step::FullDisk(machine),
-                2 => Step::FailSync(machine),
-                _ => Step::MendDisk(machine),
+                0 => Step::SlowDisk { machine, max_delay_ms: chance.byte() },
+                1 => Step::FillDisk { machine },
+                2 => Step::FailSync { machine },
+                _ => Step::RepairDisk { machine },
             },
-            11 if chance.one_in(4) => Step::Sleep(chance.byte() % 60),
-            12 | 13 if !early => Step::Linger(40 + chance.byte() % 80),
-            16 => Step::Freeze(machine),
+            11 if chance.one_in(4) => Step::SuspendAll { seconds: chance.byte() % 60 },
+            12 | 13 if !early => Step::LongWait { ms: 100 * u32::from(40 + chance.byte() % 80) },
+            16 => Step::Pause { machine },
             17 if !early => match chance.below(5) {
-                0 | 1 => Step::Move(machine),
-                2 => Step::Swap(machine, chance.byte() % count),
-                3 => Step::Renew(machine),
-                _ => Step::Clock(machine, chance.byte().cast_signed()),
+                0 | 1 => Step::ChangeAddress { machine },
+                2 => Step::SwapAddresses { machine, other: chance.byte() % count },
+                3 => Step::ReplaceMachine { machine },
+                _ => Step::SkewClock { machine, quarter_hours: chance.byte().cast_signed() },
             },
-            18 if !early && chance.one_in(4) => Step::Ruin(machine, chance.byte()),
-            19 if !early && chance.one_in(6) => Step::Clone(machine, chance.one_in(2)),
-            _ => Step::Start(machine),
+            18 if !early && chance.one_in(4) => Step::LoseQuorum { first: machine, wipe_mask: chance.byte() },
+            19 if !early && chance.one_in(6) => Step::CloneDisk { machine, same_name: chance.one_in(2) },
+            _ => Step::Start { machine },
         };
         steps.push(step);
-        ruined |= matches!(step, Step::Ruin(..));
+        ruined |= matches!(step, Step::LoseQuorum { .. });
         if ruined && chance.one_in(3) {
             ruined = false;
             let (how, machine) = (chance.byte(), chance.byte() % count);
-            steps.push(if how & 0x80 == 0 { Step::Recover(machine) } else { Step::RecoverAll(machine, how) });
+            steps.push(if how & 0x80 == 0 {
+                Step::Recover { first: machine }
+            } else {
+                Step::RecoverAll { first: machine, fault_mask: how }
+            });
         }
-        if let Step::Freeze(machine) = step {
+        if let Step::Pause { machine } = step {
             frozen.push(machine);
         }
         if !frozen.is_empty() && chance.one_in(3) {
-            steps.push(Step::Thaw(frozen.remove(0)));
+            steps.push(Step::Resume { machine: frozen.remove(0) });
         }
-        steps.push(Step::Wait(if chance.one_in(3) { chance.byte() } else { chance.byte() % 50 }));
+        steps.push(Step::Wait {
+            ms: 10 * u32::from(if chance.one_in(3) { chance.byte() } else { chance.byte() % 50 }),
+        });
     }
     let mut operator = Chance::new(seed.rotate_left(31));
     let steps = if operator.one_in(3) { with_orders(&steps, count, &mut operator) } else { steps };
@@ -154,16 +166,16 @@ pub(super) fn plan(seed: u64) -> Vec<Step> {
     if keys.one_in(4) { with_keys(steps, count, &mut keys) } else { steps }
 }
 
-/// Gives the cluster a key, at the beginning or under way, and changes it.
+/// Adds steps that give the cluster a key, at the start or mid-run, and that rotate it.
 fn with_keys(steps: Vec<Step>, count: u8, chance: &mut Chance) -> Vec<Step> {
     let given_at = if chance.one_in(2) { 0 } else { 1 + chance.below(steps.len()) };
-    let mut keyed = if given_at == 0 { vec![Step::Keyed] } else { Vec::new() };
+    let mut keyed = if given_at == 0 { vec![Step::StartEncrypted] } else { Vec::new() };
     for (number, step) in steps.into_iter().enumerate() {
         keyed.push(step);
         if number + 1 == given_at {
-            keyed.push(Step::GiveKey);
-        } else if matches!(step, Step::Wait(_)) && chance.one_in(4) {
-            keyed.push(Step::ChangeKey(chance.byte() % count));
+            keyed.push(Step::EnableEncryption);
+        } else if matches!(step, Step::Wait { .. }) && chance.one_in(4) {
+            keyed.push(Step::RotateKey { via: chance.byte() % count });
         }
     }
     keyed
@@ -174,16 +186,16 @@ fn with_orders(steps: &[Step], count: u8, chance: &mut Chance) -> Vec<Step> {
     let mut ordered = Vec::new();
     for step in steps {
         ordered.push(*step);
-        if !matches!(step, Step::Wait(_)) || !chance.one_in(5) {
+        if !matches!(step, Step::Wait { .. }) || !chance.one_in(5) {
             continue;
         }
         let [at, one, other] = [(); 3].map(|()| chance.byte() % count);
         ordered.push(match chance.below(8) {
-            0..3 => Step::Leave(one),
-            3 => Step::Transfer(at, one),
-            4 | 5 => Step::Want(at, chance.pick(&[1, 2, 3, 3, 4, 5]).min(count)),
-            6 => Step::Retire(at, one),
-            _ => Step::Exchange(at, one, other),
+            0..3 => Step::Leave { machine: one },
+            3 => Step::TransferLeader { via: at, to: one },
+            4 | 5 => Step::SetServerCount { via: at, servers: chance.pick(&[1, 2, 3, 3, 4, 5]).min(count) },
+            6 => Step::RetireServer { via: at, server: one },
+            _ => Step::ReplaceServer { via: at, old: one, new: other },
         });
     }
     ordered

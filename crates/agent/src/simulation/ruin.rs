@@ -1,4 +1,4 @@
-//! The quorum is lost for good, and an operator recovers the cluster from one of the remaining servers.
+//! Simulates a permanent quorum loss, after which an operator recovers the cluster from a surviving server.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,33 +14,34 @@ use super::machine::{End, Machine, Process};
 use crate::handle::{Consensus as _, OrderError};
 use crate::role::BROKE_OFF;
 
-/// How long an operator waits for the answer to a command.
+/// How long an operator waits for the response to a command.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
-/// How long an operator waits for the remaining servers to see each other, and repeats a command that was answered
-/// "try again".
-const PATIENCE_MAX: Duration = Duration::from_secs(15);
-/// Pause between two attempts.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// The answer of an agent that is stopping; the command may have taken effect.
-const ENDS: &str = "the agent is stopping";
-/// Part of the answer of an agent that is not sure yet.
+/// How long an operator waits for the surviving servers to see each other, and keeps retrying a command whose
+/// error says "try again".
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+/// Delay between attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The error of an agent that is stopping. The command may still have taken effect.
+const STOPPING: &str = "the agent is stopping";
+/// Part of the error of an agent that cannot decide yet.
 const AGAIN: &str = "try again";
 
 /// A loss of the quorum.
-pub(super) struct Ruin {
+pub(super) struct QuorumLoss {
     cluster: ClusterId,
-    /// The machines that were told to recover the cluster, if one of them did not answer. Until each has refused,
-    /// only they may be told again, because one of them may have founded a successor that the others do not know.
+    /// The machines that received the recovery command, if one of them did not respond. Until all of them
+    /// have rejected it, only they may receive it again, because one may have created a successor that the
+    /// others are unaware of.
     told: Option<Vec<usize>>,
 }
 
 /// Faults during the recovery, selected by bits.
 #[derive(Clone, Copy)]
-struct Trouble(u8);
+struct RecoveryFaults(u8);
 
-impl Trouble {
-    /// Whether all remaining servers are told at the same time, instead of one after the other regardless of the
-    /// answers.
+impl RecoveryFaults {
+    /// Whether all surviving servers receive the command at once. Otherwise they receive it one by one,
+    /// regardless of the responses.
     fn together(self) -> bool {
         self.0 & 1 != 0
     }
@@ -56,24 +57,24 @@ impl Trouble {
     }
 }
 
-/// A machine's answer to the command: the successor's id or an error; `None` without an answer.
-type Told = Option<Result<ClusterId, String>>;
+/// A machine's response to the recovery command: the successor's id or an error. `None` if it did not respond.
+type RecoveryResponse = Option<Result<ClusterId, String>>;
 
 impl World {
     /// Cuts the power of a majority of the servers, and erases some of their disks.
-    pub(super) fn give_up_a_majority(&mut self, first: usize, wiped: u8) -> Option<String> {
+    pub(super) fn lose_quorum(&mut self, first: usize, wiped: u8) -> Option<String> {
         self.machines.iter_mut().for_each(Machine::note_raft_id);
         let (true, Some(cluster), Some(leader)) =
             (self.is_whole(), self.oracle.cluster().cloned(), self.leader())
         else {
-            return Some("not now".to_owned());
+            return Some("skipped".to_owned());
         };
         let count = self.machines.len();
         let numbers = (first..first + count).map(|number| number % count);
         let voters = numbers
             .filter(|number| self.machines[*number].raft_id.is_some_and(|id| leader.voters.contains(&id)));
         let victims: Vec<usize> = voters.take(leader.voters.len() / 2 + 1).collect();
-        // A server that only has the birth certificate cannot found a successor, since it has no data to recover.
+        // A server that only has the bootstrap certificate has no data from which to recover the cluster.
         let knows = |(number, machine): (usize, &Machine)| {
             let server = machine.process.as_ref().and_then(Process::server);
             !victims.contains(&number)
@@ -84,22 +85,22 @@ impl World {
         }
         for (bit, number) in victims.into_iter().enumerate() {
             self.end(number, End::PowerLost);
-            if wiped & (1 << bit) != 0 && !self.would_be_born_again_without(number) {
+            if wiped & (1 << bit) != 0 && !self.would_bootstrap_again_without(number) {
                 self.wipe(number);
             }
         }
-        self.ruin = Some(Ruin { cluster, told: None });
+        self.ruin = Some(QuorumLoss { cluster, told: None });
         None
     }
 
-    /// Connects the remaining servers and tells one after the other to recover the cluster, until one does; or tells
-    /// all of them, with the faults in `how`.
+    /// Heals the network and sends the recovery command to one surviving server after another until one
+    /// succeeds. If `how` is given, sends it to all of them and injects the faults that `how` selects.
     pub(super) async fn recover(&mut self, first: usize, how: Option<u8>) -> Option<String> {
         let (cluster, told) = match self.survivors(first).await {
             Ok(survivors) => survivors,
             Err(why) => return Some(why),
         };
-        let trouble = Trouble(how.unwrap_or_default());
+        let trouble = RecoveryFaults(how.unwrap_or_default());
         let groups: Vec<&[usize]> =
             if trouble.together() { vec![&told[..]] } else { told.chunks(1).collect() };
         let begin = Instant::now();
@@ -112,16 +113,17 @@ impl World {
                 refused = answers.iter().all(|(_, answer)| matches!(answer, Some(Err(_))));
             }
             let text = self.conclude(&cluster, &told, &answers);
-            if !refused || !text.contains(AGAIN) || begin.elapsed() > PATIENCE_MAX {
+            if !refused || !text.contains(AGAIN) || begin.elapsed() > RETRY_TIMEOUT {
                 return Some(text);
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
-    /// The cluster to recover, and the machines that may be told to: all that remain, as soon as they see each other.
+    /// Returns the cluster to recover and the machines that may receive the command: all surviving servers,
+    /// once they see each other.
     async fn survivors(&mut self, first: usize) -> Result<(ClusterId, Vec<usize>), String> {
-        let Some(Ruin { cluster, told }) = &self.ruin else { return Err("not now".to_owned()) };
+        let Some(QuorumLoss { cluster, told }) = &self.ruin else { return Err("skipped".to_owned()) };
         let (cluster, told) = (cluster.clone(), told.clone());
         self.net.heal();
         self.net.weather(Weather::default());
@@ -146,20 +148,20 @@ impl World {
             if survivors.iter().all(|from| survivors.iter().all(|to| seen(from, to))) {
                 return Ok((cluster, survivors));
             }
-            if begin.elapsed() > PATIENCE_MAX {
+            if begin.elapsed() > RETRY_TIMEOUT {
                 return Err("the remaining servers do not see each other".to_owned());
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
-    /// Tells these machines at the same time to recover the cluster, while faults happen to the first one.
+    /// Sends the recovery command to these machines concurrently, and injects faults into the first one.
     async fn order_recovery(
         &mut self,
         cluster: &ClusterId,
         numbers: &[usize],
-        trouble: Trouble,
-    ) -> Vec<(usize, Told)> {
+        trouble: RecoveryFaults,
+    ) -> Vec<(usize, RecoveryResponse)> {
         self.oracle.absorb();
         let logs = self.logs_of(cluster).await;
         self.oracle.will_keep(cluster, logs);
@@ -180,7 +182,7 @@ impl World {
                     () = gone.cancelled() => None,
                     answer = tokio::time::timeout(ANSWER_MAX, ordered) => match answer {
                         Ok(Ok(successor)) => Some(Ok(successor)),
-                        Ok(Err(OrderError::Refused(why))) if why != ENDS && !why.starts_with(BROKE_OFF) => {
+                        Ok(Err(OrderError::Refused(why))) if why != STOPPING && !why.starts_with(BROKE_OFF) => {
                             Some(Err(why))
                         }
                         _ => None,
@@ -211,18 +213,23 @@ impl World {
         orders.await
     }
 
-    /// Evaluates the answers: there may be at most one successor. While a machine that was told may have founded one,
-    /// only those that were told may be told again. When all have refused, every remaining server may be told,
-    /// including better ones that have come back.
-    fn conclude(&mut self, cluster: &ClusterId, told: &[usize], answers: &[(usize, Told)]) -> String {
+    /// Evaluates the responses and checks that there is at most one successor. While a machine that received
+    /// the command may have created one, retries go only to the same machines. Once all have rejected it, any
+    /// surviving server may receive it, including better candidates that have come back.
+    fn conclude(
+        &mut self,
+        cluster: &ClusterId,
+        told: &[usize],
+        answers: &[(usize, RecoveryResponse)],
+    ) -> String {
         let successors: BTreeSet<&ClusterId> =
             answers.iter().filter_map(|(_, answer)| answer.as_ref()?.as_ref().ok()).collect();
-        assert!(successors.len() <= 1, "survivors founded {successors:?}");
+        assert!(successors.len() <= 1, "the survivors created several successors: {successors:?}");
         let texts = answers.iter().map(|(number, answer)| {
             let name = &self.machines[*number].name;
             match answer {
-                None => format!("{name} gave no answer"),
-                Some(Ok(successor)) => format!("{name} founded {successor}"),
+                None => format!("{name} did not respond"),
+                Some(Ok(successor)) => format!("{name} created the successor {successor}"),
                 Some(Err(why)) => format!("{name}: {why}"),
             }
         });
@@ -230,9 +237,9 @@ impl World {
         if !successors.is_empty() {
             self.ruin = None;
         } else if answers.iter().any(|(_, answer)| answer.is_none()) {
-            self.ruin = Some(Ruin { cluster: cluster.clone(), told: Some(told.to_vec()) });
+            self.ruin = Some(QuorumLoss { cluster: cluster.clone(), told: Some(told.to_vec()) });
         } else if told.iter().all(|number| answers.iter().any(|(answered, _)| answered == number)) {
-            self.ruin = Some(Ruin { cluster: cluster.clone(), told: None });
+            self.ruin = Some(QuorumLoss { cluster: cluster.clone(), told: None });
         }
         text
     }

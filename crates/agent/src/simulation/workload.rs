@@ -24,15 +24,15 @@ use crate::handle::{Consensus, NoLeader, ProposeError, ReadMode, Replica, Server
 use crate::role::Roles;
 use crate::rpc::encode;
 
-/// Keys to write; few, so that writers conflict.
+/// The KV keys in use. There are few, so that writers conflict.
 const KEYS: [&str; 3] = ["a", "a/b", "c"];
-/// Longest pause between two requests of a user, in milliseconds.
+/// Maximum delay between two requests of a user, in milliseconds.
 const PAUSE_MAX: usize = 100;
 
 /// The result of a request.
 #[derive(Debug, Clone)]
-enum Told {
-    /// Confirmed, and whether its condition was met.
+enum Outcome {
+    /// Acknowledged. The flag is whether the write's condition was met.
     Written(bool),
     /// Certainly not written.
     Refused,
@@ -40,28 +40,28 @@ enum Told {
     Uncertain,
     /// The value that was read.
     Value(Option<Bytes>),
-    /// No answer.
+    /// The read failed.
     Nothing,
 }
 
 #[derive(Debug, Clone)]
-struct Done {
+struct Operation {
     asked: Instant,
-    /// The cluster of the agent that was asked.
+    /// The cluster of the agent that received the request.
     cluster: Option<ClusterId>,
     answered: Instant,
-    what: What,
-    told: Told,
+    what: Request,
+    told: Outcome,
 }
 
 #[derive(Debug, Clone)]
-enum What {
+enum Request {
     Write { key: Option<&'static str>, command: Bytes },
     Read { key: &'static str, mode: ReadMode },
 }
 
-/// A user who waits for a change.
-struct Waiting {
+/// A pending blocking query.
+struct BlockingQuery {
     process: u64,
     replica: Arc<Replica>,
     roles: Arc<Roles>,
@@ -73,16 +73,17 @@ struct Waiting {
     since: Instant,
 }
 
-impl Waiting {
-    /// Only servers have keys. A wait for a key at a server that becomes a client is cancelled without a wake-up, and
-    /// a client forwards such a query instead of answering from its replica.
+impl BlockingQuery {
+    /// Whether the query no longer expects a wake-up. Only servers hold KV entries. When a server becomes a
+    /// client, its KV queries are cancelled without a wake-up, and a client forwards such queries instead of
+    /// using its replica.
     fn is_over(&self) -> bool {
         let for_keys = matches!(self.topic, Topic::Key(_) | Topic::KeyPrefix(_));
         for_keys && (self.server.is_none() || whole_server(&self.roles) != self.server)
     }
 }
 
-/// The raft id, if this is a server with all data.
+/// The Raft id, if this is a server with the full state.
 fn whole_server(roles: &Roles) -> Option<u64> {
     roles.is_whole_server().then(|| roles.part().raft_id)
 }
@@ -98,7 +99,7 @@ pub(super) struct Access {
 }
 
 impl Access {
-    /// Runs `work` as long as the process exists; `None` if it ends before that.
+    /// Runs `work` in the agent's process. Returns `None` if the process exits first.
     pub(super) async fn within<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let process = running::within(self.process, work);
         tokio::select! {
@@ -119,10 +120,10 @@ pub(super) struct Users {
 struct Inner {
     /// By machine; `None` where no agent runs.
     access: Vec<Option<Access>>,
-    done: Vec<Done>,
+    done: Vec<Operation>,
     /// Number of results that [`Users::check_acknowledged`] has checked.
     checked: usize,
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, BlockingQuery>,
     /// Each user's pending request: its start, the process and the kind.
     asking: BTreeMap<u64, (Instant, u64, &'static str)>,
     /// The users' tasks.
@@ -135,7 +136,7 @@ impl Users {
         self.inner.lock().access = access;
     }
 
-    /// Makes the users start no more requests.
+    /// Stops the users from starting new requests.
     pub(super) fn stop(&self) {
         self.inner.lock().stop = true;
     }
@@ -148,14 +149,21 @@ impl Users {
     /// Number of successful requests.
     pub(super) fn acknowledged(&self) -> usize {
         let inner = self.inner.lock();
-        inner.done.iter().filter(|done| matches!(done.told, Told::Written(true) | Told::Value(_))).count()
+        inner
+            .done
+            .iter()
+            .filter(|done| matches!(done.told, Outcome::Written(true) | Outcome::Value(_)))
+            .count()
     }
 
     /// Describes the pending requests and their age.
     pub(super) fn pending(&self) -> String {
         let inner = self.inner.lock();
         let pending = inner.asking.iter().map(|(user, (since, process, what))| {
-            format!("user {user} waits for a {what} at process {process} since {:?}", since.elapsed())
+            format!(
+                "user {user} has been waiting for a {what} at process {process} for {:?}",
+                since.elapsed()
+            )
         });
         pending.collect::<Vec<_>>().join("; ")
     }
@@ -172,7 +180,7 @@ impl Users {
         }
     }
 
-    /// An agent that runs.
+    /// Picks a random running agent.
     pub(super) fn pick(&self, chance: &mut Chance) -> Option<Access> {
         let inner = self.inner.lock();
         let running: Vec<&Access> = inner.access.iter().flatten().collect();
@@ -237,16 +245,16 @@ impl Users {
                     let told = match read {
                         Ok((answer, _)) => {
                             let KvRows::Entries(entries) = answer.rows.into_keys() else { continue };
-                            Told::Value(entries.first().map(|entry| entry.value.clone()))
+                            Outcome::Value(entries.first().map(|entry| entry.value.clone()))
                         }
-                        Err(_) => Told::Nothing,
+                        Err(_) => Outcome::Nothing,
                     };
-                    (What::Read { key, mode }, told)
+                    (Request::Read { key, mode }, told)
                 }
             };
             self.inner.lock().asking.remove(&user);
             running::note((20, user, number, told.to_hash()));
-            let done = Done { asked, cluster, answered: Instant::now(), what, told };
+            let done = Operation { asked, cluster, answered: Instant::now(), what, told };
             self.inner.lock().done.push(done);
         }
     }
@@ -263,7 +271,7 @@ impl Users {
             };
             for _ in 0..4 {
                 let (index, shown) = look(&access.replica.load(), &topic);
-                let waiting = Waiting {
+                let waiting = BlockingQuery {
                     process: access.process,
                     replica: access.replica.clone(),
                     roles: access.roles.clone(),
@@ -314,13 +322,13 @@ impl Users {
         }
     }
 
-    /// Checks that the writes confirmed since the last call are committed. Committed entries never change.
+    /// Checks that the writes acknowledged since the last call are committed. Committed entries never change.
     pub(super) fn check_acknowledged(&self, oracle: &Oracle) {
         let mut inner = self.inner.lock();
         let all = inner.done.len();
         let since = std::mem::replace(&mut inner.checked, all);
         let mut new = inner.done[since..].iter().filter_map(|done| match (&done.what, &done.told) {
-            (What::Write { command, .. }, Told::Written(_)) => Some((command, done)),
+            (Request::Write { command, .. }, Outcome::Written(_)) => Some((command, done)),
             _ => None,
         });
         let Some(first) = new.next() else { return };
@@ -331,8 +339,8 @@ impl Users {
         }
     }
 
-    /// Compares all results with the committed data. A confirmed write must be in the current cluster, or in one that
-    /// lost its quorum and only on servers that were lost.
+    /// Compares all results with the committed data. An acknowledged write must be in the current cluster,
+    /// unless it was in a cluster that lost its quorum and was stored only on the lost servers.
     pub(super) fn check(&self, oracle: &Oracle) {
         let inner = self.inner.lock();
         let mut places: BTreeMap<Bytes, BTreeSet<(u64, u64)>> = BTreeMap::new();
@@ -343,22 +351,22 @@ impl Users {
         }
         let mut repeated: BTreeMap<&Bytes, usize> = BTreeMap::new();
         for done in &inner.done {
-            if let What::Write { command, .. } = &done.what {
+            if let Request::Write { command, .. } = &done.what {
                 let times = repeated.entry(command).or_default();
-                *times += usize::from(!matches!(done.told, Told::Refused));
+                *times += usize::from(!matches!(done.told, Outcome::Refused));
             }
         }
         for done in &inner.done {
-            let What::Write { command, .. } = &done.what else { continue };
+            let Request::Write { command, .. } = &done.what else { continue };
             let found = places.get(command).map_or(0, BTreeSet::len);
             match done.told {
-                Told::Written(_) => assert!(found >= 1, "an acknowledged write is lost: {done:?}"),
-                Told::Refused if repeated[command] == 0 => {
-                    assert_eq!(found, 0, "a write that was said to be not done was done: {done:?}");
+                Outcome::Written(_) => assert!(found >= 1, "an acknowledged write is lost: {done:?}"),
+                Outcome::Refused if repeated[command] == 0 => {
+                    assert_eq!(found, 0, "a write that was reported as failed was committed: {done:?}");
                 }
                 _ => {}
             }
-            assert!(found <= repeated[command], "a write was done more than once: {done:?}");
+            assert!(found <= repeated[command], "a write was committed more than once: {done:?}");
         }
         for key in KEYS {
             check_key(&inner.done, key, oracle);
@@ -366,12 +374,14 @@ impl Users {
     }
 }
 
-/// A consistent read must return a value that the key had at some moment since the request began, in the cluster of
-/// the asked agent or in a successor.
-fn check_key(done: &[Done], key: &str, oracle: &Oracle) {
+/// Checks the reads of a key. A consistent read must return a value that the key had at some moment after the
+/// request began, in the queried agent's cluster or in a successor.
+fn check_key(done: &[Operation], key: &str, oracle: &Oracle) {
     let mut histories: BTreeMap<Option<&ClusterId>, Vec<KeyHistory>> = BTreeMap::new();
     for one in done {
-        let (What::Read { key: of, mode }, Told::Value(value)) = (&one.what, &one.told) else { continue };
+        let (Request::Read { key: of, mode }, Outcome::Value(value)) = (&one.what, &one.told) else {
+            continue;
+        };
         if *of != key {
             continue;
         }
@@ -382,7 +392,7 @@ fn check_key(done: &[Done], key: &str, oracle: &Oracle) {
         let fresh = histories.iter().any(|history| history.shows(value.as_ref(), *mode, one.asked));
         assert!(
             fresh,
-            "a read shows what was not there (or no longer, at index {:?}): {one:?}",
+            "a read returned a stale or unknown value (index {:?} was already observed): {one:?}",
             floors.next().unwrap_or(0)
         );
     }
@@ -396,7 +406,7 @@ struct KeyHistory {
 }
 
 impl KeyHistory {
-    fn of(key: &str, line: &ClusterHistory, done: &[Done]) -> Self {
+    fn of(key: &str, line: &ClusterHistory, done: &[Operation]) -> Self {
         let (places, values) = (line.places(), line.values_of(key));
         // Index of each value that was written exactly once.
         let mut came: BTreeMap<&Bytes, Option<u64>> = BTreeMap::new();
@@ -405,16 +415,16 @@ impl KeyHistory {
                 came.entry(value).and_modify(|place| *place = None).or_insert(Some(*index));
             }
         }
-        let told = |one: &Done| match (&one.what, &one.told) {
-            (What::Write { key: Some(of), command }, Told::Written(_)) if *of == key => {
+        let told = |one: &Operation| match (&one.what, &one.told) {
+            (Request::Write { key: Some(of), command }, Outcome::Written(_)) if *of == key => {
                 let places = places.get(command).filter(|places| places.len() == 1)?;
                 places.first().map(|(index, _)| *index)
             }
-            // Whether a write was confirmed or not: once a consistent read has returned it, later reads must return
-            // it or a newer value.
+            // Once a consistent read has returned a write, acknowledged or not, later reads must return that
+            // value or a newer one.
             (
-                What::Read { key: of, mode: ReadMode::Default | ReadMode::Consistent },
-                Told::Value(Some(value)),
+                Request::Read { key: of, mode: ReadMode::Default | ReadMode::Consistent },
+                Outcome::Value(Some(value)),
             ) if *of == key => came.get(value).copied().flatten(),
             _ => None,
         };
@@ -422,7 +432,7 @@ impl KeyHistory {
         Self { values, known }
     }
 
-    /// The last index that any user knew before this time.
+    /// The highest index that any user had observed before this time.
     fn floor(&self, before: Instant) -> u64 {
         self.known.iter().filter(|(at, _)| *at < before).map(|(_, index)| *index).max().unwrap_or(0)
     }
@@ -438,7 +448,7 @@ impl KeyHistory {
     }
 }
 
-impl Told {
+impl Outcome {
     fn to_hash(&self) -> (u8, Option<&[u8]>) {
         match self {
             Self::Written(done) => (u8::from(*done), None),
@@ -450,19 +460,19 @@ impl Told {
     }
 }
 
-async fn write_it(access: &Access, key: Option<&'static str>, command: Command) -> (What, Told) {
+async fn write_it(access: &Access, key: Option<&'static str>, command: Command) -> (Request, Outcome) {
     let bytes = encode(&command).expect("a command");
     let proposed = access.within(access.consensus.propose(command)).await;
     let proposed = proposed.unwrap_or_else(|| Err(ProposeError::Uncertain("the agent is gone".to_owned())));
     let told = match proposed {
-        Ok(Reply::Done | Reply::Acl(_)) => Told::Written(true),
-        Ok(Reply::Bool(done)) => Told::Written(done),
-        Ok(Reply::Txn(answer)) => Told::Written(answer.errors.is_empty()),
-        Err(ProposeError::Rejected(_)) => Told::Written(false),
-        Err(ProposeError::NoLeader(_) | ProposeError::Unavailable(_)) => Told::Refused,
-        Err(ProposeError::Uncertain(_)) => Told::Uncertain,
+        Ok(Reply::Done | Reply::Acl(_)) => Outcome::Written(true),
+        Ok(Reply::Bool(done)) => Outcome::Written(done),
+        Ok(Reply::Txn(answer)) => Outcome::Written(answer.errors.is_empty()),
+        Err(ProposeError::Rejected(_)) => Outcome::Written(false),
+        Err(ProposeError::NoLeader(_) | ProposeError::Unavailable(_)) => Outcome::Refused,
+        Err(ProposeError::Uncertain(_)) => Outcome::Uncertain,
     };
-    (What::Write { key, command: bytes }, told)
+    (Request::Write { key, command: bytes }, told)
 }
 
 /// The index and content of a topic, as a blocking query sees them.

@@ -1,4 +1,4 @@
-//! Who may rely on a lock, and how long.
+//! Records when each user may rely on a lock, and checks mutual exclusion.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,32 +7,33 @@ use corediscover_model::names::ClusterId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The time during which a user may rely on a lock, or on a place in a semaphore.
+/// The period during which a user may rely on holding a lock or a semaphore slot.
 #[derive(Debug, Clone)]
 pub(super) struct Hold {
     pub(super) session: String,
     pub(super) cluster: ClusterId,
     pub(super) from: Instant,
     pub(super) until: Instant,
-    /// The `LockIndex` of the key, by which others tell this holder from earlier ones; `None` if it could not be read,
-    /// and for semaphores.
+    /// The key's `LockIndex`, which distinguishes this holder from earlier ones. `None` for semaphores, or if
+    /// it could not be read.
     pub(super) lock_index: Option<u64>,
 }
 
-/// All holds of a history, by session.
+/// All holds of a simulation run, by session.
 #[derive(Clone, Default)]
 pub(super) struct Holds(Arc<Mutex<BTreeMap<String, Hold>>>);
 
 impl Holds {
-    /// Records a hold, or when it ends now.
+    /// Records a hold, or updates its end time.
     pub(super) fn note(&self, hold: &Hold) {
         if hold.from <= hold.until {
             self.0.lock().insert(hold.session.clone(), hold.clone());
         }
     }
 
-    /// Checks that there were never more holders than `places`, and that each holder of a lock has a greater
-    /// `LockIndex` than those before. A successor of a cluster knows nothing of what only lost servers had.
+    /// Checks that there were never more than `places` holders, and that each lock holder has a greater
+    /// `LockIndex` than earlier ones. Only holds in the same cluster are compared, because a successor
+    /// cluster lacks data that only the lost servers had.
     pub(super) fn check(&self, places: usize) {
         let mut holds: Vec<Hold> = self.0.lock().values().cloned().collect();
         holds.sort_by_key(|hold| hold.from);

@@ -1,5 +1,5 @@
-//! What Consul's clients do to hold a lock or a place in a semaphore: create a session, take keys with it, renew it,
-//! give the keys back.
+//! The lock and semaphore recipes of Consul's clients: create a session, acquire keys with it, renew it, and
+//! release the keys.
 
 use std::time::Duration;
 
@@ -15,24 +15,24 @@ use tokio::time::Instant;
 use super::holds::{Hold, Holds};
 use super::user::User;
 
-/// How long a user may rely on what it holds after it has asked for the last successful renewal. A session that lives for
-/// its TTL lives that long; one that may end at any time has a lock delay as long as that.
+/// How long a user may rely on its lock after sending the last successful renewal. A session either lives at
+/// least this long (its TTL), or can be invalidated at any time and has a lock delay of this length.
 const SAFE: Duration = Duration::from_secs(1);
 /// The TTL of all sessions, which is [`SAFE`].
 const TTL: &str = "1s";
-/// The node of the sessions that only end by themselves. It runs no agent, so it does not go.
+/// The node for sessions that only end by TTL or by their owner. It runs no agent, so it is never deregistered.
 const NODE: &str = "lasting";
-/// The check on which the others depend.
+/// The health check that all other sessions depend on.
 const CHECK: &str = "alive";
 /// The key of the lock.
 const LOCK: &str = "lock";
-/// The keys of the semaphore: the list of its holders, and one for each session.
-const FOLDER: &str = "semaphore/";
+/// The prefix of the semaphore's KV entries: the list of holders, and one entry for each session.
+const PREFIX: &str = "semaphore/";
 const LIST: &str = "semaphore/.lock";
-/// How many may hold the semaphore.
+/// Number of semaphore slots.
 const PLACES: usize = 2;
 
-/// What the users want to hold.
+/// The kind of lock that the users compete for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Recipe {
     Lock,
@@ -40,7 +40,7 @@ pub(super) enum Recipe {
 }
 
 impl Recipe {
-    /// How many may hold it at the same time.
+    /// Maximum number of simultaneous holders.
     pub(super) fn places(self) -> usize {
         match self {
             Self::Lock => 1,
@@ -49,17 +49,17 @@ impl Recipe {
     }
 }
 
-/// What the users of a history do.
+/// The behaviour of the users in a run.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Habit {
+pub(super) struct Behaviour {
     pub(super) recipe: Recipe,
-    /// How often they renew a session before they give back what they hold: one of these numbers.
+    /// Possible numbers of session renewals before the release. One is picked at random for each hold.
     pub(super) renewals: &'static [u32],
 }
 
 impl User {
-    /// Holds what it wants again and again, each time with a new session.
-    pub(super) async fn run(mut self, habit: Habit, holds: Holds) {
+    /// Acquires and releases the lock in a loop, each time with a new session.
+    pub(super) async fn run(mut self, habit: Behaviour, holds: Holds) {
         for number in 1_u64.. {
             self.pause(200).await;
             let session = uuid_text(u128::from(self.number) << 64 | u128::from(number));
@@ -68,10 +68,11 @@ impl User {
         }
     }
 
-    /// Returns early if the session has ended or an answer is missing. Then the session ends by itself.
-    async fn take_a_turn(&mut self, habit: Habit, session: &str, holds: &Holds) -> Option<bool> {
+    /// Holds the lock once. Returns early if the session is gone or a request gets no response, and leaves
+    /// the session to expire.
+    async fn take_a_turn(&mut self, habit: Behaviour, session: &str, holds: &Holds) -> Option<bool> {
         let recipe = habit.recipe;
-        // A place in a semaphore has no lock delay, so its session must last.
+        // A semaphore slot has no lock delay, so its session must live for its whole TTL.
         let lasts = recipe == Recipe::Semaphore || self.chance.one_in(2);
         let mut renewed = Instant::now();
         self.create(session, recipe, lasts).await.filter(|created| *created)?;
@@ -103,7 +104,7 @@ impl User {
             holds.note(&hold);
         }
         if !lasts && self.chance.one_in(2) {
-            // The user does not hear of it, and goes on.
+            // The user is not notified and keeps relying on the lock.
             return self.end_from_outside(session).await;
         }
         hold.until = hold.until.min(Instant::now());
@@ -112,7 +113,8 @@ impl User {
         self.change(SessionCommand::Destroy { id: session.to_owned() }).await
     }
 
-    /// Creates a session, with a node for it. One that does not last depends on a check of the user's own node.
+    /// Registers a node and creates a session on it. Unless `lasts` is set, the session depends on a check of
+    /// the user's own node.
     pub(super) async fn create(&mut self, session: &str, recipe: Recipe, lasts: bool) -> Option<bool> {
         let node = if lasts { NODE.to_owned() } else { self.node() };
         let checks = if lasts { Vec::new() } else { vec![CHECK.to_owned()] };
@@ -140,7 +142,7 @@ impl User {
         self.propose(Command::Register(Box::new(registration))).await
     }
 
-    /// Somebody else ends the session: an operator, a check that fails, or its node that goes.
+    /// Invalidates the session externally: by an operator, a failing check, or deregistration of its node.
     async fn end_from_outside(&mut self, session: &str) -> Option<bool> {
         let node = self.node();
         match self.chance.below(3) {
@@ -153,7 +155,7 @@ impl User {
         }
     }
 
-    /// Tries to get what is wanted; also true if the session has it already.
+    /// Tries to acquire the lock or a semaphore slot. Also returns true if the session already holds it.
     async fn take(&mut self, recipe: Recipe, session: &str) -> Option<bool> {
         let own = format!("{FOLDER}{session}");
         let key = if recipe == Recipe::Lock { LOCK } else { own.as_str() };
@@ -193,9 +195,9 @@ impl User {
         Some(held.lock_index)
     }
 
-    /// The `ModifyIndex` of the semaphore's list, and the holders on it whose sessions live.
+    /// The `ModifyIndex` of the semaphore's holder list, and the listed holders whose sessions still exist.
     async fn holders(&mut self) -> Option<(u64, Vec<String>)> {
-        let found = self.read(KvQuery::List { prefix: FOLDER.to_owned() }).await?;
+        let found = self.read(KvQuery::List { prefix: PREFIX.to_owned() }).await?;
         let Some(list) = found.iter().find(|entry| entry.key == LIST) else { return Some((0, Vec::new())) };
         let listed = std::str::from_utf8(&list.value).unwrap().split(',');
         let lives = |holder: &&str| found.iter().any(|entry| entry.session.as_deref() == Some(*holder));

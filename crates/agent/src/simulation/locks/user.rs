@@ -1,4 +1,5 @@
-//! The requests of a user of locks. They go to the agent on its machine, and to another one when that does not answer.
+//! Sends the requests of a lock user. A user sticks to one agent, and switches when that agent does not
+//! respond.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,15 +13,15 @@ use tokio::time::{sleep, timeout};
 use crate::handle::{Consensus, Order, OrderReply, ProposeError, ReadMode, ServerRead};
 use crate::simulation::workload::{Access, Users};
 
-/// How long a user waits for an answer.
-const PATIENCE: Duration = Duration::from_millis(700);
+/// Request timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// A user of a lock.
 pub(super) struct User {
     pub(super) number: u64,
     pub(super) chance: Chance,
     users: Users,
-    /// The agent that has answered last.
+    /// The agent that responded last.
     agent: Option<Access>,
 }
 
@@ -34,12 +35,12 @@ impl User {
         sleep(Duration::from_millis(1 + self.chance.below(longest) as u64)).await;
     }
 
-    /// The cluster of the agent that has answered last.
+    /// The cluster of the agent that responded last.
     pub(super) fn cluster(&self) -> Option<ClusterId> {
         self.agent.as_ref()?.replica.load().cluster().cloned()
     }
 
-    /// Whether a command took effect; `None` if that is not known.
+    /// Proposes a command and returns whether it took effect, or `None` if the outcome is unknown.
     pub(super) async fn propose(&mut self, command: Command) -> Option<bool> {
         match self.ask(|consensus| async move { consensus.propose(command).await }).await? {
             Ok(Reply::Bool(done)) => Some(done),
@@ -49,12 +50,12 @@ impl User {
         }
     }
 
-    /// Changes the sessions, as [`User::propose`].
+    /// Proposes a session command, like [`User::propose`].
     pub(super) async fn change(&mut self, command: SessionCommand) -> Option<bool> {
         self.propose(Command::Table(TableCommand::Sessions(command))).await
     }
 
-    /// Renews a session. Whether it still exists; `None` if that is not known.
+    /// Renews a session and returns whether it still exists, or `None` if the outcome is unknown.
     pub(super) async fn renew(&mut self, session: &str) -> Option<bool> {
         let order = Order::Renew(session.to_owned());
         match self.ask(|consensus| async move { consensus.order(order).await }).await? {
@@ -63,7 +64,7 @@ impl User {
         }
     }
 
-    /// Reads keys, after a majority has confirmed the leader.
+    /// Reads KV entries in consistent mode.
     pub(super) async fn read(&mut self, query: KvQuery) -> Option<Vec<Arc<KvEntry>>> {
         let read = ServerRead::new(ServerQuery::Keys(query), ReadMode::Consistent);
         let (answer, _) = self.ask(|consensus| async move { consensus.read(read).await }).await?.ok()?;
@@ -83,7 +84,7 @@ impl User {
             None => self.users.pick(&mut self.chance)?,
         };
         let asked = agent.within(question(agent.consensus.clone()));
-        let answer = timeout(PATIENCE, asked).await.ok().flatten()?;
+        let answer = timeout(REQUEST_TIMEOUT, asked).await.ok().flatten()?;
         self.agent = Some(agent);
         Some(answer)
     }
