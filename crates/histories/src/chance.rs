@@ -1,11 +1,11 @@
-//! A small random number generator with a seed (`SplitMix64`), so that a failing history can be repeated.
+//! A small seeded random number generator (`SplitMix64`), so that a failing run can be replayed.
 
-/// Random numbers determined by a seed.
+/// A deterministic random number generator.
 #[derive(Debug, Clone)]
 pub struct Chance(u64);
 
 impl Chance {
-    /// The numbers of this seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -24,7 +24,7 @@ impl Chance {
         usize::try_from(self.next_u64() % limit as u64).unwrap()
     }
 
-    /// True once in `limit` times.
+    /// Returns true with probability `1 / limit`.
     pub fn one_in(&mut self, limit: usize) -> bool {
         self.below(limit) == 0
     }

@@ -1,4 +1,4 @@
-//! Runs many simulated histories on all cores. Shortens a failing one, and prints how to repeat it.
+//! Executes many simulation runs on all cores. Shrinks a failing run and prints how to replay it.
 
 use std::fmt::Debug;
 use std::sync::Mutex;
@@ -11,19 +11,19 @@ use super::say;
 use super::seeds::{Seeds, number_in};
 use super::shrink::shrink;
 
-/// Time for shortening a failing history.
+/// Time limit for shrinking a failing run.
 const SHRINK_LIMIT: Duration = Duration::from_mins(1);
-/// Every history with a number divisible by this runs twice, to check that it is deterministic.
+/// Every run whose number is divisible by this is executed twice, to check that it is deterministic.
 const REPEAT_INTERVAL: u64 = 32;
-/// How many other seeds [`guards`] tries when the recorded one no longer shows its fault.
+/// How many other seeds [`guards`] tries when the recorded seed does not trigger its fault.
 const OTHER_SEEDS: u64 = 100;
 
-/// A kind of simulated history. Its steps are derived from a seed, and any of them can be left out.
+/// A simulation. The steps of each run are derived from a seed, and any of them can be left out.
 pub trait Histories: Sync {
     /// One step. It must be valid whatever steps were left out before it.
     type Step: Clone + Debug + Send;
 
-    /// The name of the test that explores these histories. A failure prints it as a filter for `cargo test`.
+    /// The name of the test that runs this simulation. A failure prints it as a filter for `cargo test`.
     fn name(&self) -> &'static str;
 
     /// The steps for a seed.
@@ -34,25 +34,25 @@ pub trait Histories: Sync {
         true
     }
 
-    /// Executes the steps and panics if an invariant is violated. Returns a hash of everything that happened; writes
-    /// a description to `story` if there is one.
+    /// Executes the steps and panics if an invariant is violated. Returns a hash of everything that happened,
+    /// and appends a trace to `story` if it is given.
     fn play(&self, seed: u64, steps: &[Self::Step], story: Option<&mut Vec<String>>) -> u64;
 }
 
-/// A history that failed.
+/// A failed run.
 struct Failure {
     seed: u64,
     message: String,
 }
 
-/// Runs `count` histories, or those that the environment selects (see [`crate`]).
+/// Executes `count` runs, or the runs that the environment variables select (see [`crate`]).
 #[track_caller]
 pub fn explore<H: Histories>(kind: &H, count: u64) {
     let seeds = Seeds::of_environment(count);
     let all = std::env::var_os("CDSIM_ALL").is_some();
     let begin = Instant::now();
-    // Print the seeds first, so that they are known if a history hangs.
-    say(&format!("{}: histories {}", kind.name(), seeds.describe()));
+    // Print the seeds first, so that they are visible if a run hangs.
+    say(&format!("{}: running {}", kind.name(), seeds.describe()));
     let (next, failed, found) = (AtomicU64::new(0), AtomicBool::new(false), Mutex::new(Vec::new()));
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
@@ -67,7 +67,7 @@ pub fn explore<H: Histories>(kind: &H, count: u64) {
                         let one = kind.play(seed, &steps, None);
                         if number % REPEAT_INTERVAL == 0 {
                             let again = kind.play(seed, &steps, None);
-                            assert_eq!(one, again, "the same seed gave another history");
+                            assert_eq!(one, again, "the same seed produced two different runs");
                         }
                     });
                     if let Err(message) = played {
@@ -87,20 +87,20 @@ pub fn explore<H: Histories>(kind: &H, count: u64) {
             .collect();
         panic!("{}{others}", report(kind, first));
     }
-    say(&format!("{}: {played} histories, {:.1} s", kind.name(), begin.elapsed().as_secs_f64()));
+    say(&format!("{}: {played} runs, {:.1} s", kind.name(), begin.elapsed().as_secs_f64()));
 }
 
-/// Runs a scripted history. A history that needs a particular seed to reach a fault uses [`guards`] instead.
+/// Executes a scripted run. Use [`guards`] if the run needs a particular seed to trigger a fault.
 #[track_caller]
 pub fn replay<H: Histories>(kind: &H, seed: u64, steps: &[H::Step]) {
     kind.play(seed, steps, None);
 }
 
-/// Asserts that a history passes, and that it fails when the fault that it guards against is planted. Returns the
-/// message of that failure.
+/// Asserts that a regression run passes, and that it fails when the fault it guards against is injected.
+/// Returns the message of that failure.
 ///
-/// A change of the code can shift the history so that it no longer reaches the fault. That is no error of the change,
-/// so the same steps are then tried with other seeds, in a fixed order, and the seed to record is printed.
+/// A correct code change can alter the run so that it misses the fault. In that case the same steps are tried
+/// with other seeds, in a fixed order, and the new seed to record is printed.
 #[track_caller]
 pub fn guards<H: Histories>(kind: &H, mutant: Mutant, seed: u64, steps: &[H::Step]) -> String {
     replay(kind, seed, steps);
@@ -111,14 +111,16 @@ pub fn guards<H: Histories>(kind: &H, mutant: Mutant, seed: u64, steps: &[H::Ste
     let count = number_in("CDSIM_SEARCH").unwrap_or(OTHER_SEEDS);
     let Some((other, message)) = other_seed(kind, mutant, seed, steps, count) else {
         panic!(
-            "the steps pass although {mutant:?} is planted, with seed {seed} and {count} others; CDSIM_SEARCH tries more"
+            "the steps pass although {mutant:?} is injected, with seed {seed} and {count} others; \
+             set CDSIM_SEARCH to try more"
         );
     };
     print_result(mutant, &format!("seed {other} finds it, RECORD IT in place of {seed}: {message}"));
     message
 }
 
-/// The first of `count` other seeds with which the steps fail only when the fault is planted, and the message.
+/// Searches `count` other seeds for one where the steps fail only with the fault injected. Returns the seed
+/// and the failure message.
 fn other_seed<H: Histories>(
     kind: &H,
     mutant: Mutant,
@@ -137,16 +139,17 @@ fn other_seed<H: Histories>(
     })
 }
 
-/// Plants a fault, and searches the histories of `recorded` and of the seeds below `count` for one that fails with one
-/// of `phrases` in its message. Returns whether there is one. See [`finds_among`].
+/// Injects a fault and returns whether the run of `recorded`, or of any seed below `count`, fails with one of
+/// `phrases` in its message. See [`finds_among`].
 pub fn finds<H: Histories>(kind: &H, mutant: Mutant, recorded: u64, phrases: &[&str], count: u64) -> bool {
     finds_among(mutant, recorded, phrases, 0..count, |seed| replay(kind, seed, &kind.plan(seed))).is_some()
 }
 
-/// Plants a fault, and returns the first seed for which `play` fails with one of `phrases` in its message.
+/// Injects a fault and returns the first seed for which `play` fails with one of `phrases` in its message.
 ///
-/// `recorded` is the seed that found the fault last. It is tried first, so that the search usually takes one history.
-/// When a change of the code has shifted that history, the search goes on through `seeds` and prints which to record.
+/// `recorded` is the seed that most recently detected the fault. It is tried first, so the search usually
+/// takes one run. If a code change has altered that run, the search continues through `seeds` and prints the
+/// new seed to record.
 pub fn finds_among(
     mutant: Mutant,
     recorded: u64,
@@ -168,7 +171,7 @@ pub fn finds_among(
     Some(seed)
 }
 
-/// The message with which `play` fails while the fault is planted, if it fails.
+/// Runs `play` with the fault injected, and returns its failure message if it fails.
 fn failure_with<T>(mutant: Mutant, play: impl FnOnce() -> T) -> Option<String> {
     mutants::plant(Some(mutant));
     let played = first_panic(play);
@@ -189,8 +192,8 @@ fn report<H: Histories>(kind: &H, failure: &Failure) -> String {
     let fault = |steps: &[H::Step]| first_panic(|| kind.play(*seed, steps, None)).err();
     let name = kind.name();
     let mut lines = vec![
-        format!("{name}: the history of seed {seed} fails: {message}"),
-        format!("play it again: CDSIM_SEED={seed} cargo test --lib {name}"),
+        format!("{name}: the run with seed {seed} fails: {message}"),
+        format!("to replay it: CDSIM_SEED={seed} cargo test --lib {name}"),
     ];
     if let Some(first) = fault(&planned) {
         // A shorter history may fail for another reason.
@@ -204,9 +207,7 @@ fn report<H: Histories>(kind: &H, failure: &Failure) -> String {
         lines.push(end.unwrap_or_default());
         lines.push(format!("as a regression test: {steps:?}"));
     } else {
-        lines.push(
-            "it did not fail when it was played again: something in it is not deterministic".to_owned(),
-        );
+        lines.push("the replay did not fail, so the run is not deterministic".to_owned());
     }
     lines.join("\n")
 }
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failing_history_is_shortened_and_reported_with_a_command_to_repeat_it() {
+    fn failing_run_is_shrunk_and_reported_with_a_replay_command() {
         let text = report(&Counting, &Failure { seed: 5, message: "three sevens".to_owned() });
         assert!(text.contains("CDSIM_SEED=5 cargo test --lib counting"), "{text}");
         assert!(text.contains("with 3 of its 200 steps"), "{text}");
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_tries_the_recorded_seed_first_and_then_the_others_in_order() {
+    fn search_tries_the_recorded_seed_first_then_the_others_in_order() {
         let search = |recorded: u64, count: u64| {
             let tried = RefCell::new(Vec::new());
             let found = finds_among(Mutant::SyncSkipped, recorded, &["is lost"], 0..count, |seed| {
@@ -277,7 +278,8 @@ mod tests {
         assert!(!mutants::is(Mutant::SyncSkipped));
     }
 
-    /// Seed 2 always fails, and seeds from 5 on fail with a planted fault. Even and odd seeds have different setups.
+    /// Seed 2 always fails, and seeds from 5 on fail with an injected fault. Even and odd seeds have
+    /// different setups.
     struct Syncing;
 
     impl Histories for Syncing {
@@ -303,13 +305,13 @@ mod tests {
     }
 
     #[test]
-    fn a_guarding_history_must_pass_without_its_fault_and_fail_with_it() {
+    fn regression_run_must_pass_without_its_fault_and_fail_with_it() {
         assert!(guards(&Syncing, Mutant::SyncSkipped, 5, &[]).contains("a write is lost"));
         // Seed 4 does not reach the fault, but seed 6 does.
         assert!(guards(&Syncing, Mutant::SyncSkipped, 4, &[]).contains("a write is lost"));
         for (mutant, seed, expected) in [
             (Mutant::SyncSkipped, 2, "a real bug"),
-            (Mutant::HolderIgnored, 5, "the steps pass although HolderIgnored is planted"),
+            (Mutant::HolderIgnored, 5, "the steps pass although HolderIgnored is injected"),
         ] {
             let message = std::panic::catch_unwind(|| guards(&Syncing, mutant, seed, &[])).unwrap_err();
             let text = message.downcast_ref::<String>().unwrap();
@@ -318,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn another_seed_has_the_same_setup_and_passes_without_the_fault() {
+    fn alternative_seed_has_the_same_setup_and_passes_without_the_fault() {
         let found = |count| other_seed(&Syncing, Mutant::SyncSkipped, 0, &[], count).map(|(seed, _)| seed);
         assert_eq!(found(3), Some(6));
         assert_eq!(found(2), None);

@@ -1,20 +1,22 @@
-//! For tests: runs thousands of random histories with all kinds of faults. Each can be repeated from its seed.
+//! A test harness that executes thousands of randomised simulation runs with faults. Each run can be replayed
+//! from its seed.
 //!
-//! * [`chance`]: all random numbers of a history come from its seed.
-//! * [`explore`]: runs histories on all cores, prints their seeds, and shortens a failing one.
-//! * [`mutants`]: faults that are planted in the code, and that the histories must find.
+//! * [`chance`]: the seeded RNG that supplies all randomness of a run.
+//! * [`explore`]: executes runs on all cores, prints their seeds, and shrinks a failing run.
+//! * [`mutants`]: faults that are injected into the code, and that the simulations must detect.
 //! * [`soak`]: upper bounds on wall-clock time, which only `make soak` checks.
 //!
-//! By default all seeds are fixed, so a commit always gets the same result. An optimised build (`make simulate`) runs
-//! the full number of histories. An unoptimised build (`cargo test`, `make test`) runs the first 2 percent of them.
+//! By default all seeds are fixed, so a commit always gets the same result. An optimised build
+//! (`make simulate`) executes all runs. An unoptimised build (`cargo test`, `make test`) executes the first 2
+//! percent.
 //!
 //! | environment variable | effect |
 //! |---|---|
 //! | `CDSIM_SEED=123` | Runs only this seed: `CDSIM_SEED=123 cargo test --lib NAME`. A failure prints that command. |
 //! | `CDSIM_MINUTES=10` | Runs fresh seeds for this many minutes, as `make soak` does. |
-//! | `CDSIM_PERCENT=10` | Runs this percentage of the full number of histories. |
+//! | `CDSIM_PERCENT=10` | Executes this percentage of all runs. |
 //! | `CDSIM_ALL=1` | Continues after a failure, and lists all failing seeds. |
-//! | `CDSIM_SEARCH=300` | Tries this many other seeds, not 100, when a seed of [`explore::guards`] no longer shows its fault. |
+//! | `CDSIM_SEARCH=300` | Tries this many other seeds (default 100) when a seed of [`explore::guards`] misses its fault. |
 //! | `CDSIM_LOG=corediscover=debug` | Prints the agents' log messages. |
 
 #![allow(clippy::unwrap_used, reason = "only tests run this code")]
@@ -31,5 +33,5 @@ pub mod soak;
 
 /// Prints to stderr even if `cargo test` captures output, so that the seeds of every run are visible.
 pub fn say(text: &str) {
-    writeln!(std::io::stderr().lock(), "{text}").expect("a screen");
+    writeln!(std::io::stderr().lock(), "{text}").expect("stderr is writable");
 }

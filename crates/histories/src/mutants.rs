@@ -1,12 +1,12 @@
-//! Faults that can be planted in test builds, to check that the simulations find them. Other builds do not contain
-//! them.
+//! Faults that can be injected in test builds, to check that the simulations detect them. Other builds do not
+//! contain them.
 
 use std::cell::Cell;
 
-/// A planted fault.
+/// An injected fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutant {
-    /// A server confirms its vote without having saved it.
+    /// A server grants its vote without having persisted it.
     VoteNotPersisted,
     /// A leader that restarts continues to lead in its old term.
     LeaderResumesTerm,
@@ -14,24 +14,26 @@ pub enum Mutant {
     AcknowledgedEntryDropped,
     /// The log reports entries as written that it has not synced.
     SyncSkipped,
-    /// A machine uses a list of first servers that it has read, without having bound itself to it in the store.
+    /// A machine uses a list of initial servers that it has read, without first binding itself to that list
+    /// in the store.
     StaleBirthList,
-    /// Gossip does not report that a member is back which crashed while it was leaving.
+    /// Gossip does not report the return of a member that crashed while leaving.
     ReturnNotReported,
-    /// A client shows its own write before it is committed.
+    /// A client exposes its own write before it is committed.
     UncommittedShown,
-    /// A leader answers reads without checking that it still leads.
+    /// A leader serves reads without checking that it is still the leader.
     ReadWithoutLease,
-    /// A leader answers reads from the state at its last reply to a writer, and drops some replies. So it may return
-    /// data that is older than what others have already read.
+    /// A leader serves reads from the state at its last reply to a writer, and drops some replies. It may
+    /// therefore return older data than other users have already read.
     ReadsForgetTheUntold,
     /// Blocking queries for a key prefix are not woken.
     WatcherNotWoken,
     /// Raft only uses the server addresses in its configuration, not the current ones.
     AddressesNotFollowed,
-    /// A server founds a cluster without having asked whether one exists.
+    /// A server bootstraps a cluster without checking whether one exists.
     BornUnseeing,
-    /// A server that forms a cluster asks the others at the addresses in the certificate, although they have moved.
+    /// A bootstrapping server contacts the others at the addresses in the certificate, although they have
+    /// moved.
     OldAddressesAsked,
     /// A server that was retired becomes a server again.
     RetiredTakenIn,
@@ -43,13 +45,14 @@ pub enum Mutant {
     AnybodySpared,
     /// A server recovers the cluster although another one may have done so.
     RecoveredTwice,
-    /// A leader confirms the renewal of a session without counting its time from zero.
+    /// A leader acknowledges a session renewal without resetting the TTL timer.
     RenewalNotCounted,
-    /// A leader confirms the renewal of a session without checking that it still leads.
+    /// A leader acknowledges a session renewal without checking that it is still the leader.
     RenewedWithoutLease,
-    /// A server that leads again goes on with the count of sessions from its earlier term, and adds the time since.
+    /// A re-elected leader keeps the session timers of its earlier term, including the time when it was not
+    /// the leader.
     AbsenceCounted,
-    /// A key can be locked again right after the end of the session that held it.
+    /// A key can be locked again immediately after its holder's session is invalidated.
     LockDelaySkipped,
     /// A key can be locked although another session holds it.
     HolderIgnored,
@@ -61,12 +64,12 @@ thread_local! {
     static PLANTED: Cell<Option<Mutant>> = const { Cell::new(None) };
 }
 
-/// Plants a fault for the code on this thread, or removes it.
+/// Injects a fault into the code on this thread. `None` removes it.
 pub fn plant(mutant: Option<Mutant>) {
     PLANTED.set(mutant);
 }
 
-/// Whether this fault is planted.
+/// Whether this fault is injected.
 pub fn is(mutant: Mutant) -> bool {
     PLANTED.get() == Some(mutant)
 }

@@ -1,14 +1,14 @@
-//! Catches panics in histories. The message is kept for the report, and not printed each time while a history is
-//! shortened.
+//! Catches panics in simulation runs. The message is kept for the report instead of being printed on every
+//! shrinking attempt.
 
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
 thread_local! {
-    /// Whether a history runs on this thread.
+    /// Whether a run is executing on this thread.
     static PLAYING: Cell<bool> = const { Cell::new(false) };
-    /// The first panic of the current history on this thread.
+    /// The first panic of the current run on this thread.
     static FIRST: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 

@@ -1,13 +1,13 @@
-//! Selects the seeds of a run: fixed ones, a single given one, or fresh ones for a number of minutes.
+//! Selects the seeds to run: fixed ones, a single given one, or fresh ones for a number of minutes.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher as _, Hasher as _};
 use std::time::{Duration, Instant};
 
-/// Histories are some ten times slower without optimisation, so a plain `cargo test` runs a few of them.
+/// Runs are about ten times slower without optimisation, so a plain `cargo test` executes only a few.
 const USUAL_PERCENT: u64 = if cfg!(debug_assertions) { 2 } else { 100 };
 
-/// The seeds of one run of one kind of history.
+/// The seeds to run for one simulation.
 pub(super) enum Seeds {
     /// A single seed.
     One(u64),
@@ -24,7 +24,7 @@ pub(super) fn number_in(name: &str) -> Option<u64> {
 }
 
 impl Seeds {
-    /// The selection from the environment. By default a share of the `count` seeds that begin at zero.
+    /// Reads the selection from the environment. The default is a percentage of the seeds `0..count`.
     pub(super) fn of_environment(count: u64) -> Self {
         if let Some(seed) = number_in("CDSIM_SEED") {
             return Self::One(seed);
@@ -37,7 +37,7 @@ impl Seeds {
         Self::Fixed((count * number_in("CDSIM_PERCENT").unwrap_or(USUAL_PERCENT)).div_ceil(100))
     }
 
-    /// The seed of the history with this number, if the run has that many.
+    /// The seed of the run with this number, or `None` if there are no more runs.
     pub(super) fn get(&self, number: u64) -> Option<u64> {
         match self {
             Self::One(seed) => (number == 0).then_some(*seed),
@@ -49,8 +49,8 @@ impl Seeds {
     pub(super) fn describe(&self) -> String {
         match self {
             Self::One(seed) => format!("seed {seed}"),
-            Self::Fixed(count) => format!("{count} from seed 0"),
-            Self::Until { base, .. } => format!("from seed {base}"),
+            Self::Fixed(count) => format!("{count} seeds from 0"),
+            Self::Until { base, .. } => format!("seeds from {base}"),
         }
     }
 }

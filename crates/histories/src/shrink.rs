@@ -1,4 +1,4 @@
-//! Shortens a failing history by leaving out steps as long as it still fails.
+//! Shrinks a failing run by removing steps for as long as it still fails.
 
 use std::time::{Duration, Instant};
 
