@@ -7,10 +7,10 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail};
 
 use super::http;
-use super::place::{Place, eventually};
+use super::place::{Sandbox, eventually};
 use super::process::{Running, corediscover};
 
-/// One agent.
+/// A running agent process.
 pub(crate) struct Agent {
     pub(crate) address: Ipv4Addr,
     pub(crate) process: Running,
@@ -24,7 +24,7 @@ pub(crate) struct Cluster {
 }
 
 impl Agent {
-    pub(crate) fn start(place: &Place, name: &str, flags: &[&str]) -> Result<Self> {
+    pub(crate) fn start(place: &Sandbox, name: &str, flags: &[&str]) -> Result<Self> {
         let address = place.address();
         let text = address.to_string();
         let folder = place.folder(name)?;
@@ -34,8 +34,8 @@ impl Agent {
         Self::run(address, &mut command, &folder)
     }
 
-    /// Starts a machine that finds the others through etcd.
-    pub(crate) fn bootstrap(place: &Place, name: &str, etcd: &str, expect: &str) -> Result<Self> {
+    /// Starts a machine that discovers the others through etcd.
+    pub(crate) fn bootstrap(place: &Sandbox, name: &str, etcd: &str, expect: &str) -> Result<Self> {
         let address = place.address();
         let text = address.to_string();
         let folder = place.folder(name)?;
@@ -67,14 +67,15 @@ impl Agent {
 }
 
 impl Cluster {
-    /// Starts this many servers and clients; returns when all know the same leader and the leader knows all of them.
-    pub(crate) async fn start(place: &Place, servers: usize, clients: usize) -> Result<Self> {
+    /// Starts servers and clients, and waits until all agree on the leader and have every node in their
+    /// catalog.
+    pub(crate) async fn start(place: &Sandbox, servers: usize, clients: usize) -> Result<Self> {
         Self::start_with(place, servers, clients, &[]).await
     }
 
-    /// The same, with more flags for every agent.
+    /// Like [`Self::start`], with extra flags for every agent.
     pub(crate) async fn start_with(
-        place: &Place,
+        place: &Sandbox,
         servers: usize,
         clients: usize,
         more: &[&str],
@@ -103,7 +104,7 @@ impl Cluster {
         self.agents.iter().map(|agent| agent.process.id()).collect()
     }
 
-    /// Waits until the answer of `agent` to `path` contains `text`.
+    /// Waits until the agent's response for `path` contains `text`.
     pub(crate) async fn sees(&self, agent: usize, path: &str, text: &str) -> Result<()> {
         let what = format!("{path} shows {text}");
         eventually(&what, async || {

@@ -1,5 +1,5 @@
-//! Founding a cluster: seven machines start at once; measures the time from the last claim in etcd until all know a
-//! leader.
+//! Cluster bootstrap: starts seven machines at once and measures the time from the last claim in etcd until
+//! all of them report a leader.
 
 use std::time::{Duration, Instant};
 
@@ -9,18 +9,18 @@ use futures_util::future::join_all;
 
 use super::agents::Agent;
 use super::etcd::{self, Etcd};
-use super::place::{Place, eventually};
+use super::place::{Sandbox, eventually};
 use super::table::{Better, Figure, Row};
 
 /// Number of machines; the first three to write a claim become servers.
 const MACHINES: usize = 7;
 const CLAIMS: &str = "/consul.io/bootstrap/machines/";
 const ROUNDS: usize = 3;
-/// Pause between two checks; shorter than the measured times.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+/// Polling interval, shorter than the measured times.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Medians of several rounds, in ms.
-pub(crate) async fn measure(place: &Place) -> Result<Vec<Row>> {
+pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     let (mut after_claim, mut after_start, mut peer) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         let (claim, start) = round(place).await?;
@@ -50,7 +50,7 @@ pub(crate) fn median(mut times: Vec<Duration>) -> Duration {
     times.get(times.len() / 2).copied().unwrap_or_default()
 }
 
-async fn round(place: &Place) -> Result<(Duration, Duration)> {
+async fn round(place: &Sandbox) -> Result<(Duration, Duration)> {
     let etcd = Etcd::start(place, 1).await?;
     let url = etcd::url(etcd.leader());
     let mut connection = etcd::connect(etcd.leader()).await?;
@@ -60,7 +60,7 @@ async fn round(place: &Place) -> Result<(Duration, Duration)> {
         machines.push(Agent::bootstrap(place, &format!("machine-{number}"), &url, "3")?);
     }
     let (mut claimed, mut waiting) = (None, (0..MACHINES).collect::<Vec<_>>());
-    let end = start + super::place::PATIENCE;
+    let end = start + super::place::START_TIMEOUT;
     while claimed.is_none() || !waiting.is_empty() {
         anyhow::ensure!(
             Instant::now() < end,
@@ -75,13 +75,13 @@ async fn round(place: &Place) -> Result<(Duration, Duration)> {
         let leaders = join_all(waiting.iter().map(async |number| machines[*number].leader().await)).await;
         let mut known = leaders.iter();
         waiting.retain(|_| known.next().is_some_and(Option::is_none));
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let claimed = claimed.context("the loop ends with a claim")?;
+    let claimed = claimed.context("the loop exited before all claims were written")?;
     Ok((claimed.elapsed(), start.elapsed()))
 }
 
-async fn etcd_start(place: &Place) -> Result<Duration> {
+async fn etcd_start(place: &Sandbox) -> Result<Duration> {
     let start = Instant::now();
     let members = Etcd::spawn(place, 3)?;
     eventually("etcd has a leader", async || etcd::leader(&members).await).await?;

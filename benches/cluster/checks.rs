@@ -1,4 +1,4 @@
-//! Health checks: what many of them cost the agent that runs them.
+//! Measures the cost of many health checks for the agent that runs them.
 
 use std::time::{Duration, Instant};
 
@@ -6,19 +6,19 @@ use anyhow::{Context as _, Result};
 use serde_json::json;
 
 use super::agents::Agent;
-use super::place::{Place, eventually};
+use super::place::{Sandbox, eventually};
 use super::process::{fine_cpu, resident};
 use super::resources::SETTLE;
 use super::table::{Better, Figure, Row};
 use super::{echo, http};
 
-/// Half of them send HTTP requests, the others open TCP connections.
+/// Number of checks. Half are HTTP checks, half are TCP checks.
 const CHECKS: usize = 10_000;
-/// Their interval, and how long they are measured.
+/// The check interval, and also the duration of the measurement.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// All checks of one agent look at one server, which has a process of its own.
-pub(crate) async fn measure(place: &Place) -> Result<Vec<Row>> {
+/// Runs all checks on one agent, against one target server in a separate process.
+pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     let (target, _server) = echo::start(place, b"fine").await?;
     let check = |number: usize| {
         let (kind, target) = if number.is_multiple_of(2) {
@@ -30,7 +30,7 @@ pub(crate) async fn measure(place: &Place) -> Result<Vec<Row>> {
     };
     let checks: Vec<_> = (0..CHECKS).map(check).collect();
     let file = place.file("checks.json", json!({ "checks": checks }).to_string().as_bytes())?;
-    let file = file.to_str().context("the folder is not text")?;
+    let file = file.to_str().context("the path is not valid UTF-8")?;
     let agent = Agent::start(place, "s1", &["-server", "-bootstrap", "-config-file", file])?;
     let passed = eventually("all checks pass", async || {
         let ill = http::once(agent.address, "GET", "/v1/agent/checks?filter=Status!=passing", b"").await?;

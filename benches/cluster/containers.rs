@@ -1,7 +1,7 @@
-//! Time from the start of a container until DNS has its service on every machine.
+//! Measures the time from the start of a container until its service resolves in DNS on every machine.
 //!
-//! Uses this machine's Docker engine, where others may have containers: everything here has a name of its own, and only that is
-//! removed.
+//! Uses the local Docker engine, which may run unrelated containers. Everything created here has a unique
+//! name, and nothing else is removed.
 
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
@@ -15,31 +15,31 @@ use tokio::net::UdpSocket;
 use super::agents::Cluster;
 use super::birth::median;
 use super::latency::{ANSWER_BYTES, query};
-use super::place::{PATIENCE, Place};
+use super::place::{START_TIMEOUT, Sandbox};
 use super::process::{Running, corediscover};
 use super::table::{Better, Figure, Row, say};
 
-/// The image of `make image`.
+/// The image that `make image` builds.
 const IMAGE: &str = "corediscover:latest";
-/// The engine that the registrator follows, whatever the user's environment says.
+/// The Docker engine that the registrator watches, regardless of the user's environment.
 const ENGINE: &str = "unix:///var/run/docker.sock";
-/// Number of containers, one after the other.
+/// Number of containers, started sequentially.
 const SAMPLES: usize = 20;
-/// Pause between two questions to an agent: without one, they would take the CPU from the engine.
+/// Delay between DNS queries to an agent, so that polling does not starve the Docker engine of CPU.
 const ASK_INTERVAL: Duration = Duration::from_millis(2);
 
-/// What is removed from the engine at the end: the command for it, and a name.
-struct Ours(&'static [&'static str], String);
+/// Removes a Docker object on drop. Holds the removal command and the object's name.
+struct Cleanup(&'static [&'static str], String);
 
-impl Drop for Ours {
+impl Drop for Cleanup {
     fn drop(&mut self) {
         if let Err(error) = docker(&[self.0, &[self.1.as_str()]].concat()) {
-            say(&format!("{} is not removed: {error:#}", self.1));
+            say(&format!("cannot remove {}: {error:#}", self.1));
         }
     }
 }
 
-pub(crate) async fn measure(place: &Place) -> Result<Vec<Row>> {
+pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     if let Err(error) = docker(&["image", "inspect", "--format", "{{.Id}}", IMAGE]) {
         say(&format!("not measured: {error:#}; it needs Docker and the image {IMAGE} (make image)"));
         return Ok(Vec::new());
@@ -50,13 +50,13 @@ pub(crate) async fn measure(place: &Place) -> Result<Vec<Row>> {
     command.arg(format!("consul://{}:8500", cluster.agents[3].address));
     let registrator = Running::start(&mut command, &place.folder("registrator")?.join("log"))?;
     let network = format!("cd-bench-{}", std::process::id());
-    let _network = Ours(&["network", "rm"], network.clone());
+    let _network = Cleanup(&["network", "rm"], network.clone());
     docker(&["network", "create", &network])?;
     let (mut running, mut ordered) = (Vec::new(), Vec::new());
     for number in 0..=SAMPLES {
         let times = sample(&cluster, &network, &format!("{network}-{number}")).await;
         let times = times.with_context(|| registrator.said())?;
-        // The registrator may still have been starting when the first one did.
+        // Discard the first sample: the registrator may still have been starting.
         if number > 0 {
             running.push(times.0);
             ordered.push(times.1);
@@ -74,10 +74,10 @@ pub(crate) async fn measure(place: &Place) -> Result<Vec<Row>> {
     }])
 }
 
-/// Starts a container. Returns the time until the last agent has its service: since the container runs, and since the engine was
-/// told to start it.
+/// Starts a container and returns the time until the last agent resolves its service, measured both from the
+/// container's start time and from the `docker start` call.
 async fn sample(cluster: &Cluster, network: &str, name: &str) -> Result<(Duration, Duration)> {
-    let _container = Ours(&["rm", "--force", "--volumes"], name.to_owned());
+    let _container = Cleanup(&["rm", "--force", "--volumes"], name.to_owned());
     let service = format!("SERVICE_NAME={name}");
     let options = ["--name", name, "--network", network, "--publish", "127.0.0.1::8500", "--env", &service];
     let server = [IMAGE, "serve-provision", "--listen", "0.0.0.0:8500"];
@@ -91,15 +91,15 @@ async fn sample(cluster: &Cluster, network: &str, name: &str) -> Result<(Duratio
     };
     let answers = try_join_all(cluster.agents.iter().map(|agent| answered(agent.address, name)));
     let both = async { tokio::try_join!(start, answers) };
-    let ((), times) = tokio::time::timeout(PATIENCE, both)
+    let ((), times) = tokio::time::timeout(START_TIMEOUT, both)
         .await
         .with_context(|| format!("{name} is not in DNS everywhere within {PATIENCE:?}"))??;
-    let (last, at) = times.into_iter().max().context("a cluster has agents")?;
+    let (last, at) = times.into_iter().max().context("the cluster has no agents")?;
     let running: Timestamp = docker(&["inspect", "--format", "{{.State.StartedAt}}", name])?.parse()?;
     Ok((Duration::try_from(at.duration_since(running))?, last - ordered))
 }
 
-/// Asks an agent until it has an address for the service; returns the time, in both forms.
+/// Queries an agent until the service resolves. Returns that moment on the monotonic clock and the wall clock.
 async fn answered(agent: Ipv4Addr, name: &str) -> Result<(Instant, Timestamp)> {
     let socket = UdpSocket::bind((agent, 0)).await?;
     socket.connect((agent, 8600)).await?;
@@ -122,7 +122,7 @@ fn engine(arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs `docker` with these arguments; returns its output without the end of the line.
+/// Runs `docker` and returns its output without the trailing newline.
 fn docker(arguments: &[&str]) -> Result<String> {
     let output = engine(arguments).output().context("cannot run docker")?;
     ensure!(

@@ -9,14 +9,14 @@ use tokio::process::Command;
 
 use super::agents::{Agent, Cluster};
 use super::names;
-use super::place::Place;
+use super::place::Sandbox;
 use super::process;
 use super::table::{Better, Figure, Row};
 
 /// Microseconds of CPU per query.
 const GOAL_CPU: f64 = 5.5;
 
-pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
+pub(crate) async fn measure(place: &Sandbox, time: Duration) -> Result<Vec<Row>> {
     let cluster = Cluster::start(place, 1, 1).await?;
     register_three(cluster.leader()).await?;
     cluster.sees(1, "/v1/health/service/web?passing&stale", "10.1.0.3").await?;
@@ -24,7 +24,7 @@ pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     for kind in ["A", "SRV"] {
         let queries = place.file("queries", format!("web.service.consul {kind}\n").as_bytes())?;
-        let queries = queries.to_str().context("the folder's name is not text")?;
+        let queries = queries.to_str().context("the path is not valid UTF-8")?;
         let mut figures = Vec::new();
         for agent in &cluster.agents {
             let target = Target { address: agent.address, port: 8600, process: agent.process.id() };
@@ -78,13 +78,13 @@ pub(crate) async fn ask(name: &str, target: &Target, queries: &str, time: Durati
     let number = |title: &str| -> Result<f64> {
         let line = said.lines().find_map(|line| line.trim().strip_prefix(title));
         let word = line.and_then(|rest| rest.split_whitespace().next());
-        word.with_context(|| format!("dnsperf says nothing about {title}\n{said}"))?
+        word.with_context(|| format!("the output of dnsperf lacks {title}\n{said}"))?
             .parse()
             .context(said.clone())
     };
     let answered = number("Queries completed:")?;
     if !said.contains("NOERROR") || said.contains("NXDOMAIN") || said.contains("REFUSED") {
-        bail!("wrong answers: {said}");
+        bail!("unexpected DNS response codes: {said}");
     }
     let rate = number("Queries per second:")?;
     Ok(Figure::noted(name, used.as_secs_f64() * 1e6 / answered, format!("{rate:.0}/s")))

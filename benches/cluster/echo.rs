@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::place::{Place, eventually};
+use super::place::{Sandbox, eventually};
 use super::process::Running;
 
 /// The server's port, the same as that of the agent's API.
@@ -44,11 +44,11 @@ pub(crate) fn serve(address: &str, file: &str) -> Result<()> {
         })
     })
     .join()
-    .unwrap_or_else(|_| Err(anyhow::anyhow!("the echo server ended")))
+    .unwrap_or_else(|_| Err(anyhow::anyhow!("the echo server panicked")))
 }
 
 /// Starts an echo server for `body` in its own process.
-pub(crate) async fn start(place: &Place, body: &[u8]) -> Result<(Ipv4Addr, Running)> {
+pub(crate) async fn start(place: &Sandbox, body: &[u8]) -> Result<(Ipv4Addr, Running)> {
     let (address, file) = (place.address(), place.file("body", body)?);
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["echo", &address.to_string()]).arg(file);

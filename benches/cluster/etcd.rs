@@ -1,4 +1,4 @@
-//! etcd as the comparison for replicated writes: Debian's package, used through its own Rust client over gRPC.
+//! etcd as the baseline for replicated writes. Runs Debian's package and uses the Rust gRPC client.
 
 use std::net::Ipv4Addr;
 use std::process::Command;
@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use etcd_client::{Client as Connection, GetOptions};
 
 use super::load::Client;
-use super::place::{Place, eventually};
+use super::place::{Sandbox, eventually};
 use super::process::Running;
 
 const CLIENT_PORT: u16 = 2379;
@@ -33,7 +33,7 @@ pub(crate) async fn connect(address: Ipv4Addr) -> Result<Connection> {
 
 impl Etcd {
     /// Starts an empty etcd with its default timing; returns when it has a leader.
-    pub(crate) async fn start(place: &Place, count: usize) -> Result<Self> {
+    pub(crate) async fn start(place: &Sandbox, count: usize) -> Result<Self> {
         let started = Self::spawn(place, count)?;
         let leader = eventually("etcd has a leader", async || leader(&started).await).await;
         let leader = leader.with_context(|| started[0].1.said())?;
@@ -41,7 +41,7 @@ impl Etcd {
     }
 
     /// Starts the processes without waiting.
-    pub(crate) fn spawn(place: &Place, count: usize) -> Result<Vec<(Ipv4Addr, Running)>> {
+    pub(crate) fn spawn(place: &Sandbox, count: usize) -> Result<Vec<(Ipv4Addr, Running)>> {
         let addresses: Vec<Ipv4Addr> = (0..count).map(|_| place.address()).collect();
         let peer = |address: Ipv4Addr| format!("http://{address}:{PEER_PORT}");
         let all: Vec<String> =
@@ -70,7 +70,7 @@ impl Etcd {
     }
 }
 
-/// Index of the leader, once every member knows it.
+/// Index of the leader, once every member reports one.
 pub(crate) async fn leader(members: &[(Ipv4Addr, Running)]) -> Option<usize> {
     let mut position = None;
     for (number, (address, _)) in members.iter().enumerate() {
@@ -85,7 +85,7 @@ pub(crate) async fn leader(members: &[(Ipv4Addr, Running)]) -> Option<usize> {
     position
 }
 
-/// A client that writes one value after the other.
+/// A client that writes values sequentially.
 pub(crate) struct Puts {
     pub(crate) connection: Connection,
     pub(crate) keys: Vec<String>,
@@ -112,6 +112,6 @@ impl Client for StaleGets {
     async fn request(&mut self) -> Result<()> {
         let options = GetOptions::new().with_serializable();
         let answer = self.connection.get(self.key, Some(options)).await?;
-        answer.kvs().first().context("the key is not there").map(drop)
+        answer.kvs().first().context("the key does not exist").map(drop)
     }
 }

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 use super::load::Client;
 
-/// Timeout of an answer.
+/// Response timeout.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(10);
 /// Size of the read buffer in bytes.
 const READ_BYTES: usize = 64 * 1024;
@@ -29,7 +29,7 @@ impl Connection {
         Ok(Self { stream, buffer: vec![0; READ_BYTES], filled: 0 })
     }
 
-    /// Sends the request and reads the whole answer; returns the body. Any status except 200 is an error.
+    /// Sends the request, reads the whole response and returns its body. Any status except 200 is an error.
     pub(crate) async fn exchange(&mut self, request: &[u8]) -> Result<&[u8]> {
         self.stream.write_all(request).await?;
         self.filled = 0;
@@ -44,12 +44,12 @@ impl Connection {
             self.read().await?;
         }
         if !self.buffer.starts_with(b"HTTP/1.1 200") {
-            bail!("refused: {}", String::from_utf8_lossy(&self.buffer[..self.filled]));
+            bail!("request failed: {}", String::from_utf8_lossy(&self.buffer[..self.filled]));
         }
         Ok(&self.buffer[head..head + body])
     }
 
-    /// A header of the last answer.
+    /// Returns a header of the last response.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         let seen = &self.buffer[..self.filled];
         let head = seen.windows(4).position(|four| four == b"\r\n\r\n")?;
@@ -81,7 +81,7 @@ fn length(head: &[u8]) -> Result<usize> {
             return Ok(value.trim().parse()?);
         }
     }
-    bail!("an answer without Content-Length: {head}")
+    bail!("the response has no Content-Length: {head}")
 }
 
 /// Encodes a request.
@@ -102,7 +102,7 @@ pub(crate) async fn once(address: Ipv4Addr, method: &str, path: &str, body: &[u8
     tokio::time::timeout(ANSWER_DEADLINE, exchange).await.ok()?.ok()
 }
 
-/// A client that sends prepared requests repeatedly, one after the other.
+/// A client that cycles through prepared requests, one at a time.
 pub(crate) struct Requests {
     connection: Connection,
     prepared: Vec<Vec<u8>>,

@@ -8,7 +8,7 @@ use super::agents::Cluster;
 use super::etcd::{self, Etcd, Puts};
 use super::http::{self, Requests};
 use super::load::{self, Load};
-use super::place::Place;
+use super::place::Sandbox;
 use super::table::{Better, Figure, Row};
 
 /// Size of a value in bytes, like a line of configuration.
@@ -16,7 +16,7 @@ const VALUE_BYTES: usize = 256;
 /// Number of keys that each connection writes in turn.
 const KEYS: usize = 100;
 
-pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
+pub(crate) async fn measure(place: &Sandbox, time: Duration) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     for servers in [1, 3] {
         let (one, many) = ours(place, servers, time).await?;
@@ -32,7 +32,7 @@ fn keys(connection: usize) -> Vec<String> {
     (0..KEYS).map(|number| format!("bench/{connection}/{number}")).collect()
 }
 
-async fn ours(place: &Place, servers: usize, time: Duration) -> Result<(Load, Load)> {
+async fn ours(place: &Sandbox, servers: usize, time: Duration) -> Result<(Load, Load)> {
     let cluster = Cluster::start(place, servers, 0).await?;
     Ok((puts(&cluster, 1, time).await?, puts(&cluster, 64, time).await?))
 }
@@ -48,7 +48,7 @@ pub(crate) async fn puts(cluster: &Cluster, connections: usize, time: Duration) 
     load::run(clients, &cluster.ids(), time).await
 }
 
-async fn peers(place: &Place, servers: usize, time: Duration) -> Result<(Load, Load)> {
+async fn peers(place: &Sandbox, servers: usize, time: Duration) -> Result<(Load, Load)> {
     let etcd = Etcd::start(place, servers).await?;
     let mut loads = Vec::new();
     for connections in [1, 64] {
@@ -60,11 +60,11 @@ async fn peers(place: &Place, servers: usize, time: Duration) -> Result<(Load, L
         }
         loads.push(load::run(clients, &etcd.ids(), time).await?);
     }
-    let [one, many] = loads.try_into().map_err(|_| anyhow::anyhow!("two loads were run"))?;
+    let [one, many] = loads.try_into().map_err(|_| anyhow::anyhow!("expected two measurements"))?;
     Ok((one, many))
 }
 
-/// The table rows of one load; the goals are for three servers.
+/// Builds the table rows for one load. The goals apply to three servers only.
 fn compare(servers: usize, connections: usize, ours: &Load, peer: &Load) -> Vec<Row> {
     let goal = |three: f64| (servers == 3).then_some(three);
     let what = |figure: &str| {

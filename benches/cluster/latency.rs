@@ -11,7 +11,7 @@ use super::agents::Cluster;
 use super::birth::median;
 use super::etcd::{self, Etcd};
 use super::http::{self, Connection};
-use super::place::Place;
+use super::place::Sandbox;
 use super::table::{Better, Figure, Row};
 
 /// Number of registrations of each kind.
@@ -21,10 +21,10 @@ const DEADLINE: Duration = Duration::from_secs(5);
 /// Size of a DNS answer without EDNS, in bytes.
 pub(crate) const ANSWER_BYTES: usize = 512;
 
-pub(crate) async fn measure(place: &Place) -> Result<Vec<Row>> {
+pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     // Measures on the second server and on the client, because neither is the leader.
     let cluster = Cluster::start(place, 3, 1).await?;
-    let follower = (0..3).find(|server| *server != cluster.leader).context("three servers have followers")?;
+    let follower = (0..3).find(|server| *server != cluster.leader).context("the cluster has no follower")?;
     let client = 3;
     let peer = etcd_watch(place).await?;
     let mut rows = Vec::new();
@@ -92,12 +92,12 @@ pub(crate) fn query(name: &str) -> Vec<u8> {
 }
 
 /// For comparison: time in ms from a write at etcd's leader until a watch at another of three members reports it.
-async fn etcd_watch(place: &Place) -> Result<f64> {
+async fn etcd_watch(place: &Sandbox) -> Result<f64> {
     let etcd = Etcd::start(place, 3).await?;
     let other = etcd.members[(etcd.leader + 1) % 3].0;
     let mut writer = etcd::connect(etcd.leader()).await?;
     let mut stream = etcd::connect(other).await?.watch("name", None).await?;
-    stream.message().await?.context("the watch begins")?;
+    stream.message().await?.context("the watch did not start")?;
     let mut times = Vec::new();
     for _ in 0..SAMPLES {
         let start = Instant::now();
@@ -105,7 +105,7 @@ async fn etcd_watch(place: &Place) -> Result<f64> {
         let told = async {
             let answer = stream.message().await?.context("the watch has ended")?;
             let told = answer.events().iter().any(|event| event.event_type() == EventType::Put);
-            ensure!(told, "the watch tells of the put");
+            ensure!(told, "the watch did not report the put");
             Ok(start.elapsed())
         };
         let (_, time) = tokio::try_join!(put, told)?;

@@ -1,4 +1,4 @@
-//! Sends requests over many connections, each waiting for its answers, and measures the servers' CPU time.
+//! A closed-loop load generator: sends requests over many connections and measures the servers' CPU time.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use super::process;
 /// Load before the measurement, to fill caches and open connections.
 const WARM_UP: Duration = Duration::from_millis(500);
 
-/// A connection that sends a request and waits for the answer.
+/// A connection that sends a request and waits for the response.
 pub(crate) trait Client {
     async fn request(&mut self) -> Result<()>;
 }
@@ -48,11 +48,12 @@ pub(crate) async fn run<C: Client>(mut clients: Vec<C>, servers: &[u32], time: D
     })
 }
 
-/// Measurements of two things in turn. The speed of a shared machine changes from second to second, by more than they may differ.
+/// Alternating measurements of two candidates. The speed of a shared machine varies from second to second,
+/// possibly by more than the difference between the candidates.
 pub(crate) struct Rounds(Vec<[Load; 2]>);
 
 impl Rounds {
-    /// Lets `measure` run for the first (0) and the second (1) of them, in each round for a quarter of `time`.
+    /// Calls `measure` for candidates 0 and 1 in each round, each for a quarter of `time`.
     pub(crate) async fn run(
         count: usize,
         time: Duration,
@@ -68,7 +69,7 @@ impl Rounds {
         Ok(Self(rounds))
     }
 
-    /// The round in which the ratio of this figure is the median.
+    /// Returns the round with the median ratio between the two candidates for this figure.
     pub(crate) fn median(&self, figure: fn(&Load) -> f64) -> [Load; 2] {
         let mut rounds = self.0.clone();
         let ratio = |[first, second]: &[Load; 2]| figure(first) / figure(second);

@@ -1,4 +1,4 @@
-//! Locks that belong to sessions, at the leader of three servers, compared with etcd's locks that belong to leases.
+//! Session locks at the leader of three servers, compared with etcd's lease-based locks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,25 +10,25 @@ use super::agents::Cluster;
 use super::etcd::{self, Etcd};
 use super::http::{self, Connection};
 use super::load::{self, Client, Load, Rounds};
-use super::place::{Place, eventually};
+use super::place::{Sandbox, eventually};
 use super::table::{Better, Figure, Row};
 
-/// Numbers of clients; each takes locks of its own, one after the other.
+/// Numbers of concurrent clients. Each client repeatedly takes its own lock.
 const CLIENTS: [usize; 2] = [1, 64];
-/// Creates a session that only its time ends, as etcd's leases do.
+/// Creates a session that only its TTL can invalidate, like an etcd lease.
 const CREATE: &str = "/v1/session/create";
 const SESSION: &[u8] = br#"{"TTL": "60s", "Checks": []}"#;
-/// The same time for etcd, in seconds.
+/// The same TTL for etcd, in seconds.
 const LEASE_SECONDS: i64 = 60;
-/// How often both are measured, in turn.
+/// Number of alternating measurement rounds.
 const ROUNDS: usize = 7;
-/// How many times as fast as etcd it should be.
+/// The target speedup over etcd.
 const TIMES: f64 = 2.0;
 
-pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
+pub(crate) async fn measure(place: &Sandbox, time: Duration) -> Result<Vec<Row>> {
     let cluster = Cluster::start(place, 3, 0).await?;
     let address = cluster.leader().address;
-    // The first session has to wait until the leader knows that every server understands it.
+    // The first session can only be created once the leader has confirmed that every server supports sessions.
     eventually("a session is created", async || http::once(address, "PUT", CREATE, SESSION).await).await?;
     let etcd = Etcd::start(place, 3).await?;
     let mut rows = Vec::new();
@@ -87,7 +87,7 @@ impl Client for Sessions {
     async fn request(&mut self) -> Result<()> {
         let answer = self.connection.exchange(&http::bytes("PUT", CREATE, SESSION)).await?;
         let created: BTreeMap<String, String> = serde_json::from_slice(answer)?;
-        let session = created.get("ID").context("a session without an id")?;
+        let session = created.get("ID").context("the response has no session ID")?;
         let key = &self.key;
         for path in [
             format!("/v1/kv/{key}?acquire={session}"),

@@ -1,9 +1,10 @@
 //! The benchmarks of `make bench`: each figure is compared with another program measured in the same run. The output
 //! is a Markdown table.
 //!
-//! Only uses loopback, and Docker for `containers`; all processes are stopped and all folders removed. `corediscover-bench
-//! [--seconds N] [dns|kv|locks|reads|birth|latency|resources|waiting|checks|templates|proxy|containers|scale]…`; the program
-//! under test is `corediscover` in the same folder.
+//! Uses only loopback addresses, plus Docker for `containers`. All processes are stopped and all directories
+//! removed afterwards. The binary under test is `corediscover` in the same directory.
+//!
+//! Usage: `corediscover-bench [--seconds N] [PART]…`, where the parts are listed in [`PARTS`] and [`SCALE`].
 
 mod agents;
 mod birth;
@@ -35,7 +36,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use tokio::signal::unix::{SignalKind, signal};
 
-use self::place::Place;
+use self::place::Sandbox;
 use self::table::{Row, say};
 
 /// Duration of each measurement after the warm-up; long enough for the 10 ms resolution of /proc/PID/stat.
@@ -64,7 +65,7 @@ const PARTS: &[&str] = &[
     "proxy",
     "containers",
 ];
-/// Only measured when named: it takes a quarter of an hour and 16 GB of memory.
+/// Runs only when requested by name, because it takes 15 minutes and 16 GB of memory.
 const SCALE: &str = "scale";
 
 /// The command line.
@@ -95,7 +96,7 @@ async fn main() -> ExitCode {
     }
 }
 
-/// Returns an error on a signal to stop; dropping the values in scope then stops all processes.
+/// Returns an error on SIGTERM or SIGINT. Dropping the values in scope then stops all processes.
 async fn interrupted() -> Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     tokio::select! {
@@ -109,7 +110,7 @@ async fn bench(arguments: &[String]) -> Result<()> {
     for (program, package) in TOOLS {
         process::require(program, package)?;
     }
-    let place = Place::new()?;
+    let place = Sandbox::new()?;
     let mut rows: Vec<Row> = Vec::new();
     for part in parts {
         say(&format!("measuring {part} …"));
@@ -144,7 +145,7 @@ fn parse(arguments: &[String]) -> Result<Arguments> {
         } else if PARTS.contains(&word.as_str()) || word == SCALE {
             parsed.parts.push(word.clone());
         } else {
-            bail!("unknown part {word}; known are {}, {SCALE}", PARTS.join(", "));
+            bail!("unknown part {word}; expected one of {}, {SCALE}", PARTS.join(", "));
         }
     }
     if parsed.parts.is_empty() {

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::Result;
 use tokio::net::TcpStream;
 
-use super::place::{Place, eventually};
+use super::place::{Sandbox, eventually};
 use super::process::Running;
 
 /// Does not conflict with the system's DNS services.
@@ -33,7 +33,7 @@ fn records() -> Vec<(String, String)> {
 }
 
 /// Starts both servers; returns when they listen.
-pub(crate) async fn peers(place: &Place) -> Result<Vec<NameServer>> {
+pub(crate) async fn peers(place: &Sandbox) -> Result<Vec<NameServer>> {
     let peers = vec![knot(place)?, unbound(place)?];
     for peer in &peers {
         let listens = async || TcpStream::connect((peer.address, PORT)).await.ok();
@@ -43,7 +43,7 @@ pub(crate) async fn peers(place: &Place) -> Result<Vec<NameServer>> {
     Ok(peers)
 }
 
-fn knot(place: &Place) -> Result<NameServer> {
+fn knot(place: &Sandbox) -> Result<NameServer> {
     let (folder, address) = (place.folder("knot")?, place.address());
     let mut zone = String::from(
         "$TTL 0\nconsul. SOA ns.consul. hostmaster.consul. 1 3600 600 86400 0\nconsul. NS ns.consul.\n\
@@ -69,7 +69,7 @@ fn knot(place: &Place) -> Result<NameServer> {
     Ok(NameServer { name: "Knot", address, process })
 }
 
-fn unbound(place: &Place) -> Result<NameServer> {
+fn unbound(place: &Sandbox) -> Result<NameServer> {
     let (folder, address) = (place.folder("unbound")?, place.address());
     let cores = std::thread::available_parallelism()?;
     let mut configuration = format!(

@@ -1,4 +1,4 @@
-//! The environment of a run: a folder, loopback addresses, and waiting with a timeout.
+//! The environment of a benchmark run: a temporary directory, loopback addresses, and polling with a timeout.
 
 use std::cell::Cell;
 use std::fs::{self, File};
@@ -10,21 +10,21 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 
 /// Timeout for starting anything.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
-/// Pause between two checks.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// Polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Number of 512-byte writes for measuring the disk.
 const SYNCS: usize = 200;
 
-/// The folder of this run; removed at its end.
-pub(crate) struct Place {
+/// The temporary directory and address allocator of this run. The directory is removed on drop.
+pub(crate) struct Sandbox {
     folder: PathBuf,
     next: Cell<u16>,
     /// The load average of the last minute at the start; above 0.5 the machine is too busy for reliable figures.
     pub(crate) busy: String,
 }
 
-impl Place {
+impl Sandbox {
     pub(crate) fn new() -> Result<Self> {
         let folder = std::env::temp_dir().join(format!("corediscover-bench-{}", std::process::id()));
         fs::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
@@ -48,21 +48,21 @@ impl Place {
         }
     }
 
-    /// Creates an empty folder.
+    /// Creates an empty directory.
     pub(crate) fn folder(&self, name: &str) -> Result<PathBuf> {
         let folder = self.folder.join(format!("{name}-{}", self.number()));
         fs::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
         Ok(folder)
     }
 
-    /// Creates a file with this text.
+    /// Creates a file with this content.
     pub(crate) fn file(&self, name: &str, text: &[u8]) -> Result<PathBuf> {
         let path = self.folder(name)?.join(name);
         File::create(&path)?.write_all(text).with_context(|| format!("cannot write {}", path.display()))?;
         Ok(path)
     }
 
-    /// Median time of a durable 512-byte write on the disk with the data.
+    /// Median time of a durable 512-byte write on the disk that holds the data directories.
     pub(crate) fn sync_time(&self) -> Result<Duration> {
         let mut file = File::create(self.file("sync", &[])?)?;
         file.write_all(&vec![0; 64 * 1024])?;
@@ -80,7 +80,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Sandbox {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.folder) {
             super::say(&format!("cannot remove {}: {error}", self.folder.display()));
@@ -88,7 +88,7 @@ impl Drop for Place {
     }
 }
 
-/// The end of a log, for error messages.
+/// The last lines of a log, for error messages.
 pub(crate) fn tail(log: &Path) -> String {
     let text = fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
@@ -97,14 +97,14 @@ pub(crate) fn tail(log: &Path) -> String {
 
 /// Calls `look` until it returns a value.
 pub(crate) async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> Result<T> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + START_TIMEOUT;
     loop {
         if let Some(value) = look().await {
             return Ok(value);
         }
         if Instant::now() > end {
-            bail!("not within {PATIENCE:?}: {what}");
+            bail!("timed out after {PATIENCE:?} waiting until {what}");
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

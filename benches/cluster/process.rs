@@ -1,4 +1,4 @@
-//! Processes that end with the run, and their use of CPU and memory.
+//! Child processes that are killed when the run ends, and their CPU and memory usage.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -28,18 +28,17 @@ impl Running {
         Ok(Self { child, log: log.to_owned() })
     }
 
-    /// The process id.
     pub(crate) fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// Tells it to end at once, without waiting for that.
+    /// Kills the process without waiting for it to exit.
     pub(crate) fn kill(&mut self) {
-        // Only fails if the process has already ended.
+        // Only fails if the process has already exited.
         drop(self.child.kill());
     }
 
-    /// The end of its output.
+    /// The last lines of the process's output.
     pub(crate) fn said(&self) -> String {
         super::place::tail(&self.log)
     }
@@ -48,12 +47,12 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         self.kill();
-        // Only fails if somebody else has reaped it.
+        // Only fails if the process was already reaped.
         drop(self.child.wait());
     }
 }
 
-/// Fails if `program` is not in PATH; names the program and its package.
+/// Fails if `program` is not in PATH. The error names the package to install.
 pub(crate) fn require(program: &str, package: &str) -> Result<()> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     if !std::env::split_paths(&path).any(|folder| folder.join(program).is_file()) {
@@ -62,7 +61,7 @@ pub(crate) fn require(program: &str, package: &str) -> Result<()> {
     Ok(())
 }
 
-/// The first line of the output about `program`'s version.
+/// The first line of `program`'s version output.
 pub(crate) fn version(program: &str, flag: &str) -> Result<String> {
     let output = Command::new(program).arg(flag).output().with_context(|| format!("cannot run {program}"))?;
     // Some programs print it to stderr.
@@ -70,7 +69,7 @@ pub(crate) fn version(program: &str, flag: &str) -> Result<String> {
     Ok(String::from_utf8_lossy(&said).lines().next().unwrap_or_default().to_owned())
 }
 
-/// The program under test, in the same folder as this one.
+/// The binary under test, in the same directory as the benchmark binary.
 pub(crate) fn corediscover() -> Result<PathBuf> {
     let program = std::env::current_exe()?.with_file_name("corediscover");
     if !program.is_file() {
@@ -79,15 +78,15 @@ pub(crate) fn corediscover() -> Result<PathBuf> {
     Ok(program)
 }
 
-/// A process and all that it has started, directly or not.
+/// The ids of a process and all its descendants.
 pub(crate) fn family(id: u32) -> Result<Vec<u32>> {
     let mut ids = vec![id];
     let mut next = 0;
     while let Some(id) = ids.get(next).copied() {
         next += 1;
         // Each thread has its own children.
-        for thread in fs::read_dir(format!("/proc/{id}/task")).context("a process has ended")? {
-            // A thread may end between the two looks.
+        for thread in fs::read_dir(format!("/proc/{id}/task")).context("a process has exited")? {
+            // A thread may exit between listing and reading.
             let Ok(children) = fs::read_to_string(thread?.path().join("children")) else { continue };
             for child in children.split_whitespace() {
                 ids.push(child.parse()?);
@@ -101,8 +100,8 @@ pub(crate) fn family(id: u32) -> Result<Vec<u32>> {
 pub(crate) fn cpu(ids: &[u32]) -> Result<Duration> {
     let mut ticks = 0;
     for id in ids {
-        let stat = fs::read_to_string(format!("/proc/{id}/stat")).context("a process has ended")?;
-        let fields = stat.rsplit_once(") ").context("an unknown form of /proc/PID/stat")?.1;
+        let stat = fs::read_to_string(format!("/proc/{id}/stat")).context("a process has exited")?;
+        let fields = stat.rsplit_once(") ").context("unexpected format of /proc/PID/stat")?.1;
         let mut times = fields.split(' ').skip(11).take(2).map(str::parse::<u32>);
         while let Some(Ok(time)) = times.next() {
             ticks += time;
@@ -116,12 +115,12 @@ pub(crate) fn fine_cpu(id: u32) -> Result<Duration> {
     Ok(thread_cpu(id)?.values().sum())
 }
 
-/// The same of each thread, by its folder in /proc. A sum falls when a thread ends.
+/// CPU time of each thread, keyed by its directory in /proc. The sum decreases when a thread exits.
 pub(crate) fn thread_cpu(id: u32) -> Result<BTreeMap<PathBuf, Duration>> {
     let mut threads = BTreeMap::new();
-    for thread in fs::read_dir(format!("/proc/{id}/task")).context("a process has ended")? {
+    for thread in fs::read_dir(format!("/proc/{id}/task")).context("a process has exited")? {
         let folder = thread?.path();
-        // A thread without work may end between the two looks.
+        // An idle thread may exit between listing and reading.
         let Ok(text) = fs::read_to_string(folder.join("schedstat")) else { continue };
         let time = text.split(' ').next().context("schedstat is empty")?.parse::<u64>()?;
         threads.insert(folder, Duration::from_nanos(time));
@@ -134,20 +133,20 @@ pub(crate) fn resident(id: u32) -> Result<f64> {
     memory(&format!("/proc/{id}/status"), "VmRSS:")
 }
 
-/// The part of the machine's memory that a process takes, in MiB. Pages that several processes use count once for all of them, so
-/// these parts can be added.
+/// Proportional set size (PSS) in MiB. Shared pages are divided among the processes that use them, so the
+/// values can be summed.
 pub(crate) fn part_of_memory(id: u32) -> Result<f64> {
     memory(&format!("/proc/{id}/smaps_rollup"), "Pss:")
 }
 
-/// Memory that the machine has left, in MiB.
+/// Available memory of the machine, in MiB.
 pub(crate) fn memory_left() -> Result<f64> {
     memory("/proc/meminfo", "MemAvailable:")
 }
 
 fn memory(file: &str, name: &str) -> Result<f64> {
     let text =
-        fs::read_to_string(file).with_context(|| format!("cannot read {file}: has a process ended?"))?;
+        fs::read_to_string(file).with_context(|| format!("cannot read {file}: did the process exit?"))?;
     let line = text.lines().find_map(|line| line.strip_prefix(name));
     let line = line.with_context(|| format!("no {name} in {file}"))?;
     let kibibytes: f64 = line.trim().trim_end_matches(" kB").parse()?;

@@ -1,4 +1,4 @@
-//! `corediscover proxy` beside HAProxy with a fixed file: both have the same servers behind them.
+//! Compares `corediscover proxy` with a statically configured HAProxy in front of the same backends.
 
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
@@ -9,21 +9,21 @@ use anyhow::{Context as _, Result};
 
 use super::agents::Cluster;
 use super::load::{Load, Rounds};
-use super::place::{Place, eventually};
+use super::place::{Sandbox, eventually};
 use super::process::{Running, corediscover, family};
 use super::table::{Better, Figure, Row};
 use super::{echo, http, reads};
 
 /// Number of servers behind the proxies.
 const INSTANCES: usize = 3;
-/// Size of their answers.
+/// Size of the backends' response bodies.
 const BODY_BYTES: usize = 1024;
-/// The proxies are measured in turn this many times: a small difference would be lost in the noise of a single time.
+/// Number of alternating measurement rounds. A small difference would be lost in the noise of a single round.
 const ROUNDS: usize = 15;
-/// The least part of plain HAProxy's speed.
+/// The goal, as a minimum fraction of plain HAProxy's speed.
 const SHARE_MIN: f64 = 0.98;
 
-/// HAProxy with a fixed file: its name in the table, and further lines of its backend.
+/// A statically configured HAProxy: its name in the table, and extra lines for its backend section.
 #[derive(Clone, Copy)]
 struct Peer {
     name: &'static str,
@@ -31,19 +31,19 @@ struct Peer {
 }
 
 const PLAIN: Peer = Peer { name: "HAProxy with a fixed file", lines: "" };
-/// Sends a request to another instance when the first one dies with it, as ours does.
+/// Retries a request on another instance if the first one dies while handling it, as `corediscover proxy` does.
 const RESENDING: Peer = Peer {
     name: "the fixed file with resending",
     lines: "    option redispatch 1\n    retry-on conn-failure empty-response\n",
 };
 
-/// A proxy at port 8500 of its address, like everything that is asked over HTTP here.
+/// A running proxy. It listens on port 8500, like every HTTP server in these benchmarks.
 struct Proxy {
     address: Ipv4Addr,
     process: Running,
 }
 
-pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
+pub(crate) async fn measure(place: &Sandbox, time: Duration) -> Result<Vec<Row>> {
     let cluster = Cluster::start(place, 1, 1).await?;
     let mut servers = Vec::new();
     for number in 1..=INSTANCES {
@@ -65,12 +65,12 @@ pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Measures ours, the first one, beside the second.
+/// Compares `corediscover proxy` (the first element) with HAProxy (the second).
 async fn compare(proxies: &[Proxy; 2], title: &str, peer: Peer, time: Duration) -> Result<Vec<Row>> {
     let mut ids = Vec::new();
     for Proxy { address, process } in proxies {
         let answers = async || http::once(*address, "GET", "/", b"").await;
-        eventually("a proxy answers", answers).await.with_context(|| process.said())?;
+        eventually("a proxy responds", answers).await.with_context(|| process.said())?;
         ids.push(family(process.id())?);
     }
     let rounds = Rounds::run(ROUNDS, time, async |which, time| {
@@ -96,8 +96,8 @@ async fn compare(proxies: &[Proxy; 2], title: &str, peer: Peer, time: Duration) 
     ])
 }
 
-/// `corediscover proxy` at the client agent.
-fn start_ours(place: &Place, cluster: &Cluster, flags: &[&str]) -> Result<Proxy> {
+/// Starts `corediscover proxy` against the client agent.
+fn start_ours(place: &Sandbox, cluster: &Cluster, flags: &[&str]) -> Result<Proxy> {
     let (folder, address) = (place.folder("proxy")?, place.address());
     let mut command = Command::new(corediscover()?);
     command.args(["proxy", "--http-addr", &format!("{}:8500", cluster.agents[1].address)]);
@@ -106,8 +106,8 @@ fn start_ours(place: &Place, cluster: &Cluster, flags: &[&str]) -> Result<Proxy>
     Ok(Proxy { address, process: Running::start(&mut command, &folder.join("log"))? })
 }
 
-/// HAProxy with a file as people write it: it finds the service by the host, and tells it the client's address.
-fn start_plain(place: &Place, servers: &[Ipv4Addr], peer: Peer) -> Result<Proxy> {
+/// Starts HAProxy with a typical static configuration: it routes by `Host` and sets `X-Forwarded-For`.
+fn start_plain(place: &Sandbox, servers: &[Ipv4Addr], peer: Peer) -> Result<Proxy> {
     let address = place.address();
     let mut configuration = format!(
         "global\n    maxconn 20000\n    no strict-limits\n\

@@ -9,7 +9,7 @@ use super::agents::Cluster;
 use super::etcd::{self, Etcd, StaleGets};
 use super::http::{self, Requests};
 use super::load::{self, Load, Rounds};
-use super::place::Place;
+use super::place::Sandbox;
 use super::table::{Better, Figure, Row};
 use super::{dns, echo};
 
@@ -20,9 +20,10 @@ const GOAL_CPU: f64 = 1e6 / 80_000.0;
 
 /// A default read may cost this many times as much as the same read with `?stale`.
 const DEFAULT_TIMES_MAX: f64 = 1.1;
-/// How often both are measured, in turn.
+/// Number of alternating measurement rounds.
 const ROUNDS: usize = 9;
-/// The least part of bare hyper's rate, by CPU, at which a client agent answers reads of keys. It has to ask a server.
+/// The goal for KV reads at a client agent, as a minimum fraction of bare hyper's requests per CPU time. The
+/// client agent has to forward these reads to a server.
 const KEY_SHARE_MIN: f64 = 0.33;
 
 /// The reads: title, path, and whether they go to the client agent. A default read of the catalog is compared with the same
@@ -41,7 +42,7 @@ const READS: &[(&str, &str, bool)] = &[
     ("KV GET (default) at a client agent", "/v1/kv/bench", true),
 ];
 
-pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
+pub(crate) async fn measure(place: &Sandbox, time: Duration) -> Result<Vec<Row>> {
     let cluster = Cluster::start(place, 1, 1).await?;
     dns::register_three(cluster.leader()).await?;
     cluster.leader().put("/v1/kv/bench", &"v".repeat(256)).await?;
@@ -65,7 +66,7 @@ pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
         };
         let family = path.split('?').next().unwrap_or_default();
         if echoed.as_ref().is_none_or(|(echoed, _)| echoed != family) {
-            let body = http::once(address, "GET", path, b"").await.context("no answer")?;
+            let body = http::once(address, "GET", path, b"").await.context("no response")?;
             let (address, process) = echo::start(place, &body).await?;
             echoed = Some((family.to_owned(), read(address, "/", &[process.id()], time).await?));
         }
@@ -106,7 +107,7 @@ pub(crate) async fn read(address: Ipv4Addr, path: &str, servers: &[u32], time: D
     load::run(clients, servers, time).await
 }
 
-async fn etcd_reads(place: &Place, time: Duration) -> Result<Load> {
+async fn etcd_reads(place: &Sandbox, time: Duration) -> Result<Load> {
     let etcd = Etcd::start(place, 1).await?;
     etcd::connect(etcd.leader()).await?.put("bench", vec![b'v'; 256], None).await?;
     let mut clients = Vec::new();

@@ -10,7 +10,7 @@ use super::dns::{Target, ask};
 use super::etcd::{self, Etcd, Puts};
 use super::http::{self, Requests};
 use super::load::{self, Client as _};
-use super::place::Place;
+use super::place::Sandbox;
 use super::process::{fine_cpu, resident};
 use super::table::{Better, Figure, Row};
 
@@ -19,12 +19,12 @@ pub(crate) const SERVICES: usize = 10_000;
 const NODES: usize = 100;
 /// Number of connections that write them.
 const WRITERS: usize = 64;
-/// Time after a start until caches are filled and elections are over.
+/// Time to wait after a start for caches to fill and elections to finish.
 pub(crate) const SETTLE: Duration = Duration::from_secs(3);
 /// Duration of the measurement of idle CPU.
 const IDLE: Duration = Duration::from_secs(8);
 
-pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
+pub(crate) async fn measure(place: &Sandbox, time: Duration) -> Result<Vec<Row>> {
     let cluster = Cluster::start(place, 3, 1).await?;
     let etcd = Etcd::start(place, 3).await?;
     tokio::time::sleep(SETTLE).await;
@@ -83,7 +83,7 @@ pub(crate) async fn fill(cluster: &Cluster) -> Result<()> {
     register(cluster, SERVICES).await
 }
 
-/// Registers the first `count` of them.
+/// Registers the first `count` services of the large catalog.
 pub(crate) async fn register(cluster: &Cluster, count: usize) -> Result<()> {
     let address = (cluster.leader().address, 8500).into();
     let writers = (0..WRITERS).map(async |writer| {
@@ -121,9 +121,9 @@ async fn fill_etcd(etcd: &Etcd) -> Result<()> {
     Ok(())
 }
 
-/// DNS queries for all names, and the list of all names. No other program has the same data, so the comparison is
-/// with queries for a single name.
-async fn reads_of_many(place: &Place, cluster: &Cluster, time: Duration) -> Result<Vec<Row>> {
+/// Measures DNS queries for all names, and listing all services. No other program has the same data, so the
+/// baseline is queries for a single name.
+async fn reads_of_many(place: &Sandbox, cluster: &Cluster, time: Duration) -> Result<Vec<Row>> {
     let client = &cluster.agents[3];
     let target = Target { address: client.address, port: 8600, process: client.process.id() };
     let mut all = String::new();
@@ -136,7 +136,8 @@ async fn reads_of_many(place: &Place, cluster: &Cluster, time: Duration) -> Resu
     let mut figures = Vec::new();
     for (title, text) in [("", all), ("one name of them", one)] {
         let queries = place.file("queries", text.as_bytes())?;
-        figures.push(ask(title, &target, queries.to_str().context("the folder is not text")?, time).await?);
+        figures
+            .push(ask(title, &target, queries.to_str().context("the path is not valid UTF-8")?, time).await?);
     }
     let one = figures.split_off(1);
     let ours = figures.remove(0);
@@ -150,7 +151,7 @@ async fn reads_of_many(place: &Place, cluster: &Cluster, time: Duration) -> Resu
     };
     let (ids, address) = ([client.process.id()], client.address);
     let list = "/v1/catalog/services?stale";
-    let body = http::once(address, "GET", list, b"").await.context("no answer")?;
+    let body = http::once(address, "GET", list, b"").await.context("no response")?;
     let (echo, process) = super::echo::start(place, &body).await?;
     let mut loads = Vec::new();
     for (address, path, ids) in [(address, list, &ids), (echo, "/", &[process.id()])] {

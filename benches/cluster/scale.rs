@@ -1,4 +1,4 @@
-//! Large clusters: agents that start together, their CPU when nothing happens, and how fast all know a registration.
+//! Large clusters: startup time, idle CPU, and how fast a registration reaches every agent.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -11,47 +11,49 @@ use futures_util::future::{join, try_join_all};
 use super::agents::Agent;
 use super::birth::median;
 use super::http::{self, Connection};
-use super::place::Place;
+use super::place::Sandbox;
 use super::process::{memory_left, part_of_memory, thread_cpu};
 use super::table::{Better, Figure, Row, say};
 
 /// Sizes of the clusters; three agents of each are servers.
 const SIZES: [u32; 3] = [100, 300, 1000];
-/// What a thousand agents may take until all pass and know each other, in seconds. Smaller clusters have their share of it.
+/// Goal in seconds for 1,000 agents to pass their `serfHealth` checks and see each other. Scaled down
+/// linearly for smaller clusters.
 const START_GOAL: f64 = 60.0;
-/// CPU of one agent when nothing happens, in percent of a core.
+/// Goal for the idle CPU of one agent, in percent of a core.
 const CALM_GOAL: f64 = 0.05;
-/// A registration is known to all agents within this time, in milliseconds.
+/// Goal for a registration to reach all agents, in milliseconds.
 const KNOWN_GOAL: f64 = 250.0;
-/// Longest wait until all agents pass and know each other.
+/// Timeout for all agents to become healthy and see each other.
 const START_DEADLINE: Duration = Duration::from_mins(5);
-/// Pause between two looks at the catalog, whose answer has a line for each agent.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// Time after the start until the cluster is calm: each client saves its copy of the catalog a minute after that has changed.
+/// Interval for polling the catalog. The response has an entry for each agent.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time after startup until the cluster is idle. Each client saves its replica a minute after the replica
+/// changed.
 const SETTLING: Duration = Duration::from_secs(65);
-/// Length of the measurement of CPU: two turns of writing network coordinates.
+/// Duration of the CPU measurement: two rounds of network coordinate updates.
 const WINDOW: Duration = Duration::from_secs(30);
-/// The run ends when the machine has less memory left, in MiB: the kernel would soon end programs.
+/// The run aborts below this much available memory, in MiB, before the OOM killer steps in.
 const MEMORY_LEFT_MIN: f64 = 1024.0;
-/// Registrations that are measured.
+/// Number of registrations to measure.
 const REGISTRATIONS: usize = 5;
-/// Time until all agents wait for the registration.
+/// Time allowed for every agent's blocking query to start before the registration.
 const WAITING_BEGINS: Duration = Duration::from_secs(2);
-/// Longest wait for a registration.
+/// Timeout for a registration to reach an agent.
 const KNOWN_DEADLINE: Duration = Duration::from_secs(30);
 
 /// The agents of one cluster.
-struct Crowd(Vec<Agent>);
+struct Agents(Vec<Agent>);
 
-impl Drop for Crowd {
-    /// Ends all at once, before the first is waited for. Those that are left would otherwise be busy with the deaths of the
-    /// others.
+impl Drop for Agents {
+    /// Kills all agents before waiting for any. Otherwise the remaining agents would be busy handling the
+    /// failures of the others.
     fn drop(&mut self) {
         self.0.iter_mut().for_each(|agent| agent.process.kill());
     }
 }
 
-pub(crate) async fn measure(place: &Place) -> Result<Vec<Row>> {
+pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     corediscover::host::descriptors::raise_limit();
     let mut rows = Vec::new();
     for size in SIZES {
@@ -65,19 +67,19 @@ pub(crate) async fn measure(place: &Place) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Returns, with an error, when hardly any memory is left.
+/// Returns an error once the machine is almost out of memory.
 async fn memory_ends() -> Result<Vec<Row>> {
     loop {
         let left = memory_left()?;
         ensure!(left >= MEMORY_LEFT_MIN, "the machine has only {left:.0} MiB of memory left");
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn cluster(place: &Place, size: u32) -> Result<Vec<Row>> {
-    mind_tracking(size);
+async fn cluster(place: &Sandbox, size: u32) -> Result<Vec<Row>> {
+    warn_about_conntrack(size);
     let began = Instant::now();
-    // Told at once, so that nothing is lost when a later part fails.
+    // Print each result immediately, so that it is not lost if a later phase fails.
     let after = |what: &str| {
         let seconds = began.elapsed().as_secs_f64();
         say(&format!("{size} agents {what} after {seconds:.1} s"));
@@ -85,7 +87,7 @@ async fn cluster(place: &Place, size: u32) -> Result<Vec<Row>> {
     };
     let crowd = start(place, size).await?;
     let agents = &crowd.0;
-    after("are started");
+    after("started");
     all_pass(agents, began).await?;
     let pass = after("pass");
     all_know_all(agents, began).await?;
@@ -115,21 +117,21 @@ async fn cluster(place: &Place, size: u32) -> Result<Vec<Row>> {
     ])
 }
 
-/// Tells when the kernel cannot follow a flow between each two agents. It does that where Docker runs, and drops datagrams
-/// when its table is full.
-fn mind_tracking(size: u32) {
+/// Warns if the conntrack table is too small for a flow between every pair of agents. The kernel tracks
+/// connections on hosts that run Docker, and drops datagrams when the table is full.
+fn warn_about_conntrack(size: u32) {
     let flows = size * (size - 1) / 2;
     let text = std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_max").unwrap_or_default();
     if text.trim().parse::<u32>().is_ok_and(|most| most < flows) {
         say(&format!(
-            "datagrams may be lost, which costs time: sysctl -w net.netfilter.nf_conntrack_max={flows}"
+            "datagrams may be dropped; enlarge the conntrack table: sysctl -w net.netfilter.nf_conntrack_max={flows}"
         ));
     }
 }
 
 /// Starts all agents without waiting for any.
-async fn start(place: &Place, size: u32) -> Result<Crowd> {
-    let mut crowd = Crowd(vec![Agent::start(place, "s1", &["-server", "-bootstrap-expect", "3"])?]);
+async fn start(place: &Sandbox, size: u32) -> Result<Agents> {
+    let mut crowd = Agents(vec![Agent::start(place, "s1", &["-server", "-bootstrap-expect", "3"])?]);
     let agents = &mut crowd.0;
     let first = agents[0].address.to_string();
     for name in ["s2", "s3"] {
@@ -140,7 +142,7 @@ async fn start(place: &Place, size: u32) -> Result<Crowd> {
     let flags: Vec<&str> = servers.iter().flat_map(|server| ["-retry-join", server.as_str()]).collect();
     for number in 4..=size {
         agents.push(Agent::start(place, &format!("c{number}"), &flags)?);
-        // For the looks at the memory, and for Ctrl-C.
+        // Let the memory monitor and the Ctrl-C handler run.
         tokio::task::yield_now().await;
     }
     Ok(crowd)
@@ -153,12 +155,16 @@ async fn all_pass(agents: &[Agent], began: Instant) -> Result<()> {
         if passing >= agents.len() {
             return Ok(());
         }
-        ensure!(began.elapsed() < START_DEADLINE, "only {passing} pass: {}", agents[0].process.said());
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        ensure!(
+            began.elapsed() < START_DEADLINE,
+            "only {passing} agents are healthy: {}",
+            agents[0].process.said()
+        );
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Waits until each agent has all others as living members.
+/// Waits until each agent sees all others as alive.
 async fn all_know_all(agents: &[Agent], began: Instant) -> Result<()> {
     let all = agents.len().to_string();
     for agent in agents {
@@ -171,25 +177,25 @@ async fn all_know_all(agents: &[Agent], began: Instant) -> Result<()> {
             }
             ensure!(
                 began.elapsed() < START_DEADLINE,
-                "{} does not know all: {members}: {}",
+                "{} does not see all members: {members}: {}",
                 agent.address,
                 agent.process.said()
             );
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     Ok(())
 }
 
-/// What the agents have used up to a moment.
-struct Used {
+/// Cumulative resource usage of the agents at one moment.
+struct Usage {
     at: Instant,
     threads: BTreeMap<PathBuf, Duration>,
-    /// Datagrams of the whole machine: sent, and lost because their receiver was busy.
+    /// Machine-wide datagram counts: sent, and dropped because a receive buffer was full.
     datagrams: [f64; 2],
 }
 
-impl Used {
+impl Usage {
     fn now(agents: &[Agent]) -> Result<Self> {
         let mut threads = BTreeMap::new();
         for agent in agents {
@@ -197,8 +203,7 @@ impl Used {
         }
         let text = std::fs::read_to_string("/proc/net/snmp")?;
         let mut lines = text.lines().filter_map(|line| line.strip_prefix("Udp: "));
-        let (names, values) =
-            lines.next().zip(lines.next()).context("/proc/net/snmp tells nothing of UDP")?;
+        let (names, values) = lines.next().zip(lines.next()).context("/proc/net/snmp has no UDP counters")?;
         let value = |wanted: &str| {
             let mut both = names.split(' ').zip(values.split(' '));
             both.find(|(name, _)| *name == wanted)
@@ -215,12 +220,12 @@ impl Used {
     }
 }
 
-/// CPU of all agents together in percent of a core, once the work of their start is done.
+/// Total CPU of all agents in percent of a core, after startup has settled.
 async fn calm_cpu(agents: &[Agent]) -> Result<f64> {
     tokio::time::sleep(SETTLING).await;
-    let before = Used::now(agents)?;
+    let before = Usage::now(agents)?;
     tokio::time::sleep(WINDOW).await;
-    let now = Used::now(agents)?;
+    let now = Usage::now(agents)?;
     let seconds = (now.at - before.at).as_secs_f64();
     let share = now.cpu_since(&before).as_secs_f64() / seconds * 100.0;
     let [sent, lost] = [0, 1].map(|at| (now.datagrams[at] - before.datagrams[at]) / seconds);
@@ -234,7 +239,7 @@ async fn calm_cpu(agents: &[Agent]) -> Result<f64> {
 async fn known_to_all(agents: &[Agent]) -> Result<Duration> {
     let mut connections =
         try_join_all(agents.iter().map(|agent| Connection::open((agent.address, 8500).into()))).await?;
-    let last = agents.last().context("there are agents")?.address;
+    let last = agents.last().context("the cluster has no agents")?.address;
     let mut times = Vec::new();
     for number in 0..REGISTRATIONS {
         let name = format!("known-{number}");
@@ -246,16 +251,17 @@ async fn known_to_all(agents: &[Agent]) -> Result<Duration> {
     Ok(median(times))
 }
 
-/// Registers a service when all agents wait for it; returns when that began.
+/// Waits for the blocking queries to start, then registers a service. Returns the time at which the request
+/// was sent.
 async fn register(at: Ipv4Addr, name: &str) -> Result<Instant> {
     tokio::time::sleep(WAITING_BEGINS).await;
     let (now, body) = (Instant::now(), format!(r#"{{"Name": "{name}", "Port": 80}}"#));
     let put = http::once(at, "PUT", "/v1/agent/service/register", body.as_bytes()).await;
-    put.with_context(|| format!("{name} is not registered"))?;
+    put.with_context(|| format!("cannot register {name}"))?;
     Ok(now)
 }
 
-/// Waits until this agent has the service; returns when.
+/// Waits until this agent has the service, and returns that moment.
 async fn known(connection: &mut Connection, name: &str) -> Result<Instant> {
     let wait = async {
         let mut index = "0".to_owned();
@@ -265,8 +271,10 @@ async fn known(connection: &mut Connection, name: &str) -> Result<Instant> {
             if is_known {
                 return anyhow::Ok(Instant::now());
             }
-            index = connection.header("X-Consul-Index").context("an answer without an index")?.to_owned();
+            index = connection.header("X-Consul-Index").context("the response has no index")?.to_owned();
         }
     };
-    tokio::time::timeout(KNOWN_DEADLINE, wait).await.with_context(|| format!("{name} is not known to all"))?
+    tokio::time::timeout(KNOWN_DEADLINE, wait)
+        .await
+        .with_context(|| format!("{name} did not reach all agents"))?
 }

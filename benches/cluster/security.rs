@@ -1,4 +1,4 @@
-//! What protection costs: the cluster's key, certificates and ACLs, each beside the same cluster without it.
+//! Measures the overhead of the cluster key, TLS certificates and ACLs against the same cluster without them.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -9,24 +9,24 @@ use serde_json::{Value, json};
 
 use super::agents::Cluster;
 use super::load::Load;
-use super::place::Place;
+use super::place::Sandbox;
 use super::process::{corediscover, thread_cpu};
 use super::resources::SETTLE;
 use super::table::{Better, Figure, Row};
 use super::{dns, kv, reads};
 
-/// How often each cluster is measured, in turn with those beside it. The median counts.
+/// Number of alternating measurement rounds. The median is reported.
 const ROUNDS: usize = 3;
 /// Number of connections that write.
 const CONNECTIONS: usize = 64;
-/// The least part of throughput, and of the writes for the same CPU time, that is left with protection.
+/// The minimum fraction of throughput, and of writes per CPU time, that must remain with security enabled.
 const SHARE_MIN: f64 = 0.9;
 /// Duration of the measurement of idle CPU: long, because two small figures are compared.
 const IDLE: Duration = Duration::from_secs(16);
 /// A cluster key, as `corediscover keygen` prints it.
 const KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
-/// The secret of the token that may do everything. It counts for requests without one, so that only those that are measured
-/// name a token.
+/// The secret of the management token. It is also the default token, so only the measured requests need to
+/// send one.
 const MANAGEMENT: &str = "11111111-1111-4111-8111-111111111111";
 /// The secret of the token with [`RULES`].
 const TOKEN: &str = "22222222-2222-4222-8222-222222222222";
@@ -37,10 +37,10 @@ const RULES: &str = r#"
     node_prefix "" { policy = "read" }
     key_prefix "web/" { policy = "write" }
     session_prefix "" { policy = "write" }"#;
-/// The read with and without ACLs.
+/// The request that is measured with and without ACLs.
 const READ: &str = "/v1/health/service/web?passing";
 
-pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
+pub(crate) async fn measure(place: &Sandbox, time: Duration) -> Result<Vec<Row>> {
     let mut rows = writes(place, time).await?;
     rows.push(idle(place).await?);
     rows.push(guarded_reads(place, time).await?);
@@ -48,14 +48,14 @@ pub(crate) async fn measure(place: &Place, time: Duration) -> Result<Vec<Row>> {
 }
 
 /// Starts a cluster in which all agents have this configuration.
-async fn start(place: &Place, servers: usize, clients: usize, settings: &Value) -> Result<Cluster> {
+async fn start(place: &Sandbox, servers: usize, clients: usize, settings: &Value) -> Result<Cluster> {
     let file = place.file("settings.json", settings.to_string().as_bytes())?;
-    let file = file.to_str().context("the folder is not text")?;
+    let file = file.to_str().context("the path is not valid UTF-8")?;
     Cluster::start_with(place, servers, clients, &["-config-file", file]).await
 }
 
-/// The cluster's key, and a certificate that agents ask each other for.
-fn key_and_certificates(place: &Place) -> Result<Value> {
+/// Returns a configuration with a cluster key and mutual TLS between agents.
+fn key_and_certificates(place: &Sandbox) -> Result<Value> {
     let folder = place.folder("certificates")?;
     for words in [&["ca", "create"][..], &["cert", "create", "-server"]] {
         let output = Command::new(corediscover()?).arg("tls").args(words).current_dir(&folder).output()?;
@@ -77,8 +77,9 @@ fn key_and_certificates(place: &Place) -> Result<Value> {
     }))
 }
 
-/// Durable writes to the leader of three servers. Each measurement has new servers, and no others run beside them.
-async fn writes(place: &Place, time: Duration) -> Result<Vec<Row>> {
+/// Measures durable writes to the leader of three servers. Each measurement uses a fresh cluster, with no
+/// other cluster running.
+async fn writes(place: &Sandbox, time: Duration) -> Result<Vec<Row>> {
     let kinds = [json!({}), json!({ "encrypt": KEY }), key_and_certificates(place)?];
     let mut loads: [Vec<Load>; 3] = Default::default();
     for _ in 0..ROUNDS {
@@ -101,8 +102,8 @@ async fn writes(place: &Place, time: Duration) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// CPU of a client agent with and without key, in the same seconds.
-async fn idle(place: &Place) -> Result<Row> {
+/// Measures the idle CPU of a client agent with and without a cluster key, at the same time.
+async fn idle(place: &Sandbox) -> Result<Row> {
     let clusters =
         [start(place, 3, 1, &json!({ "encrypt": KEY })).await?, start(place, 3, 1, &json!({})).await?];
     tokio::time::sleep(SETTLE).await;
@@ -112,7 +113,7 @@ async fn idle(place: &Place) -> Result<Row> {
     let mut shares = Vec::new();
     for (id, before) in ids.into_iter().zip(before) {
         let before = before?;
-        // By thread, because those that the start needed end meanwhile.
+        // Compare per thread, because threads that were only needed at startup exit during the measurement.
         let earlier = |thread: &PathBuf| before.get(thread).copied().unwrap_or_default();
         let used: Duration =
             thread_cpu(id)?.iter().map(|(thread, time)| time.saturating_sub(earlier(thread))).sum();
@@ -123,7 +124,7 @@ async fn idle(place: &Place) -> Result<Row> {
 }
 
 /// A default read at the leader with a token, and without ACLs.
-async fn guarded_reads(place: &Place, time: Duration) -> Result<Row> {
+async fn guarded_reads(place: &Sandbox, time: Duration) -> Result<Row> {
     let tokens = json!({ "initial_management": MANAGEMENT, "default": MANAGEMENT });
     let acl = json!({ "acl": { "enabled": true, "default_policy": "deny", "tokens": tokens } });
     let guarded = start(place, 1, 0, &acl).await?;

@@ -1,11 +1,11 @@
-//! The results as a table. Only this module prints.
+//! Formats the results as a table. Only this module prints.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
 
 use anyhow::Result;
 
-use super::place::Place;
+use super::place::Sandbox;
 use super::process::version;
 
 /// Whether higher or lower figures are better.
@@ -46,7 +46,7 @@ pub(crate) struct Row {
     pub(crate) goal: Option<f64>,
 }
 
-/// The smallest figure that the table can show. One below it counts as this much.
+/// The smallest figure that the table can show. Smaller figures are rounded up to it in ratios.
 const SMALLEST: f64 = 0.01;
 
 /// How many times better `a` is than `b`.
@@ -96,7 +96,7 @@ impl Row {
 }
 
 /// Prints the table for docs/benchmarks.md.
-pub(crate) fn print(rows: &[Row], place: &Place) -> Result<()> {
+pub(crate) fn print(rows: &[Row], place: &Sandbox) -> Result<()> {
     let cores = std::thread::available_parallelism()?;
     let sync = place.sync_time()?.as_secs_f64() * 1e3;
     let mut text = format!(
@@ -105,7 +105,7 @@ pub(crate) fn print(rows: &[Row], place: &Place) -> Result<()> {
         place.busy,
         version("etcd", "--version")?,
         version("knotd", "--version")?,
-        // What follows is an address.
+        // The version is followed by a URL.
         version("haproxy", "-v")?.split(" - ").next().unwrap_or_default(),
         version("unbound", "-V")?,
     );

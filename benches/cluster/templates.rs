@@ -1,4 +1,4 @@
-//! `corediscover template`: how soon a change is in a file, and what a thousand templates cost.
+//! `corediscover template`: how soon a change reaches the rendered file, and the cost of 1,000 templates.
 
 use std::fs;
 use std::path::Path;
@@ -10,33 +10,33 @@ use serde_json::{Value, json};
 
 use super::agents::Cluster;
 use super::birth::median;
-use super::place::{Place, eventually};
+use super::place::{Sandbox, eventually};
 use super::process::{Running, corediscover, cpu};
 use super::resources::{SETTLE, name, register};
 use super::table::{Better, Figure, Row, say};
 use super::waiting::change;
 
-/// Number of changes whose way into the file is timed.
+/// Number of changes to time.
 const SAMPLES: u32 = 100;
-/// Pause between two looks at the file; short beside the measured times.
-const LOOK_INTERVAL: Duration = Duration::from_millis(1);
-/// Longest time of one change.
+/// Interval for polling the file, short compared with the measured times.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// Timeout for one change to reach the file.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// Number of templates, and of the services that each of them asks for.
+/// Number of templates, and number of services that each template queries.
 const TEMPLATES: usize = 1000;
 const SERVICES_EACH: usize = 5;
-/// Changes while the CPU of all templates is measured, one each second. In this time every question is asked anew once: an agent
-/// answers after about a minute without a change.
+/// Number of changes, one per second, during the CPU measurement. This is long enough for every blocking
+/// query to be reissued once, since an agent responds after about a minute without a change.
 const CHANGES: usize = 65;
 const CHANGE_INTERVAL: Duration = Duration::from_secs(1);
-/// How far apart the services are that change one after the other, so that each is in another template.
+/// Distance between consecutively changed services, so that each change affects a different template.
 const STRIDE: usize = 71;
-/// Ports of changed services begin here; no other service has one of them.
+/// The first port given to a changed service. No other service uses ports from here on.
 const FIRST_PORT: u32 = 20_000;
-/// File descriptors that are needed: an agent uses half of its own for HTTP.
+/// Required file descriptor limit. An agent uses half of its limit for HTTP.
 const FILES_MIN: u64 = 12_000;
 
-pub(crate) async fn measure(place: &Place) -> Result<Vec<Row>> {
+pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     let cluster = Cluster::start(place, 3, 1).await?;
     let row = |what: &str, unit, ours, goal| Row {
         what: what.to_owned(),
@@ -60,8 +60,8 @@ pub(crate) async fn measure(place: &Place) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// The median time from a registration at the leader until the file of a single template has it.
-async fn one(place: &Place, cluster: &Cluster) -> Result<Duration> {
+/// Median time from a registration at the leader until it appears in the output of a single template.
+async fn one(place: &Sandbox, cluster: &Cluster) -> Result<Duration> {
     let file = place.folder("written")?.join("file");
     change(cluster, "changing", FIRST_PORT).await?;
     let process = start(place, cluster, &[template(&["changing".to_owned()], &file)])?;
@@ -73,7 +73,7 @@ async fn one(place: &Place, cluster: &Cluster) -> Result<Duration> {
         change(cluster, "changing", port).await?;
         while !has(&file, port) {
             ensure!(start.elapsed() < DEADLINE, "not written within {DEADLINE:?}: {}", process.said());
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         times.push(start.elapsed());
     }
@@ -81,7 +81,7 @@ async fn one(place: &Place, cluster: &Cluster) -> Result<Duration> {
 }
 
 /// CPU of the process with all templates, in percent of a core, while one service changes each second.
-async fn many(place: &Place, cluster: &Cluster) -> Result<f64> {
+async fn many(place: &Sandbox, cluster: &Cluster) -> Result<f64> {
     register(cluster, TEMPLATES * SERVICES_EACH).await?;
     let last = name(TEMPLATES * SERVICES_EACH - 1);
     cluster.sees(3, &format!("/v1/health/service/{last}?stale"), "8080").await?;
@@ -117,8 +117,8 @@ fn template(services: &[String], file: &Path) -> Value {
     json!({ "contents": services.iter().map(part).collect::<String>(), "destination": file })
 }
 
-/// Starts the program with these templates at the client agent.
-fn start(place: &Place, cluster: &Cluster, templates: &[Value]) -> Result<Running> {
+/// Starts `corediscover template` with these templates, against the client agent.
+fn start(place: &Sandbox, cluster: &Cluster, templates: &[Value]) -> Result<Running> {
     let address = format!("{}:8500", cluster.agents[3].address);
     let configuration = json!({ "consul": { "address": address }, "template": templates });
     let file = place.file("templates.json", configuration.to_string().as_bytes())?;

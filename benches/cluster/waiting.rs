@@ -1,4 +1,4 @@
-//! Blocking queries: what many of them cost a client agent while something else changes.
+//! Measures the cost of many open blocking queries for a client agent while an unrelated service changes.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 use super::agents::Cluster;
 use super::http::{self, Connection};
-use super::place::Place;
+use super::place::Sandbox;
 use super::process::{fine_cpu, resident};
 use super::resources::{SERVICES, SETTLE, fill, name};
 use super::table::{Better, Figure, Row, say};
@@ -17,13 +17,13 @@ use super::table::{Better, Figure, Row, say};
 /// Changes in one measurement of CPU, one each second.
 const CHANGES: u32 = 10;
 const CHANGE_INTERVAL: Duration = Duration::from_secs(1);
-/// Longest wait for the answer to a query whose service has changed.
+/// Timeout for a blocking query to return after its service has changed.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(5);
-/// File descriptors that are needed: an agent uses half of its own for HTTP.
+/// Required file descriptor limit. An agent uses half of its limit for HTTP.
 const FILES_MIN: u64 = 20_000;
 
-/// Each query waits on its own connection for another of the [`SERVICES`].
-pub(crate) async fn measure(place: &Place) -> Result<Vec<Row>> {
+/// Opens one blocking query for each of the [`SERVICES`], each on its own connection.
+pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     let files = corediscover::host::descriptors::raise_limit();
     if files < FILES_MIN {
         say(&format!("not measured: {files} open files are allowed, {FILES_MIN} are needed (ulimit -n)"));
@@ -38,7 +38,7 @@ pub(crate) async fn measure(place: &Place) -> Result<Vec<Row>> {
 
     let mut leader = Connection::open((cluster.leader().address, 8500).into()).await?;
     leader.exchange(&http::bytes("GET", "/v1/catalog/services", b"")).await?;
-    let index = leader.header("X-Consul-Index").context("an answer without an index")?;
+    let index = leader.header("X-Consul-Index").context("the response has no index")?;
     let mut waiting = Vec::with_capacity(SERVICES);
     for number in 0..SERVICES {
         waiting.push(ask(address, &name(number), index).await?);
@@ -46,7 +46,7 @@ pub(crate) async fn measure(place: &Place) -> Result<Vec<Row>> {
     tokio::time::sleep(SETTLE).await;
     let memory = (resident(id)? - memory_before) * 1024.0 / f64::from(u32::try_from(waiting.len())?);
     let cpu = cpu(&cluster, id).await?;
-    let last = waiting.last_mut().context("there are queries")?;
+    let last = waiting.last_mut().context("no query is open")?;
     change(&cluster, &name(SERVICES - 1), 9090).await?;
     answered(last).await?;
 
@@ -92,11 +92,11 @@ async fn ask(address: SocketAddr, service: &str, index: &str) -> Result<TcpStrea
     Ok(stream)
 }
 
-/// Waits for the answer to a query.
+/// Waits for the response to a blocking query.
 async fn answered(stream: &mut TcpStream) -> Result<()> {
     let mut start = [0; 12];
     let read = tokio::time::timeout(ANSWER_DEADLINE, stream.read_exact(&mut start)).await;
-    read.context("a blocking query was not answered after the change")??;
+    read.context("a blocking query did not return after the change")??;
     ensure!(start == *b"HTTP/1.1 200", "{}", String::from_utf8_lossy(&start));
     Ok(())
 }
