@@ -1,4 +1,4 @@
-//! Fuzz targets for data from other machines and etcd: gossip, claims, certificates, and etcd's answers.
+//! Fuzz targets for data from other machines and etcd: gossip, claims, certificates, and etcd responses.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -41,7 +41,10 @@ pub(super) fn gossip(bytes: &[u8]) {
                 Output::Reply { .. } | Output::Event(_) => {}
             }
         }
-        assert!(swim.members().iter().any(|member| member.name == "me"), "the own entry must stay");
+        assert!(
+            swim.members().iter().any(|member| member.name == "me"),
+            "the local member must stay in the list"
+        );
     }
 }
 
@@ -65,7 +68,7 @@ pub(super) fn claims(bytes: &[u8]) {
     }
 }
 
-/// Lets machine `m1` see this view for a minute.
+/// Feeds this view to machine `m1` for a simulated minute.
 fn see(view: &View, local: LocalState) {
     let machine = Machine {
         machine_id: "m1".parse().expect("this is a machine-id"),
@@ -89,7 +92,7 @@ fn see(view: &View, local: LocalState) {
     }
 }
 
-/// An answer of etcd's v2 API: two bytes with the status, then the body.
+/// A response of etcd's v2 API: two bytes with the status, then the body.
 pub(super) fn etcd_v2(bytes: &[u8]) {
     if let Some((status, body)) = bytes.split_first_chunk::<2>() {
         let status = u16::from_be_bytes(*status);
@@ -103,7 +106,7 @@ pub(super) fn etcd_v2(bytes: &[u8]) {
     }
 }
 
-/// Requests and replies for founding a cluster without etcd, in turn, as they arrive by RPC.
+/// A sequence of RPC requests and replies for bootstrapping a cluster without etcd.
 pub(super) fn gossip_birth(bytes: &[u8]) {
     let server = |number: u8| SeenServer {
         node_id: u64::from(number),

@@ -1,8 +1,8 @@
 //! Fuzz targets for `make fuzz`: one function for each kind of data that comes from outside or from disk.
 //!
 //! A target must return for any input; a panic is a finding. Most also check properties that hold for every input.
-//! The tests run the same functions on damaged copies of the seeds. This module is only built for tests, and with the
-//! feature `fuzz` for the package in `fuzz/`.
+//! The tests run the same functions on mutated copies of the seeds. This module is only built for tests, and
+//! with the feature `fuzz` for the package in `fuzz/`.
 
 mod machines;
 #[cfg(test)]
@@ -18,7 +18,7 @@ use crate::model::testing::take_part;
 /// A function that accepts any bytes.
 pub type Target = fn(&[u8]);
 
-/// All targets by name. Each has a program in `fuzz/targets/` and seeds in `fuzz/seeds/`.
+/// All targets by name. Each has a binary in `fuzz/targets/` and seeds in `fuzz/seeds/`.
 pub const TARGETS: &[(&str, Target)] = &[
     ("acl_body", texts::acl_body),
     ("acl_rules", texts::acl_rules),
@@ -56,7 +56,7 @@ pub const TARGETS: &[(&str, Target)] = &[
 /// Runs the target with this name.
 ///
 /// # Panics
-/// If there is no such target, or if it has a finding.
+/// If there is no such target, or if the target finds a bug.
 pub fn run(name: &str, bytes: &[u8]) {
     let (_, target) = TARGETS.iter().find(|(known, _)| *known == name).expect("a target of this name");
     target(bytes);

@@ -1,4 +1,4 @@
-//! Creates damaged copies of seeds: simple, deterministic, and without knowledge of formats.
+//! A simple, deterministic and format-agnostic mutator for fuzz seeds.
 
 /// Longest input in bytes; longer ones only take more time.
 const INPUT_BYTES_MAX: usize = 4096;
@@ -6,9 +6,9 @@ const INPUT_BYTES_MAX: usize = 4096;
 const INTERESTING: [u8; 16] = *b"\x00\x01\x7f\x80\xff\"{}[],:/%\\\n";
 
 /// Random numbers (`SplitMix64`), determined by the seed.
-pub(super) struct Chance(pub(super) u64);
+pub(super) struct Rng(pub(super) u64);
 
-impl Chance {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -19,12 +19,12 @@ impl Chance {
 
     /// A number below `end`, which must not be zero.
     pub(super) fn below(&mut self, end: usize) -> usize {
-        usize::try_from(self.next() % end as u64).expect("it is below a usize")
+        usize::try_from(self.next() % end as u64).expect("the remainder fits in a usize")
     }
 }
 
 /// A copy of a random seed with one to eight changes.
-pub(super) fn mutated(seeds: &[Vec<u8>], chance: &mut Chance) -> Vec<u8> {
+pub(super) fn mutated(seeds: &[Vec<u8>], chance: &mut Rng) -> Vec<u8> {
     let mut bytes = seeds[chance.below(seeds.len())].clone();
     for _ in 0..=chance.below(8) {
         damage(&mut bytes, seeds, chance);
@@ -33,7 +33,7 @@ pub(super) fn mutated(seeds: &[Vec<u8>], chance: &mut Chance) -> Vec<u8> {
     bytes
 }
 
-fn damage(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], chance: &mut Chance) {
+fn damage(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], chance: &mut Rng) {
     let at = chance.below(bytes.len() + 1);
     let byte = bytes.get(at).copied().unwrap_or_default();
     let replacement = match chance.below(8) {

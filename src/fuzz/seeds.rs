@@ -1,4 +1,4 @@
-//! Inputs from which fuzzing starts: output of the real encoders, and hand-written texts. Stored in `fuzz/seeds/`.
+//! The seed corpus for fuzzing: output of the real encoders, and literal inputs. Stored in `fuzz/seeds/`.
 
 use std::time::Duration;
 
@@ -113,7 +113,7 @@ pub(super) fn of(target: &str) -> Vec<(String, Vec<u8>)> {
     seeds.into_iter().enumerate().map(|(number, seed)| (format!("{:02}", number + 1), seed)).collect()
 }
 
-/// Definitions of queries, each with names that are asked for.
+/// Prepared query definitions, each followed by names to look up.
 fn prepared_queries() -> Vec<Vec<u8>> {
     [
         (r#"{"Name": "shop", "Service": {"Service": "web", "Tags": ["blue", "!old"], "Near": "_agent", "OnlyPassing": true}, "DNS": {"TTL": "10s"}}"#, "SHOP\nshops"),
@@ -125,7 +125,7 @@ fn prepared_queries() -> Vec<Vec<u8>> {
     .to_vec()
 }
 
-/// The instances of a service, the keys with limits, and what HAProxy says to commands.
+/// The instances of a service, KV entries with limits, and HAProxy's responses to commands.
 fn proxies() -> Vec<Vec<u8>> {
     [
         [
@@ -143,7 +143,7 @@ fn proxies() -> Vec<Vec<u8>> {
     .to_vec()
 }
 
-/// A container as Docker tells it, one with what Swarm adds, an event, and a unit.
+/// A container as Docker reports it, a container with Swarm's additions, an event, and a unit.
 fn containers() -> Vec<Vec<u8>> {
     texts(&[
         include_str!("../../tests/fixtures/docker/inspect-engine-20.10.json"),
@@ -157,7 +157,7 @@ fn texts(texts: &[&str]) -> Vec<Vec<u8>> {
     texts.iter().map(|text| text.as_bytes().to_vec()).collect()
 }
 
-/// Joins parts, each after its length.
+/// Concatenates parts, each prefixed with its length.
 fn parts<T: AsRef<[u8]>>(parts: impl IntoIterator<Item = T>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for part in parts {
@@ -267,7 +267,7 @@ fn questions() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// A name that leads to another one with an address, and a name that does not exist.
+/// A CNAME response with an address, and an NXDOMAIN response.
 fn recursors_answers() -> Vec<Vec<u8>> {
     let found = b"\x00\x00\x81\x80\x00\x01\x00\x02\x00\x00\x00\x00\x07example\x03com\x00\x00\x01\x00\x01\
         \xc0\x0c\x00\x05\x00\x01\x00\x00\x00\x3c\x00\x06\x03www\xc0\x0c\

@@ -1,4 +1,4 @@
-//! The short version of `make fuzz`: runs every target on its seeds, on inputs found earlier, and on damaged copies.
+//! A short version of `make fuzz`: runs every target on its seeds, on earlier findings, and on mutated copies.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -8,12 +8,12 @@ use std::path::PathBuf;
 
 use histories::say;
 
-use super::mutate::{Chance, mutated};
+use super::mutate::{Rng, mutated};
 use super::{TARGETS, Target, seeds};
 
-/// Number of damaged copies per target. They are the same in every run.
+/// Number of mutated inputs per target. They are the same in every run.
 const INPUTS: usize = 1000;
-/// Number of damaged copies per target and RNG seed in a soak run, which adds a fresh seed to the fixed one.
+/// Number of mutated inputs per target and RNG seed in a soak run, which adds a fresh seed to the fixed one.
 const SOAK_INPUTS: usize = 5000;
 
 fn folder(kind: &str, target: &str) -> PathBuf {
@@ -42,17 +42,17 @@ fn survive(name: &str, target: Target, input: &[u8], origin: &str) {
 }
 
 #[test]
-fn no_target_panics_on_seeds_earlier_findings_or_damaged_copies() {
+fn no_target_panics_on_seeds_earlier_findings_or_mutated_inputs() {
     let (starts, inputs) = if histories::soak::is_on() {
         (vec![1, rand::random::<u64>()], SOAK_INPUTS)
     } else {
         (vec![1], INPUTS)
     };
     let starts = starts.as_slice();
-    say(&format!("{inputs} damaged copies per target from each of the RNG seeds {starts:?}"));
+    say(&format!("{inputs} mutated inputs per target from each of the RNG seeds {starts:?}"));
     std::thread::scope(|scope| {
         for (name, target) in TARGETS {
-            // With the stack size of the threads that read such data in production.
+            // Use the stack size of the threads that read such data in production.
             let run = move || {
                 let mut seeds = Vec::new();
                 for kind in ["seeds", "found"] {
@@ -62,10 +62,10 @@ fn no_target_panics_on_seeds_earlier_findings_or_damaged_copies() {
                     }
                 }
                 for &start in starts {
-                    let mut chance = Chance(start);
+                    let mut chance = Rng(start);
                     for number in 0..inputs {
                         let input = mutated(&seeds, &mut chance);
-                        survive(name, *target, &input, &format!("number {number} of {start}"));
+                        survive(name, *target, &input, &format!("mutation {number} of RNG seed {start}"));
                     }
                 }
             };
@@ -89,12 +89,12 @@ fn the_stored_seeds_are_up_to_date() {
         }
         let mut wanted = wanted;
         wanted.sort();
-        assert!(files(&folder) == wanted, "the seeds of {name} are old: run `make regenerate`");
+        assert!(files(&folder) == wanted, "the seeds of {name} are out of date: run `make regenerate`");
     }
 }
 
 #[test]
-fn every_target_has_a_program() {
+fn every_target_has_a_binary() {
     let programs: BTreeSet<String> = files(&PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fuzz/targets"))
         .into_iter()
         .map(|(file, _)| file.trim_end_matches(".rs").to_owned())

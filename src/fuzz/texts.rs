@@ -1,4 +1,5 @@
-//! Fuzz targets for texts from users and their programs: request bodies, filters, configuration, user-data.
+//! Fuzz targets for text input from users and their programs: request bodies, filters, configuration,
+//! user-data.
 
 use std::hint::black_box;
 
@@ -32,7 +33,7 @@ pub(super) fn http_body(bytes: &[u8]) {
     let mut written = Vec::new();
     json::value(&mut written, &value);
     assert_eq!(syntax::parse_first(&written).as_ref(), Ok(&value), "our parser must read our own output");
-    assert!(serde_json::from_slice::<serde_json::Value>(&go::indent(&written)).is_ok(), "others read it too");
+    assert!(serde_json::from_slice::<serde_json::Value>(&go::indent(&written)).is_ok(), "invalid JSON");
     let mut rows = Catalog::default();
     if let Ok((registration, _)) = catalog::decode_register(&value) {
         drop(rows.apply(1, &Command::Register(Box::new(registration))));
@@ -47,7 +48,7 @@ pub(super) fn http_body(bytes: &[u8]) {
         if let Ok(Reply::Txn(result)) = rows.apply(4, &Command::Txn(transaction.ops)).result {
             let mut out = Vec::new();
             txn::answer(&mut out, &result, None);
-            assert!(serde_json::from_slice::<serde_json::Value>(&out).is_ok(), "the answer is JSON");
+            assert!(serde_json::from_slice::<serde_json::Value>(&out).is_ok(), "invalid JSON");
         }
         show(&rows);
     }
@@ -60,7 +61,7 @@ pub(super) fn http_body(bytes: &[u8]) {
     }
 }
 
-/// All rows as the API returns them, which must be valid JSON.
+/// Checks that the API renders every row as valid JSON.
 fn show(rows: &Catalog) {
     let mut out = Vec::new();
     for node in rows.nodes() {
@@ -81,7 +82,7 @@ fn show(rows: &Catalog) {
     }
 }
 
-/// A body of `PUT /v1/acl/…`, parsed and checked as each kind of request. What is accepted can be shown.
+/// A body of `PUT /v1/acl/…`, parsed and validated as each kind of request. Accepted objects must serialize.
 pub(super) fn acl_body(bytes: &[u8]) {
     let Ok(value) = syntax::parse_first(bytes) else { return };
     if let Ok(given) = acl::decode_token(&value) {
@@ -101,7 +102,11 @@ pub(super) fn acl_body(bytes: &[u8]) {
     drop(acl::bootstrap_secret(&value));
     if let Ok(name) = acl::template_variable(&value) {
         for policy in TEMPLATES.iter().filter_map(|template| acl::preview(template.name, &name).ok()) {
-            assert!(rules::parse(&policy.rules).is_ok(), "any name fits into a template: {}", policy.rules);
+            assert!(
+                rules::parse(&policy.rules).is_ok(),
+                "a template produced invalid rules: {}",
+                policy.rules
+            );
         }
     }
     for question in acl::decode_questions(&value).unwrap_or_default() {
@@ -109,12 +114,12 @@ pub(super) fn acl_body(bytes: &[u8]) {
     }
 }
 
-/// The rules of a policy, in the form of today and in that of Consul 0.6 to 1.3.
+/// The rules of a policy, in the current syntax and in that of Consul 0.6 to 1.3.
 pub(super) fn acl_rules(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let read = rules::parse(text);
     if let Ok(translated) = rules::translate(text) {
-        assert!(read.is_ok(), "both forms have the same rules");
+        assert!(read.is_ok(), "rules that translate must also parse");
         assert!(rules::parse(&translated).is_ok(), "{translated}");
     }
     let Ok(read) = read else { return };
@@ -122,7 +127,7 @@ pub(super) fn acl_rules(bytes: &[u8]) {
     for resource in [Resource::Acl, Resource::Key("a/b"), Resource::KeyPrefix("a/"), Resource::Service("web")]
     {
         let may = |access| permissions.allows(resource, access);
-        assert!(may(Access::List) || !may(Access::Write), "who may change may read: {text}");
+        assert!(may(Access::List) || !may(Access::Write), "write access must imply list access: {text}");
     }
 }
 
@@ -143,7 +148,7 @@ pub(super) fn config_hcl(bytes: &[u8]) {
     drop(parse_file("fuzz.hcl", Dialect::Hcl, text));
 }
 
-/// A source of addresses as in `-advertise`, a template for them, and a file with variables.
+/// An address source as in `-advertise`, an address template, and a file of variables.
 pub(super) fn addresses(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let flags = Flags { up: true, ..Flags::default() };
@@ -170,20 +175,20 @@ pub(super) fn addresses(bytes: &[u8]) {
     }
 }
 
-/// Docker's `daemon.json`. Our address can be written into every file that Docker reads, and taken out again.
+/// Docker's `daemon.json`. Our DNS address can be added to any file that Docker accepts, and removed again.
 pub(super) fn docker_settings(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     drop(docker::bridge(text));
     let Ok(changed) = docker::with_server(text, docker::BRIDGE_ADDRESS) else { return };
     let changed = changed.as_deref().unwrap_or(text);
     let again = docker::with_server(changed, docker::BRIDGE_ADDRESS);
-    assert!(matches!(again, Ok(None)), "it is the first: {changed}");
+    assert!(matches!(again, Ok(None)), "the address must already be first: {changed}");
     let without = docker::without_server(changed, docker::BRIDGE_ADDRESS);
     let without = without.expect("the file was read before").expect("the address is there");
     assert!(serde_json::from_str::<serde_json::Value>(&without).is_ok(), "{without}");
 }
 
-/// An agent's answer, as every kind of watch reads it, and what `exec` tells the agents.
+/// An agent's response, parsed by every kind of watch, and the messages that `exec` sends to agents.
 pub(super) fn watch(bytes: &[u8]) {
     for kind in ["key", "keyprefix", "services", "nodes", "service", "checks", "event"] {
         let name_for = |wanted: &str| if kind == wanted { "a".to_owned() } else { String::new() };
@@ -194,7 +199,7 @@ pub(super) fn watch(bytes: &[u8]) {
             service: name_for("service"),
             ..Parameters::default()
         };
-        let mut follower = Follower::new(Watch::new(parameters).expect("it has what it needs"));
+        let mut follower = Follower::new(Watch::new(parameters).expect("the parameters are complete"));
         for index in [2, 1] {
             let answer = Answer { status: 200, index: Some(index), body: bytes };
             if let Ok(Some(change)) = follower.answered(answer) {
@@ -204,7 +209,7 @@ pub(super) fn watch(bytes: &[u8]) {
     }
     drop(serde_json::from_slice::<Job>(bytes));
     if let Ok(announced) = serde_json::from_slice::<Announcement>(bytes) {
-        assert!(announced.answer(&announced.exit_code("node")).is_some(), "an answer is found by its key");
+        assert!(announced.answer(&announced.exit_code("node")).is_some(), "the key must be recognised");
     }
 }
 
@@ -224,7 +229,7 @@ pub(super) fn user_data(bytes: &[u8]) {
     drop(text.parse::<Name>());
 }
 
-/// Answers of machines over SSH, and local files about hosts, keys and units.
+/// SSH output of machines, and local files that describe hosts, keys and units.
 pub(super) fn fleet(bytes: &[u8]) {
     black_box(kind_of(bytes));
     black_box(architecture_of(bytes));
