@@ -1,17 +1,19 @@
-//! The histograms in which openraft counts the sizes of its batches.
+//! Histograms for openraft's batch size statistics.
 //!
-//! Openraft asks for a crate of this name, which fills 24 MiB of tables when the first histogram is made. This one has the
-//! part of its interface that openraft calls, and computes where a value belongs.
+//! Openraft depends on a crate of this name, which builds 24 MiB of lookup tables when the first histogram is
+//! created. This replacement implements the part of the API that openraft uses, and computes bucket indexes
+//! instead.
 
 use std::fmt;
 use std::marker::PhantomData;
 
-/// Buckets for each power of two: a value is told at most an eighth too high or too low, and exactly below 8.
+/// Buckets per power of two. Reported values are within an eighth of the true value, and exact below 8.
 const STEPS: usize = 4;
 
-/// How often which values were recorded. Its memory grows with the highest value: 352 bytes for 4,095, at most 2 KiB.
+/// A histogram of recorded values. Its memory use grows with the highest value: 352 bytes for 4,095, at most
+/// 2 KiB.
 ///
-/// Openraft names the parameter, but only ever as `()`.
+/// Openraft specifies the type parameter, but always as `()`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Histogram<T = ()> {
     /// One count for each bucket up to that of the highest value.
@@ -20,18 +22,18 @@ pub struct Histogram<T = ()> {
 }
 
 impl Histogram {
-    /// A histogram without values.
+    /// Creates an empty histogram.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Counts `value`.
+    /// Records `value` once.
     pub fn record(&mut self, value: u64) {
         self.record_n(value, 1);
     }
 
-    /// Counts `value` as often as `times` says.
+    /// Records `times` occurrences of `value`.
     pub fn record_n(&mut self, value: u64, times: u64) {
         if times == 0 {
             return;
@@ -50,7 +52,7 @@ impl Histogram {
         self.counts.iter().sum()
     }
 
-    /// The usual percentiles; zeros without values.
+    /// Returns the common percentiles, or zeros if the histogram is empty.
     #[must_use]
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats {
@@ -78,7 +80,7 @@ impl Histogram {
     }
 }
 
-/// How many of the low bits of `value` say nothing about its bucket: all but the three highest.
+/// Number of low bits of `value` that do not affect its bucket: all but the three most significant.
 fn dropped_bits(value: u64) -> u32 {
     (u64::BITS - 3).saturating_sub(value.leading_zeros())
 }
@@ -116,24 +118,24 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// Histograms as text: a line for each, with its percentiles.
+/// A text rendering of histograms, with one line of percentiles for each.
 #[derive(Debug, Clone, Default)]
 pub struct AsciiChart(String);
 
 impl AsciiChart {
-    /// A chart without histograms.
+    /// Creates an empty chart.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The chart with one more histogram.
+    /// Adds a histogram to the chart.
     #[must_use]
     pub fn add(self, name: &str, histogram: Histogram) -> Self {
         Self(format!("{}{name}: {}\n", self.0, histogram.percentile_stats()))
     }
 
-    /// The text.
+    /// Returns the rendered chart.
     #[must_use]
     pub fn detailed(&self) -> &str {
         &self.0
@@ -151,14 +153,14 @@ mod tests {
     }
 
     #[test]
-    fn small_values_are_told_exactly_and_others_within_an_eighth() {
+    fn small_values_are_exact_and_others_within_an_eighth() {
         for value in 0..8 {
             assert_eq!(of([value]).percentile_stats().p50, value);
         }
         let powers = (3..u64::BITS).map(|bit| 1 << bit);
         for value in powers.flat_map(|power| [power, power + power / 3, power + (power - 1)]) {
             let told = of([value]).percentile_stats().p50;
-            assert!(told.abs_diff(value) <= value / 8, "{value} is told as {told}");
+            assert!(told.abs_diff(value) <= value / 8, "{value} is reported as {told}");
         }
     }
 
@@ -172,12 +174,12 @@ mod tests {
         let told = of(0..1000).percentile_stats();
         let exact = [(told.p1, 9), (told.p5, 49), (told.p10, 99), (told.p50, 499), (told.p90, 899)];
         for (told, exact) in exact {
-            assert!(told.abs_diff(exact) <= exact / 8, "{exact} is told as {told}");
+            assert!(told.abs_diff(exact) <= exact / 8, "{exact} is reported as {told}");
         }
     }
 
     #[test]
-    fn without_values_all_is_zero() {
+    fn empty_histogram_reports_zeros() {
         let mut empty = Histogram::new();
         empty.record_n(5, 0);
         assert_eq!(empty, Histogram::new());
