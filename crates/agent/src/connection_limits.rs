@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 /// The address of a client. Unix sockets have none; their connections count as one client's.
 pub(super) type Client = Option<IpAddr>;
 
-/// The limit for clients that have no per-client limit.
+/// The value to pass as the per-client limit when there is none.
 pub(super) const ALL: usize = usize::MAX;
 
 /// All connections of one port.
@@ -22,7 +22,7 @@ pub(super) struct Connections(Arc<Mutex<SlotTable>>);
 #[derive(Default)]
 struct SlotTable {
     /// Ordered, because the simulation needs deterministic iteration.
-    of: BTreeMap<Client, Held>,
+    of: BTreeMap<Client, ClientConnections>,
     count: usize,
     /// Sequence number, incremented whenever a connection becomes idle.
     turn: u64,
@@ -30,7 +30,7 @@ struct SlotTable {
 
 /// The connections of one client.
 #[derive(Default)]
-struct Held {
+struct ClientConnections {
     count: usize,
     /// Idle connections, oldest first. Busy ones are not in it, so the oldest idle one is found at once.
     idle: BTreeMap<u64, Arc<CancellationToken>>,
@@ -43,7 +43,7 @@ pub(super) struct Slot {
     /// The `turn` at which the connection became idle, or [`BUSY`]. Changes only while `connections` is locked.
     idle_since: AtomicU64,
     requests: AtomicU64,
-    /// See [`Slot::answered`].
+    /// Whether the whole response is buffered but not flushed yet.
     is_answered: AtomicBool,
     /// In an `Arc`, because the token takes a lock whenever it is cloned or dropped, and each request does both.
     closed: Arc<CancellationToken>,
@@ -105,7 +105,7 @@ impl Connections {
         }))
     }
 
-    /// Closes an idle connection of the client that has the most connections; false when all are busy.
+    /// Closes an idle connection of the client that has the most connections. Returns `false` if all are busy.
     pub(super) fn close_an_idle_one(&self) -> bool {
         self.0.lock().close_an_idle_one(|_, _| true)
     }
@@ -199,7 +199,7 @@ impl Slot {
         self.requests.load(Ordering::Acquire)
     }
 
-    /// Waits until this connection has to close because its slot went to another one.
+    /// Waits until this connection is evicted to make room for a new one.
     pub(super) async fn closed_for_another(&self) {
         self.closed.cancelled().await;
     }
@@ -208,7 +208,7 @@ impl Slot {
 impl Drop for Slot {
     fn drop(&mut self) {
         let mut taken = self.connections.0.lock();
-        // A connection that was closed for another one is no longer counted.
+        // An evicted connection is no longer counted.
         if self.closed.is_cancelled() {
             return;
         }
@@ -289,7 +289,7 @@ mod tests {
         let other = connections.admit(at(2), 9, 4).unwrap();
         let third = connections.admit(at(3), 9, 4).unwrap();
         third.begin();
-        assert!(connections.admit(at(1), 9, 4).is_none(), "all of its own are busy");
+        assert!(connections.admit(at(1), 9, 4).is_none(), "all connections of this client are busy");
         assert!(connections.admit(at(3), 9, 4).is_none(), "no larger client has an idle connection");
         assert!(!other.closed.is_cancelled());
     }
@@ -346,7 +346,7 @@ mod tests {
         let slot = connections.admit(at(1), 1, 1).unwrap();
         assert!(connections.close_an_idle_one());
         slot.begin();
-        assert!(slot.is_busy(), "it can be answered before the connection ends");
+        assert!(slot.is_busy(), "the request can be served before the connection closes");
         slot.end();
         assert!(!slot.is_busy() && !connections.close_an_idle_one(), "no connection is left");
         drop(slot);

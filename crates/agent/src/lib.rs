@@ -48,22 +48,22 @@ use self::local::LocalState;
 use self::role::Roles;
 use self::startup::assembly::Sockets;
 
-/// Timeout for asking a known machine for its cluster.
+/// Timeout for the status request with which [`probe`] checks a machine's cluster.
 const PROBE_WAIT: Duration = Duration::from_secs(2);
 
 /// How this agent finds or bootstraps its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::large_enum_variant, reason = "an agent has one of them")]
+#[allow(clippy::large_enum_variant, reason = "there is only one value per agent")]
 pub enum Birth {
     /// Through gossip, according to the flags `-bootstrap`, `-bootstrap-expect` and `-join`.
     ByGossip,
-    /// As `corediscover bootstrap` decided through etcd.
+    /// As decided by `corediscover bootstrap` through etcd or a shared file.
     Decided {
-        /// The only cluster that it may join, if known.
+        /// The only cluster that this agent may join, if known.
         cluster: Option<ClusterId>,
         /// The bootstrap certificate, which permits this agent to form the cluster.
         initial: Option<Certificate>,
-        /// The cluster's keys, if the store has them.
+        /// The cluster's keyring, if the bootstrap store holds one.
         keys: Option<KeyRing>,
     },
 }
@@ -75,7 +75,7 @@ pub struct AgentState {
     pub formed: Option<ClusterId>,
     /// Whether this agent is the leader.
     pub leader: bool,
-    /// The clusters that this one was recovered from, the latest last.
+    /// The clusters that this one was recovered from, oldest first.
     pub predecessors: Vec<ClusterId>,
     /// The cluster's keyring.
     pub ring: Option<Arc<KeyRing>>,
@@ -210,9 +210,9 @@ mod tests {
     use super::config::{Dialect, Fragment, parse_file};
     use super::{Agent, Birth, Settings, Source};
 
-    /// Only limits a test that hangs.
+    /// Generous timeout, reached only if the test hangs.
     const DEADLINE: Duration = Duration::from_mins(1);
-    /// Shorter than a server waits for another machine to take its place.
+    /// Time limit for the leave. Shorter than the time that a leaving server waits for a replacement.
     const LEAVE_MAX: Duration = Duration::from_secs(10);
 
     #[tokio::test(flavor = "multi_thread")]

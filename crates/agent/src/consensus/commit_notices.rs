@@ -14,7 +14,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::types::TypeConfig;
 
-/// Entries that are sent within this time of each other are a series. Also the longest delay of a notice.
+/// Entries that are sent within this time of each other form a series. This is also the longest time that a
+/// commit notice is delayed.
 const SERIES_GAP: Duration = Duration::from_millis(2);
 
 type Request = AppendEntriesRequest<TypeConfig>;
@@ -24,7 +25,7 @@ struct Requests<S> {
     input: S,
     urgent: Arc<Notify>,
     last_entries: Option<Instant>,
-    /// Until when the next entries of a series are expected.
+    /// The time until which the next entry of a series is expected.
     expected_until: Option<Instant>,
 }
 
@@ -117,7 +118,7 @@ mod tests {
         assert_eq!(
             sent(&made[..5], 99).await,
             [&series[..], &[(2, false, 3)]].concat(),
-            "none is lost at the end"
+            "the last commit notice is sent when the input ends"
         );
     }
 }

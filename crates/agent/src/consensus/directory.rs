@@ -25,7 +25,7 @@ const OWNER_FILE: &str = "owner.json";
 const OWNER_FORMAT: Format = Format::new(1);
 /// Number of attempts to reach the machine that the directory may have been copied from, since a packet may
 /// be lost.
-const LOOKS: usize = 2;
+const PROBE_ATTEMPTS: usize = 2;
 
 /// The content of the owner file: the node and the cluster that the data belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,12 +72,10 @@ impl Directory {
         Ok(Self { disk: Arc::clone(disk), folder: folder.to_owned(), _lock: lock })
     }
 
-    /// The directory of the log segments.
     pub(super) fn log(&self) -> PathBuf {
         self.folder.join("log")
     }
 
-    /// The directory of the snapshots.
     pub(super) fn snapshots(&self) -> PathBuf {
         self.folder.join("snapshots")
     }
@@ -89,7 +87,7 @@ impl Directory {
     /// The owner of the data, if there is one yet.
     ///
     /// # Errors
-    /// When the file is damaged or of another version.
+    /// When the file is damaged or has an unsupported format version.
     pub(super) fn owner(&self) -> anyhow::Result<Option<Owner>> {
         read_owner(&*self.disk, &self.owner_path())
     }
@@ -109,7 +107,7 @@ impl Directory {
         write(&*self.disk, &self.folder, &owner)
     }
 
-    /// Saves the RPC address of the node, which [`refuse_copy`] compares at the next start.
+    /// Saves the node's RPC address, so that [`refuse_copy`] can detect a change of address at the next start.
     pub(super) fn note_address(&self, address: SocketAddr) -> anyhow::Result<()> {
         let Some(known) = self.owner()?.filter(|known| known.address != Some(address)) else { return Ok(()) };
         write(&*self.disk, &self.folder, &Owner { address: Some(address), ..known })
@@ -156,7 +154,7 @@ pub async fn refuse_copy(
 
 /// Whether the server with this Raft id responds at `address`.
 async fn answers_as(address: SocketAddr, node: NodeId, asker: &Identity, spawner: &Spawner) -> bool {
-    for _ in 0..LOOKS {
+    for _ in 0..PROBE_ATTEMPTS {
         match Connection::open(address, asker, spawner).await {
             Ok(connection) => {
                 connection.close();
@@ -164,7 +162,7 @@ async fn answers_as(address: SocketAddr, node: NodeId, asker: &Identity, spawner
             }
             // A server reveals its id even to a peer that lacks the right encryption key.
             Err(RpcError::Unproven { node: theirs, .. }) => return theirs == node,
-            Err(error) => tracing::info!(%address, %error, "no server at this server's previous address"),
+            Err(error) => tracing::info!(%address, %error, "no response from this server's previous address"),
         }
     }
     false

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 /// Maximum number of commands kept: more than are written while a follower reconnects after a network failure of minutes.
 const COMMANDS_MAX: usize = 8192;
-/// Maximum number of bytes of the commands kept.
+/// Maximum total size of the commands kept, in bytes.
 const BYTES_MAX: usize = 4 << 20;
 /// Maximum number of commands in one batch.
 const COMMANDS_TOGETHER_MAX: usize = 512;
@@ -28,7 +28,7 @@ pub(super) struct AppliedCommand {
     pub(super) bytes: Bytes,
 }
 
-/// The feed; one writer (the state machine), many readers.
+/// A ring buffer of recently applied commands, with one writer (the state machine) and many readers.
 pub(super) struct Feed {
     ring: Mutex<Ring>,
     /// Index of the last discovery command.
@@ -45,7 +45,7 @@ struct Ring {
     floor: u64,
     /// Last applied index.
     index: u64,
-    /// The last snapshot that was made for a follower: index and bytes.
+    /// The index and content of the last snapshot that was built for a follower.
     snapshot: Option<(u64, Bytes)>,
 }
 
@@ -127,7 +127,7 @@ impl Feed {
         *self.discovery.borrow()
     }
 
-    /// How many streams follow this server.
+    /// The number of replica streams that follow this server.
     pub(super) fn followers(&self) -> usize {
         self.discovery.receiver_count()
     }
@@ -142,7 +142,7 @@ impl Feed {
         (later <= bytes.len() / SNAPSHOT_PER_COMMANDS).then(|| (*index, bytes.clone()))
     }
 
-    /// Keeps a snapshot for the next follower.
+    /// Caches a snapshot for the next follower.
     pub(super) fn keep_snapshot(&self, index: u64, bytes: Bytes) {
         self.ring.lock().snapshot = Some((index, bytes));
     }

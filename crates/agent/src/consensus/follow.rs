@@ -29,7 +29,7 @@ const COMMANDS_OF_MANY: usize = 4;
 /// Multiplier of the delay under a heavy write load. It lets hundreds of machines start faster, but a fresh
 /// read on a client may wait for 0.6 s.
 const PAUSES_OF_MANY: u32 = 4;
-/// Bytes of a snapshot in one event.
+/// Maximum number of snapshot bytes in one event.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// Sends the changes that the follower lacks, then each new one, until the follower disconnects. `speaks` is
@@ -117,9 +117,9 @@ pub(super) async fn stream(
     }
 }
 
-/// Whether a snapshot of this server is complete enough for a follower. A new server that is still receiving the log
-/// would remove all names from the follower's replica, and a server that is still receiving a snapshot would take it
-/// back to an older state.
+/// Whether this server's replica is complete enough to be sent as a snapshot. The snapshot of a new server
+/// that is still receiving the log would empty the follower's replica, and that of a server that is still
+/// installing a snapshot would roll it back.
 fn shows_all(state: &ServerState) -> bool {
     let shown = state.replica.load();
     shown.cluster().is_some() && shown.index() >= state.feed.floor()

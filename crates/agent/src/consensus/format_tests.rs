@@ -1,8 +1,8 @@
 //! Tests that the log and snapshot formats of the first release stay readable, and that a newer format is
 //! rejected.
 //!
-//! `tests/fixtures/format-1/raft` was written by [`write`] and must never be written again. When the format changes,
-//! write the new one to its own directory:
+//! `tests/fixtures/format-1/raft` was written by [`write`] and must never be regenerated. When the format
+//! changes, write a new fixture to its own directory:
 //! `COREDISCOVER_FIXTURES=tests/fixtures/format-N/raft cargo test --lib format_tests`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -178,7 +178,7 @@ async fn check(folder: &Path) {
         let EntryPayload::Normal(proposal) = &entry.payload else { panic!("{entry}") };
         assert_eq!(decode::<Command>(&proposal.0).unwrap(), command);
     }
-    // The log can be continued.
+    // The log accepts further entries.
     log.blocking_append([Entry { log_id: log_id(3, 11), payload: EntryPayload::Blank }]).await.unwrap();
     log.close();
 }
@@ -222,7 +222,7 @@ async fn the_current_format_is_written_and_read_back() {
 fn refused<T>(opened: anyhow::Result<T>, path: &Path) {
     let Err(error) = opened else { panic!("{} of a newer format was accepted", path.display()) };
     let report = corediscover_host::hint::report(&error);
-    for word in [&*path.display().to_string(), "format 2", "this program reads 1", "hint: ", "newer version"]
+    for word in [&*path.display().to_string(), "format 2", "reads formats up to 1", "hint: ", "newer version"]
     {
         assert!(report.contains(word), "`{word}` is not in: {report}");
     }

@@ -31,16 +31,17 @@ const SMALL_BYTES_MAX: usize = 8 << 10;
 const LAG_ENTRIES_MAX: u64 = 64;
 /// How long another server may take to report whether it has space.
 const STATUS_WAIT: Duration = Duration::from_millis(500);
-/// How long a server without space waits for another leader before it stands for election itself.
+/// How long a server with a full disk waits for another server to be elected before it starts an election
+/// itself.
 const STAND_BACK: Duration = Duration::from_secs(2);
 /// Timeout for Raft's response to a message from the leader while a record waits for space.
 const STUCK_WAIT: Duration = Duration::from_millis(500);
 
-/// How the leader treats a write.
+/// The leader's decision on a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Admission {
     Take,
-    /// Another server is about to take over, so the write should be tried again.
+    /// Another server is about to take over, so the caller should retry.
     Later,
     Refuse,
 }
@@ -57,7 +58,7 @@ fn admission(room: Room, alone: bool, small: bool) -> Admission {
 
 /// The leader's view of another voter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Other {
+struct OtherVoter {
     id: NodeId,
     /// The last index that its log shares with the leader's.
     matched: Option<u64>,
@@ -66,7 +67,7 @@ struct Other {
 }
 
 /// The server that should take over from a leader whose log ends at `last`.
-fn successor(others: &[Other], last: u64) -> Option<NodeId> {
+fn successor(others: &[OtherVoter], last: u64) -> Option<NodeId> {
     let able = others.iter().filter(|other| {
         let matched = other.matched.is_some_and(|matched| matched + LAG_ENTRIES_MAX >= last);
         other.has_room == Some(true) && matched
@@ -148,7 +149,7 @@ impl ServerState {
         if self.room() == Room::Stuck { Err(RemoteError::Unavailable(self.refusal())) } else { Ok(()) }
     }
 
-    /// Whether this server may be made the leader.
+    /// Checks whether this server has enough space to become the leader.
     pub(super) fn admit_lead(&self) -> Result<(), RemoteError> {
         if self.room() == Room::Enough { Ok(()) } else { Err(RemoteError::Unavailable(self.refusal())) }
     }
@@ -161,7 +162,7 @@ impl ServerState {
         self.leader.borrow().clone().filter(|leader| !leader.here)
     }
 
-    /// Whether a snapshot of this size fits on the disk.
+    /// Checks whether a snapshot of this size fits on the disk.
     pub(super) fn admit_snapshot(&self, bytes: u64) -> Result<(), RemoteError> {
         if self.store.fits(bytes) {
             return Ok(());
@@ -197,7 +198,8 @@ impl ServerState {
         let leaderless = watch.leaderless.get_or_insert_with(Instant::now).elapsed();
         let only_voter = self.raft.voter_ids().count() <= 1;
         let stands = stands(room, only_voter, leaderless);
-        // Only on a change: right after startup, elections are disabled for another reason (see `start.rs`).
+        // Set this only when it changes, because elections are also disabled right after startup (see
+        // `start.rs`).
         if std::mem::replace(&mut watch.stands_back, !stands) == stands {
             self.raft.runtime_config().elect(stands);
         }
@@ -229,7 +231,7 @@ impl ServerState {
     }
 
     /// The other voters, and the last index in this server's own log.
-    async fn others(&self) -> (Vec<Other>, u64) {
+    async fn others(&self) -> (Vec<OtherVoter>, u64) {
         let (peers, last) = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -247,7 +249,7 @@ impl ServerState {
             let channel = self.channels.to(id, &peer);
             let answer = channel.call(Method::Status, bytes::Bytes::new(), STATUS_WAIT).await;
             let status = answer.ok().and_then(|answer| decode::<ConsensusStatus>(&answer).ok());
-            Other { id, matched, has_room: status.map(|status| status.storage.is_none()) }
+            OtherVoter { id, matched, has_room: status.map(|status| status.storage.is_none()) }
         });
         (futures_util::future::join_all(ask).await, last)
     }
@@ -257,7 +259,7 @@ impl ServerState {
 mod tests {
     use std::time::Duration;
 
-    use super::{Admission, Other, STAND_BACK, admission, stands, successor, text};
+    use super::{Admission, OtherVoter, STAND_BACK, admission, stands, successor, text};
     use crate::consensus::log::{Room, Space};
 
     #[test]
@@ -280,7 +282,7 @@ mod tests {
 
     #[test]
     fn leadership_goes_to_the_most_up_to_date_server_with_space() {
-        let other = |id, matched, has_room| Other { id, matched, has_room };
+        let other = |id, matched, has_room| OtherVoter { id, matched, has_room };
         let all = [
             other(1, Some(100), Some(false)),
             other(2, Some(90), Some(true)),
@@ -289,8 +291,8 @@ mod tests {
             other(5, None, Some(true)),
         ];
         assert_eq!(successor(&all, 100), Some(3));
-        assert_eq!(successor(&all[..1], 100), None, "it has no room either");
-        assert_eq!(successor(&all, 10_000), None, "they lag too far");
+        assert_eq!(successor(&all[..1], 100), None, "the only other server has no space either");
+        assert_eq!(successor(&all, 10_000), None, "all other servers lag too far");
     }
 
     #[test]
@@ -298,7 +300,7 @@ mod tests {
         assert!(stands(Room::Enough, false, Duration::ZERO));
         assert!(!stands(Room::Low, false, Duration::ZERO) && !stands(Room::Stuck, false, Duration::ZERO));
         assert!(stands(Room::Full, false, STAND_BACK), "a leader that only reads is better than none");
-        assert!(stands(Room::Full, true, Duration::ZERO), "it is the only one");
+        assert!(stands(Room::Full, true, Duration::ZERO), "the only voter always stands");
     }
 
     #[test]

@@ -69,7 +69,7 @@ pub fn messages(bytes: &[u8]) {
 fn apply(bytes: &[u8]) {
     let Ok(command) = decode::<Command>(bytes) else { return };
     if command.protocol() > protocol::CURRENT {
-        // A server does not apply such an entry: it stops.
+        // A server stops instead of applying such an entry.
         return;
     }
     let mut catalog = Catalog::default();

@@ -2,7 +2,7 @@
 //!
 //! A server denies its vote to other candidates for [`ELECTION_MAX`] after it last heard from the leader.
 //! Raft confirms that a majority heard from this leader less than [`AGE_MAX`] ago, so no other server can be
-//! elected for [`KNOWN`] after the confirmation was requested. Only this server can break that guarantee, by
+//! elected for [`CONFIRMATION_TTL`] after the confirmation was requested. Only this server can break that guarantee, by
 //! voting for another server or by transferring leadership. Both pause the lease.
 
 use std::time::Duration;
@@ -12,11 +12,11 @@ use tokio::time::Instant;
 
 use super::timing::ELECTION_MAX;
 
-/// How long a confirmation is valid. One request per period is negligible, and the period leaves room for
-/// lost heartbeats.
-const KNOWN: Duration = Duration::from_millis(100);
+/// How long a confirmation is valid. Long enough that one request to Raft per period costs little, and short
+/// enough to leave room for lost heartbeats.
+const CONFIRMATION_TTL: Duration = Duration::from_millis(100);
 /// Maximum age of a majority's last acknowledgements when Raft confirms this server's leadership.
-pub(super) const AGE_MAX: Duration = ELECTION_MAX.saturating_sub(KNOWN);
+pub(super) const AGE_MAX: Duration = ELECTION_MAX.saturating_sub(CONFIRMATION_TTL);
 
 /// This server's leader lease.
 #[derive(Default)]
@@ -51,11 +51,11 @@ impl Lease {
     pub(super) fn confirm(&self, asked: LeaseRequest) {
         let mut state = self.0.lock();
         if state.paused == 0 && state.turns == asked.turn {
-            state.until = Some(asked.at + KNOWN);
+            state.until = Some(asked.at + CONFIRMATION_TTL);
         }
     }
 
-    /// Whether no other server can lead now.
+    /// Whether the lease is valid, so that no other server can be the leader.
     pub(super) fn holds(&self) -> bool {
         let until = self.0.lock().until;
         until.is_some_and(|until| Instant::now() < until)
@@ -87,17 +87,17 @@ impl Drop for Pause<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{KNOWN, Lease};
+    use super::{CONFIRMATION_TTL, Lease};
 
     #[tokio::test(start_paused = true)]
     async fn lease_is_measured_from_the_time_of_the_request() {
         let lease = Lease::default();
         assert!(!lease.holds());
         let asked = lease.asked();
-        tokio::time::advance(KNOWN / 2).await;
+        tokio::time::advance(CONFIRMATION_TTL / 2).await;
         lease.confirm(asked);
         assert!(lease.holds());
-        tokio::time::advance(KNOWN / 2).await;
+        tokio::time::advance(CONFIRMATION_TTL / 2).await;
         assert!(!lease.holds());
     }
 

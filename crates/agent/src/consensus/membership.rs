@@ -16,12 +16,12 @@ use super::state::{Server, ServerState};
 use super::timing::LEADER_SILENCE_MAX;
 use super::types::{NodeId, Peer};
 
-/// How long a change may take: a majority must store two entries.
+/// Timeout for a membership change, for which a majority must store two entries.
 const CHANGE_WAIT: Duration = Duration::from_secs(10);
 /// How long a leadership transfer may take before it counts as failed. A healthy one takes milliseconds, and stopping a
 /// machine waits for it.
 const TRANSFER_WAIT: Duration = Duration::from_millis(500);
-/// A learner that lacks no more entries than this has caught up.
+/// A learner counts as caught up when it lags by at most this many entries.
 const CAUGHT_UP_ENTRIES: u64 = 64;
 
 impl Server {
@@ -33,7 +33,7 @@ impl Server {
     /// Adds a server that receives the log but does not vote.
     ///
     /// # Errors
-    /// When this server does not lead, or another change is in progress.
+    /// When this server is not the leader, or another change is in progress.
     pub async fn add_learner(&self, id: NodeId, peer: Peer) -> anyhow::Result<()> {
         within(self.state.raft.add_learner(id, peer, false)).await.context("cannot add a server as a learner")
     }
@@ -105,7 +105,7 @@ impl Server {
     /// Completes a joint change that the previous leader could not finish.
     ///
     /// # Errors
-    /// When this server does not lead.
+    /// When this server is not the leader.
     pub async fn finish_change(&self) -> anyhow::Result<()> {
         let change = ChangeMembers::AddVoterIds(BTreeSet::new());
         within(self.state.raft.change_membership(change, false))
@@ -116,7 +116,7 @@ impl Server {
     /// Makes a learner a voter.
     ///
     /// # Errors
-    /// When this server does not lead, or `id` is not a learner.
+    /// When this server is not the leader, or `id` is not a learner.
     pub async fn promote(&self, id: NodeId) -> anyhow::Result<()> {
         let change = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
         within(self.state.raft.change_membership(change, false))
@@ -124,10 +124,10 @@ impl Server {
             .context("cannot promote a server to voter")
     }
 
-    /// Replaces a voter by a learner, in one joint change (I4).
+    /// Replaces a voter with a learner in one joint change (invariant I4).
     ///
     /// # Errors
-    /// When this server does not lead, or `new` is not a learner.
+    /// When this server is not the leader, or `new` is not a learner.
     pub async fn replace_voter(&self, old: NodeId, new: NodeId) -> anyhow::Result<()> {
         let change = ChangeMembers::Batch(vec![
             ChangeMembers::AddVoterIds(BTreeSet::from([new])),
@@ -139,7 +139,7 @@ impl Server {
     /// Removes a voter or a learner. The last voter cannot be removed.
     ///
     /// # Errors
-    /// When this server does not lead.
+    /// When this server is not the leader.
     pub async fn remove_server(&self, id: NodeId) -> anyhow::Result<()> {
         let voter = self.state.raft.voter_ids().any(|voter| voter == id);
         let ids = BTreeSet::from([id]);
@@ -150,7 +150,7 @@ impl Server {
     /// Records the new name or address of a known server.
     ///
     /// # Errors
-    /// When this server does not lead.
+    /// When this server is not the leader.
     pub async fn update_server(&self, id: NodeId, peer: Peer) -> anyhow::Result<()> {
         let change = ChangeMembers::SetNodes(BTreeMap::from([(id, peer)]));
         within(self.state.raft.change_membership(change, true))
@@ -159,7 +159,7 @@ impl Server {
     }
 
     /// Transfers leadership to `to`, or to the voter with the longest log. Call it before the process stops, so that no
-    /// write waits for an election. Does nothing when this server does not lead or is the only voter.
+    /// write waits for an election. Does nothing when this server is not the leader or is the only voter.
     ///
     /// # Errors
     /// When no other server took over in time.

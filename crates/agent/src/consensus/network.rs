@@ -32,7 +32,7 @@ use crate::rpc::{Channel, Identity, Method, RpcError, decode, encode};
 /// Timeout for the response to `AppendEntries`, which the follower sends after its fdatasync. On timeout the
 /// connection is reset. Longer than a write on a slow disk, shorter than an election.
 const APPEND_WAIT: Duration = Duration::from_millis(500);
-/// Bytes of a snapshot in one message: a heartbeat never waits for more than this.
+/// Maximum number of snapshot bytes in one message, which bounds how long a heartbeat can be delayed.
 const SNAPSHOT_PIECE_BYTES: usize = 1 << 20;
 /// Timeout for the response to one snapshot piece. The response to the last piece is sent once the snapshot
 /// is installed.
@@ -181,7 +181,7 @@ fn is_stale(channel: &Channel, address: SocketAddr) -> bool {
     channel.address() != address || channel.is_abandoned()
 }
 
-/// Makes [`Network`]s for openraft.
+/// Creates a [`Network`] for each peer of openraft.
 pub(super) struct Networks(pub(super) Arc<Channels>);
 
 impl RaftNetworkFactory<TypeConfig> for Networks {

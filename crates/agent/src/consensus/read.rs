@@ -19,7 +19,8 @@ use crate::rpc::{Method, RpcError, decode, encode, server_read};
 const READ_WAIT: Duration = Duration::from_secs(2);
 
 impl Server {
-    /// Whether this server leads, and a majority has confirmed that so recently that no other server can lead.
+    /// Whether this server holds the leader lease: a majority confirmed its leadership so recently that no
+    /// other server can have been elected.
     pub async fn has_lease(&self) -> bool {
         self.state.read_index_here(ReadMode::Default).await.is_ok()
     }
@@ -55,7 +56,7 @@ impl ServerState {
         let asked = tokio::select! {
             biased;
             asked = channel.call(Method::ReadIndexHere, question, READ_WAIT) => asked,
-            () = self.replaced(leader, Duration::ZERO) => Err(RpcError::Lost("it was replaced".to_owned())),
+            () = self.replaced(leader, Duration::ZERO) => Err(RpcError::Lost("the leader changed".to_owned())),
         };
         let answer = asked.map_err(|error| {
             tracing::debug!(leader = %leader.peer.name, %error, "cannot get a read index from the leader");
@@ -64,7 +65,7 @@ impl ServerState {
         decode::<ReadIndexAnswer>(&answer).map_err(|_| NoLeader)?.map(|read| read.index)
     }
 
-    /// The read index if this server leads.
+    /// Computes the read index locally. Fails unless this server is the leader.
     pub(super) async fn read_index_here(&self, mode: ReadMode) -> Result<u64, NoLeader> {
         #[cfg(test)]
         if histories::mutants::is(histories::mutants::Mutant::ReadWithoutLease) {
@@ -147,7 +148,8 @@ impl ServerState {
         reads.wait(Instant::now() + HOLD).await
     }
 
-    /// Reads data that only servers hold: from this server's replica or, when this server cannot keep up, from the leader's.
+    /// Reads data that only servers hold. Uses the local replica, or forwards to the leader if this server's
+    /// disk is full.
     pub(super) async fn read(&self, read: ServerRead) -> ServerReadAnswer {
         if let Some(leader) = self.read_instead(read.mode) {
             return self.read_at(&leader, &read).await;
@@ -179,7 +181,7 @@ impl ServerState {
         Ok((answer, self.freshness()))
     }
 
-    /// Forwards a read to the leader, because this server cannot keep up.
+    /// Forwards a read to the leader, because this server falls behind while its disk is full.
     async fn read_at(&self, leader: &Leader, read: &ServerRead) -> ServerReadAnswer {
         let wait = read.blocking.map_or(Duration::ZERO, |blocking| blocking.wait) + HOLD;
         let channel = &*self.channels.to(leader.id, &leader.peer);

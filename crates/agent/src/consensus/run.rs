@@ -23,7 +23,8 @@ use super::write::Write;
 use crate::handle::ReadMode;
 use crate::telemetry::{RAFT_CANDIDATE, RAFT_LAST_CONTACT, RAFT_LEADER};
 
-/// Bytes of commands in the log, and so in memory, above which it is compacted regardless of the number of entries.
+/// The log is compacted, regardless of the number of entries, once its commands exceed this many bytes. They
+/// are all held in memory.
 const LOG_BYTES_MAX: usize = 64 << 20;
 /// Time between checks of Raft's health and of the log's size.
 const LOOK_PAUSE: Duration = Duration::from_millis(512);
@@ -90,13 +91,13 @@ impl ServerState {
         self.is_cut_off.store(is_cut_off, Ordering::Relaxed);
     }
 
-    /// Counts an election in which this server is a candidate.
+    /// Increments the candidacy metric, once per term in which this server is a candidate.
     fn count_candidacy(&self) {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let term = metrics.vote.leader_id.term;
         let stands = matches!(metrics.state, RaftRole::Candidate | RaftRole::Leader);
-        // A short candidacy may only be observed once it has been won.
+        // A short candidacy may be over before it is observed, so becoming the leader counts too.
         if stands && self.stood_in.fetch_max(term, Ordering::Relaxed) < term {
             RAFT_CANDIDATE.count();
         }

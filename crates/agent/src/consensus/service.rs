@@ -23,12 +23,13 @@ use crate::rpc::messages::{
 };
 use crate::rpc::{Answer, Handler, Hello, Method, RemoteError, Request, decode, encode};
 
-/// Maximum number of events that wait for a slow follower.
+/// Maximum number of events queued for a slow follower.
 const EVENTS_WAITING_MAX: usize = 16;
-/// Maximum length of a snapshot from a leader, in bytes: it is assembled in memory.
+/// Maximum size in bytes of a snapshot from a leader. The limit exists because the snapshot is assembled in
+/// memory.
 const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
 
-/// Passes requests to a server.
+/// Dispatches RPC requests to a server.
 pub(super) struct Service {
     state: Arc<ServerState>,
     /// The snapshot that is being received: the vote of its leader, and the bytes so far.
@@ -115,7 +116,7 @@ impl Service {
     /// Assembles the pieces of a snapshot and installs it.
     async fn take_piece(&self, piece: SnapshotPiece) -> Result<SnapshotAnswer, RemoteError> {
         if piece.total > SNAPSHOT_BYTES_MAX {
-            return Err(RemoteError::Malformed(format!("a snapshot of {} bytes is too long", piece.total)));
+            return Err(RemoteError::Malformed(format!("a snapshot of {} bytes is too large", piece.total)));
         }
         self.state.admit_snapshot(piece.total)?;
         let whole = {

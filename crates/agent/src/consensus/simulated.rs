@@ -16,7 +16,7 @@ use crate::handle::ReadMode;
 
 /// Size of the first segment in bytes. Small, so that even short simulation runs fill several segments.
 const SEGMENT_BYTES_FIRST: u64 = 32 << 10;
-/// Maximum bytes of a segment.
+/// Maximum size of a segment in bytes.
 const SEGMENT_BYTES_MAX: u64 = 64 << 10;
 
 /// The state of Raft, for the checks of the simulation.

@@ -1,8 +1,8 @@
-//! Snapshot files: the whole catalog at one log position, with a checksum. A new file is written beside the old one and
-//! then renamed.
+//! Snapshot files, which hold the whole catalog at one log position. A new file is written next to the old
+//! one and then renamed over it.
 //!
-//! `magic 8 | version u32 | checksum u32 | meta length u32 | meta | catalog`, little endian; the checksum covers
-//! everything after it.
+//! The layout is `magic 8 | version u32 | checksum u32 | meta length u32 | meta | catalog`, little endian.
+//! The checksum covers everything after it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ const FORMAT_VERSION: u32 = 1;
 const HEADER_BYTES: usize = 20;
 const FILE: &str = "catalog.snapshot";
 
-/// The name of the file while it is written. A file with this name was never finished.
+/// Temporary name of the file while it is written. A leftover file with this name is incomplete.
 const FILE_UNFINISHED: &str = "catalog.snapshot.new";
 
 /// Time between attempts to write a snapshot while the disk is full.
@@ -37,7 +37,7 @@ const ADVICE: &str =
 /// Where the last snapshot is kept: a file, or memory for `-dev`.
 #[derive(Clone)]
 pub(super) struct SnapshotStore {
-    place: Option<Place>,
+    place: Option<Location>,
     memory: Arc<Mutex<Option<(SnapshotMeta, Bytes)>>>,
     /// The log position of the kept snapshot. A snapshot that took long to build must not replace a later one that was
     /// installed meanwhile, because the log entries between them are already gone.
@@ -46,7 +46,7 @@ pub(super) struct SnapshotStore {
 }
 
 #[derive(Clone)]
-struct Place {
+struct Location {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
 }
@@ -78,7 +78,7 @@ impl SnapshotStore {
             // Raft relies on the snapshot.
             .and_then(|()| disk.sync_folder(folder))
             .with_context(|| format!("cannot prepare the directory {shown}"))?;
-        let place = Some(Place { disk, folder: folder.to_owned() });
+        let place = Some(Location { disk, folder: folder.to_owned() });
         Ok(Self { place, memory: Arc::default(), saved: Arc::default(), closed: CancellationToken::new() })
     }
 
@@ -122,10 +122,10 @@ impl SnapshotStore {
         }
     }
 
-    /// Runs blocking work on another thread; on a simulated disk, on this one.
+    /// Runs blocking work on another thread, or inline if the disk is simulated.
     ///
     /// # Errors
-    /// As `work`.
+    /// When `work` fails.
     pub(super) async fn off_thread<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
@@ -176,7 +176,7 @@ impl SnapshotStore {
     /// The snapshot, if there is one. Blocks.
     ///
     /// # Errors
-    /// When it is damaged or of another version.
+    /// When the file is damaged or has an unsupported format version.
     pub(super) fn load(&self) -> anyhow::Result<Option<(SnapshotMeta, Bytes)>> {
         let Some(place) = &self.place else { return Ok(self.memory.lock().clone()) };
         let path = place.folder.join(FILE);
@@ -212,7 +212,7 @@ pub(super) fn decode(bytes: Bytes) -> anyhow::Result<(SnapshotMeta, Bytes)> {
     if bytes.len() >= HEADER_BYTES && bytes[0..8] == MAGIC && number(8) != FORMAT_VERSION {
         let version = number(8);
         return Err(anyhow::anyhow!(
-            "it has format {version} (at offset 8); this program reads {FORMAT_VERSION}"
+            "it has format {version} (at offset 8); this version reads formats up to {FORMAT_VERSION}"
         ))
         .hint(ADVICE_NEWER);
     }

@@ -28,22 +28,21 @@ use super::types::{NodeId, Peer, Raft};
 use crate::handle::{ReadMode, Replica};
 use crate::rpc::{Barrier, Identity, Router};
 
-/// The settings of a server.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The disk that the data directory is on.
     pub disk: Arc<dyn Disk>,
-    /// Randomness and threads.
+    /// The source of random numbers and of threads for blocking work.
     pub platform: Arc<dyn Platform>,
     /// The data directory. `None` keeps everything in memory (`-dev`).
     pub data: Option<PathBuf>,
-    /// Name, RPC address and incarnation of this machine. The Raft id is the [`Identity`]'s.
+    /// Name, RPC address and incarnation of this machine. The Raft id comes from the [`Identity`].
     pub peer: Peer,
 }
 
 impl Server {
-    /// Opens the data and starts Raft. A server that was never in a cluster waits for [`Server::initialize`] or for a
-    /// leader that adds it. From now on `router` passes requests to it.
+    /// Opens the data, starts Raft and registers the server with `router`. A server that was never in a
+    /// cluster waits for [`Server::initialize`] or for a leader to add it.
     ///
     /// # Errors
     /// When the data directory is in use, damaged, or belongs to another node or cluster.

@@ -23,18 +23,17 @@ use super::types::{NodeId, Peer, Raft};
 use crate::handle::{Replica, Steward};
 use crate::rpc::{Barrier, Hello, Identity, Method, RemoteError};
 
-/// The leader, as far as this server knows.
+/// The current Raft leader, as seen by this server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leader {
-    /// Its Raft id.
     pub id: NodeId,
-    /// Its name and RPC address.
+    /// The leader's name and RPC address.
     pub peer: Peer,
-    /// Whether it is this server.
+    /// Whether this server is the leader.
     pub here: bool,
 }
 
-/// A running server; clones share it.
+/// A handle to a running server. Clones share the same server.
 #[derive(Clone)]
 pub struct Server {
     pub(super) state: Arc<ServerState>,
@@ -72,7 +71,7 @@ pub(super) struct ServerState {
     pub(super) storage: watch::Sender<Option<String>>,
     /// Whether leadership is being handed over because the disk is full.
     pub(super) handing_over: AtomicBool,
-    /// Whether no other server can take over from this one, whose disk is full.
+    /// Whether this server's disk is full and no other server can take over leadership.
     pub(super) alone: AtomicBool,
     /// For an injected fault: the last entry whose result was returned to the caller, and the catalog at that
     /// time.
@@ -84,7 +83,7 @@ pub(super) struct ServerState {
 }
 
 impl Server {
-    /// Watches the leader.
+    /// Watches for changes of the leader.
     pub fn leader_changes(&self) -> watch::Receiver<Option<Leader>> {
         self.state.leader.subscribe()
     }
@@ -97,7 +96,7 @@ impl Server {
 }
 
 impl ServerState {
-    /// Binds this server to `cluster` permanently, on disk first.
+    /// Binds this server to `cluster` permanently. The binding is written to disk before it takes effect.
     pub(super) fn adopt(&self, cluster: &ClusterId) -> anyhow::Result<()> {
         let directory = self.directory.lock();
         match self.identity.cluster() {
@@ -137,7 +136,7 @@ impl ServerState {
                 refused(format!("this server is in cluster {ours}, not in {theirs}"))
             }
             (None, Some(theirs)) => refused(format!("this server has not joined cluster {theirs}")),
-            (_, None) => refused(format!("{} is in no cluster", peer.name)),
+            (_, None) => refused(format!("{} does not belong to a cluster", peer.name)),
         }
     }
 }

@@ -99,8 +99,8 @@ impl StateMachine {
     }
 
     fn publish(&self, changes: &Changes, commands: &mut Vec<AppliedCommand>) {
-        // The feed comes first: a fresh read waits for the replica and then takes from the feed the index that a client
-        // has to wait for. In the other order that index could be too low.
+        // Update the feed first. A fresh read waits for the replica and then reads from the feed the index
+        // that the client must wait for. In the opposite order, that index could be too low.
         self.feed.push(commands.drain(..), self.catalog.index());
         if changes.everything {
             // A restore produces no command for followers, so they get a snapshot instead.
@@ -171,8 +171,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     }
                     EntryPayload::Normal(proposal) => {
                         let command: Command = decode(&proposal.0).map_err(|error| {
-                            let text =
-                                format!("Raft log entry {index} is not a command that this version knows");
+                            let text = format!(
+                                "Raft log entry {index} contains a command that this version cannot decode"
+                            );
                             io::Error::new(io::ErrorKind::InvalidData, format!("{text}: {error}"))
                         })?;
                         let protocol = command.protocol();

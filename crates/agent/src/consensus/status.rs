@@ -13,7 +13,6 @@ pub type LogEnd = (Option<u64>, u64);
 /// The last entry and the last committed entry of a log.
 #[derive(Debug, Clone, Copy)]
 pub struct LogState {
-    /// The last entry.
     pub end: LogEnd,
     /// The last entry that a majority is known to have.
     pub committed: LogEnd,
@@ -37,7 +36,6 @@ impl Server {
 }
 
 impl ServerState {
-    /// The current state of Raft.
     pub(super) fn status(&self) -> ConsensusStatus {
         let known = self.freshness().known_leader;
         let leader = self.leader.borrow().clone().filter(|_| known);

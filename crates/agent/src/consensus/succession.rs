@@ -56,7 +56,7 @@ pub async fn prepare_successor_of_replica(
     ensure!(replica.cluster().is_some(), "the replica belongs to a cluster that never formed");
     // A client has no Raft configuration, but the catalog lists the servers, possibly including replaced ones.
     let servers = replica.nodes().filter(|row| row.services.contains_key(CONSUL_SERVICE)).count();
-    let last = Last {
+    let last = FinalState {
         // The term of the last entry is unknown here and not needed: the successor starts its own terms.
         id: LogId::new_term_index(1, replica.index()),
         vote: Some(Vote::new(1, id)),
@@ -75,7 +75,7 @@ pub async fn prepare_successor_of_replica(
 async fn prepare(
     disk: &Arc<dyn Disk>,
     data: &Path,
-    last: Last,
+    last: FinalState,
     cluster: &ClusterId,
     id: NodeId,
     peer: Peer,
@@ -83,7 +83,7 @@ async fn prepare(
     let successor = last.catalog.succeeded_by(cluster.clone(), last.voters);
     #[cfg(test)]
     last.tell_simulation(&successor, id);
-    let Last { id: last, vote, .. } = last;
+    let FinalState { id: last, vote, .. } = last;
     let next = data.join(NEXT_FOLDER);
     if disk.exists(&next).with_context(|| format!("cannot access {}", next.display()))? {
         // Left by an interrupted attempt; no server has ever used it.
@@ -112,7 +112,7 @@ async fn prepare(
 }
 
 /// The last state of the old cluster on this machine.
-struct Last {
+struct FinalState {
     /// The catalog after the last entry of its log.
     catalog: Catalog,
     /// The id of that entry.
@@ -126,7 +126,7 @@ struct Last {
 }
 
 #[cfg(test)]
-impl Last {
+impl FinalState {
     fn tell_simulation(&self, successor: &Catalog, id: NodeId) {
         let (from, tail) = &self.tail;
         let entry = |entry: &super::types::Entry| {
@@ -147,12 +147,12 @@ impl Last {
     }
 }
 
-/// The number of voters, or what it will be after a change that is in progress.
+/// The number of voters. During a joint change, the number in the new configuration.
 fn count(halves: &[BTreeSet<NodeId>]) -> usize {
     halves.last().map_or(0, BTreeSet::len)
 }
 
-async fn read(disk: &Arc<dyn Disk>, data: &Path) -> anyhow::Result<Last> {
+async fn read(disk: &Arc<dyn Disk>, data: &Path) -> anyhow::Result<FinalState> {
     let directory = Directory::open(disk, data)?;
     let store = SnapshotStore::on(Arc::clone(disk), &directory.snapshots())?;
     let mut log = open_log(disk, &directory.log())?;
@@ -172,7 +172,7 @@ async fn read(disk: &Arc<dyn Disk>, data: &Path) -> anyhow::Result<Last> {
         match &entry.payload {
             EntryPayload::Normal(proposal) => {
                 let command: Command = rmp_serde::from_slice(&proposal.0).with_context(|| {
-                    format!("Raft log entry {index} is not a command that this version knows")
+                    format!("Raft log entry {index} contains a command that this version cannot decode")
                 })?;
                 // A command that the catalog rejected before is rejected again, so errors are ignored.
                 drop(catalog.apply(index, &command));
@@ -190,7 +190,7 @@ async fn read(disk: &Arc<dyn Disk>, data: &Path) -> anyhow::Result<Last> {
     let id = last.with_context(|| format!("{} holds no data to recover from", folder.display()))?;
     ensure!(catalog.cluster().is_some(), "{} belongs to a cluster that never formed", folder.display());
     let voters = u32::try_from(voters).context("there are too many voters")?;
-    Ok(Last {
+    Ok(FinalState {
         catalog,
         id,
         vote,

@@ -32,7 +32,7 @@ use crate::rpc::{
 
 const WAIT: Duration = Duration::from_mins(1);
 
-/// Polls until `look` returns something.
+/// Polls until `look` returns `Some`.
 async fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + WAIT;
     loop {
@@ -104,7 +104,7 @@ struct Machines {
 }
 
 impl Machines {
-    /// Running machines that are in no cluster.
+    /// Starts machines that do not belong to a cluster yet.
     async fn blank(host: u8, count: usize) -> Self {
         let data = tempfile::tempdir().unwrap();
         let mut machines = Vec::new();
@@ -200,7 +200,7 @@ async fn writes_through_any_server_are_readable_on_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_leader_is_replaced_and_a_waiting_write_goes_through() {
+async fn dead_leader_is_replaced_and_a_retried_write_succeeds() {
     let mut cluster = Machines::born(2, 3).await;
     write(cluster.all[0].server(), "before", "1").await;
     let leader = cluster.leader().await;
@@ -267,7 +267,7 @@ async fn single_server_sleeps_until_it_gets_a_request() {
     write(server, "before", "1").await;
     let deadline = Instant::now() + WAIT;
     while wakes(server).await > 1 {
-        assert!(Instant::now() < deadline, "raft wakes up though there is nothing to do");
+        assert!(Instant::now() < deadline, "Raft keeps waking up while idle");
     }
     write(server, "after", "1").await;
     server.barrier(ReadMode::Default).await.unwrap();
@@ -301,7 +301,7 @@ async fn quickly_restarted_leader_must_be_elected_again() {
     let leader = cluster.leader().await;
     let old = cluster.all[leader].server().state.status().term;
     write(cluster.all[leader].server(), "k", "1").await;
-    // Faster than another server can be elected.
+    // The restart takes less time than electing another server.
     cluster.all[leader].stop().await;
     cluster.all[leader].start(None).await;
     let again = cluster.all[leader].server();
@@ -313,7 +313,7 @@ async fn quickly_restarted_leader_must_be_elected_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_reports_the_last_log_term_to_expose_longer_stale_logs() {
-    // More entries than elections add.
+    // More entries than elections could add to the other servers' logs.
     const TAIL: u64 = 60;
     let mut cluster = Machines::born(12, 3).await;
     // A leader without followers still appends, but acknowledges nothing. If it is deposed before that, try again.
@@ -357,7 +357,7 @@ async fn restarted_voter_does_not_vote_until_the_leader_lease_expires() {
     let leader = cluster.leader().await;
     let (voter, rival) = ((leader + 1) % 3, (leader + 2) % 3);
     write(cluster.all[leader].server(), "k", "v").await;
-    // The leader is stopped too, so that the voter hears nothing from it and can only wait.
+    // Stop the leader too, so that the voter receives no heartbeats and can only wait.
     cluster.all[leader].stop().await;
     cluster.all[voter].stop().await;
     let before = Instant::now();
@@ -379,8 +379,11 @@ async fn restarted_voter_does_not_vote_until_the_leader_lease_expires() {
             Err(error) => assert!(Instant::now() < deadline, "{error}"),
         }
     }
-    assert!(before.elapsed() >= super::timing::ELECTION_MAX, "the leader's lease was over");
-    until("the two elect a leader", || {
+    assert!(
+        before.elapsed() >= super::timing::ELECTION_MAX,
+        "the voter voted before the leader's lease expired"
+    );
+    until("the remaining servers elect a leader", || {
         let led = |machine: &Machine| machine.server().leader_changes().borrow().is_some();
         (led(&cluster.all[voter]) && led(&cluster.all[rival])).then_some(())
     })
@@ -502,7 +505,7 @@ async fn former_leader_reads_writes_that_its_successor_acknowledged() {
     for value_now in ["1", "2", "3"] {
         let leader = cluster.leader().await;
         let former = &cluster.all[leader];
-        // From now on the leader would serve such reads on its lease, for as long as it leads.
+        // This read gives the leader a lease, on which it would serve further reads locally.
         former.server().barrier(ReadMode::Default).await.unwrap();
         former.server().transfer_leadership(None).await.unwrap();
         write(cluster.all[(leader + 1) % 3].server(), "k", value_now).await;
@@ -537,7 +540,8 @@ async fn leader_without_followers_reports_no_known_leader() {
         cluster.all[other].stop().await;
     }
     let alone = cluster.all[leader].server();
-    until("it notices", || (!alone.freshness().known_leader).then_some(())).await;
+    until("the leader notices that it has no quorum", || (!alone.freshness().known_leader).then_some(()))
+        .await;
     assert!(alone.freshness().last_contact > Duration::ZERO);
     assert_eq!(alone.status().await.leader_address, None);
 }
@@ -570,7 +574,7 @@ async fn client_receives_freshness_updates_under_constant_writes() {
     let question = encode(&FollowQuestion { have: None }).unwrap();
     let mut events = connection.follow(Method::Follow, question).await.unwrap();
     let changes = async {
-        // These changes take a minute or more, and each follows the last well before the stream counts as idle.
+        // These writes take a minute or more, and are frequent enough that the stream is never idle.
         for number in 0..1200 {
             let node = NodeRegistration { node: format!("n{number}"), ..NodeRegistration::default() };
             let registration = Registration { node, ..Registration::default() };
@@ -605,7 +609,7 @@ async fn rejects_messages_and_data_from_another_cluster_or_node() {
     let nobody = Identity::new(5, "nobody", None);
     let channel = Channel::new(cluster.all[0].peer.address, None, nobody, tasks.spawner());
     let error = channel.call(Method::RaftVote, Bytes::new(), WAIT).await.unwrap_err();
-    assert!(error.to_string().contains("is in no cluster"), "{error}");
+    assert!(error.to_string().contains("does not belong to a cluster"), "{error}");
     drop(channel);
     cluster.all[0].stop().await;
     let machine = &cluster.all[0];

@@ -32,11 +32,10 @@ const LAG_ENTRIES_MAX: u64 = 40_000;
 const SNAPSHOT_WAIT: Duration = Duration::from_mins(1);
 /// Maximum number of entries in one `AppendEntries` request. The log reader limits their total size.
 const ENTRIES_TOGETHER_MAX: u64 = 512;
-/// A follower that hears nothing from the leader for this long reports that it knows no leader. Longer than
+/// A follower that has no contact with the leader for this long reports that there is no leader. Longer than
 /// the election timeout.
 pub(super) const LEADER_SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// The openraft configuration.
 pub(super) fn raft_config() -> Config {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let config = Config {

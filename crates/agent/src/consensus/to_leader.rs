@@ -64,7 +64,7 @@ impl ServerState {
             // Do not wait for a replaced leader: a client gives up its locks if a session renewal takes too
             // long.
             () = self.replaced(leader, Duration::ZERO), if is_repeatable => {
-                Err(RpcError::Lost("it was replaced".to_owned()))
+                Err(RpcError::Lost("the leader changed".to_owned()))
             }
         };
         match asked {

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::state_machine::StateMachine;
 
-/// Identifies a server in the log. It is derived from the incarnation of the machine, so that a machine that lost its
-/// disk is a new node: a node id must never come back without its data.
+/// A server's Raft id. It is derived from the machine's incarnation, so a machine that lost its disk gets a
+/// new id: Raft is unsafe if a server rejoins under the same id without its data.
 pub type NodeId = u64;
 
 /// An encoded [`corediscover_model::catalog::Command`].
@@ -49,9 +49,9 @@ impl fmt::Display for Reply {
 pub struct Peer {
     /// Name of the machine in the catalog.
     pub name: String,
-    /// Its RPC address (port 8300).
+    /// The server's RPC address (port 8300).
     pub address: SocketAddr,
-    /// The uuid of its data directory.
+    /// The server's incarnation: the UUID of its data directory.
     pub incarnation: String,
 }
 
@@ -83,7 +83,7 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-/// The consensus engine with our storage.
+/// The openraft instance, with this crate's state machine.
 pub(super) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 pub(super) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(super) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;

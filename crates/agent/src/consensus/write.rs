@@ -29,7 +29,7 @@ const REPLACED_WAIT: Duration = Duration::from_millis(250);
 /// Delay before retrying a leader that did not respond.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// An encoded command, with the properties that matter before it is in the log.
+/// An encoded command, with the metadata needed to admit, forward and measure it without decoding it.
 #[derive(Debug, Clone)]
 pub(super) struct Write {
     pub(super) bytes: Bytes,
@@ -90,7 +90,7 @@ impl ServerState {
         let asked = tokio::select! {
             biased;
             asked = channel.call_speaking(write.protocol, Method::ProposeHere, write.bytes, WRITE_WAIT) => asked,
-            () = self.replaced(leader, REPLACED_WAIT) => Err(RpcError::Lost("it was replaced".to_owned())),
+            () = self.replaced(leader, REPLACED_WAIT) => Err(RpcError::Lost("the leader changed".to_owned())),
         };
         match asked {
             Ok(answer) => {
@@ -115,9 +115,9 @@ impl ServerState {
         tokio::time::sleep(patience).await;
     }
 
-    /// Writes a command if this server is the leader; otherwise does nothing. The first command that needs a
-    /// higher protocol version raises the cluster to it, and is rejected while any server does not support
-    /// it.
+    /// Writes a command if this server is the leader, and fails otherwise. The first command that needs a
+    /// higher protocol version raises the cluster's version, and is rejected while any server does not
+    /// support that version.
     pub(super) async fn propose_here(&self, write: Write) -> ProposeAnswer {
         if write.protocol > self.replica.load().protocol() {
             self.raise_protocol(write.protocol).await?;
@@ -162,7 +162,8 @@ impl ServerState {
     }
 }
 
-/// Waits for another leader, but only briefly when there is one, because that one may just be slow.
+/// Waits for the leader to change. If there is a leader (`known`), waits only briefly, because it may just be
+/// slow.
 pub(super) async fn wait_for_change(
     leaders: &mut tokio::sync::watch::Receiver<Option<Leader>>,
     known: bool,
@@ -178,7 +179,7 @@ impl Server {
     /// has not made that decision.
     ///
     /// # Errors
-    /// When this server does not lead, or it is uncertain whether the command was written.
+    /// When this server is not the leader, or it is uncertain whether the command was written.
     pub async fn write_as_leader(&self, command: Command) -> Result<(), ProposeError> {
         let write = Write::new(&command).map_err(|error| ProposeError::Unavailable(error.to_string()))?;
         self.state.write_as_leader(write).await.map(drop)

@@ -38,9 +38,10 @@ const TIMER_INTERVAL: Duration = Duration::from_millis(100);
 const TIMER_INTERVAL_FORMED: Duration = Duration::from_millis(2048);
 /// Request timeout. The protocol retries requests that get no response.
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
-/// Queue length for requests of other servers: there are few, each with one request at a time.
+/// Capacity of the queue of requests from other servers. There are few servers, and each sends one request at
+/// a time.
 const QUESTIONS_MAX: usize = 64;
-/// Queue length for replies of other servers.
+/// Capacity of the queue of replies from other servers.
 const ANSWERS_MAX: usize = 64;
 
 /// Outcome of the protocol.
@@ -55,7 +56,7 @@ pub(crate) enum Decided {
 /// Input of the protocol.
 pub(crate) struct Context {
     pub(crate) me: SeenServer,
-    /// `-bootstrap`.
+    /// Whether `-bootstrap` is set, so that this server forms a cluster by itself.
     pub(crate) alone: bool,
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) disk: Arc<dyn Disk>,
@@ -94,7 +95,7 @@ impl BootstrapHandler {
     }
 }
 
-/// The request handler for the router, and its queue for [`run`].
+/// Creates the request handler for the router, and the queue through which it passes requests to [`run`].
 pub(crate) fn desk() -> (BootstrapHandler, mpsc::Receiver<Question>) {
     let (sender, receiver) = mpsc::channel(QUESTIONS_MAX);
     (BootstrapHandler(sender), receiver)
@@ -192,7 +193,7 @@ impl Driver {
                 },
                 GossipAction::Reply { number, reply } => {
                     if let Some(sender) = self.waiting.remove(&number) {
-                        // The requester may have stopped waiting; it will ask again.
+                        // The requester may have stopped waiting, in which case it retries.
                         drop(sender.send(reply));
                     }
                 }

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::birth::{self, Decided};
 use super::copied_disk;
-use super::members::{self, ClusterInfo, ServerPart, TagSource};
+use super::members::{self, AnnouncedRole, ClusterInfo, TagSource};
 use crate::config::Settings;
 use crate::consensus::{self, Peer, Server};
 use crate::handle::{ClusterKeys, Replica, Topic};
@@ -28,7 +28,7 @@ use crate::role::{self, Machine, Part, Roles, Running, RunningServer, disk};
 use crate::startup::assembly;
 use crate::{AgentState, Birth, leader, rpc};
 
-/// An agent that has read its role from disk, before anything runs.
+/// An agent that has read its role from disk but has not started any task yet.
 pub(crate) struct ClusterNode {
     /// `server` reflects the role on disk, regardless of the flags.
     pub(crate) settings: Settings,
@@ -38,7 +38,7 @@ pub(crate) struct ClusterNode {
     incarnation: Incarnation,
     pub(crate) node_id: String,
     /// The role that the disk records.
-    role: disk::Start,
+    role: disk::StartupRole,
     link: rpc::Link,
     identity: Arc<rpc::Identity>,
     router: Arc<rpc::Router>,
@@ -52,7 +52,7 @@ pub(crate) struct Bound {
     pub(crate) gossip: BoundGossip,
 }
 
-/// The running parts.
+/// The running cluster-facing components of an agent.
 pub(crate) struct RunningNode {
     pub(crate) gossip: Gossip,
     pub(crate) roles: Arc<Roles>,
@@ -148,13 +148,13 @@ impl ClusterNode {
         Ok(Bound { rpc, gossip: gossip.secured(keys, platform, settings.encrypt.never_plain) })
     }
 
-    /// Starts all parts.
+    /// Starts gossip, the server or client role, cluster bootstrap and their background tasks.
     pub(crate) async fn start(&self, bound: Bound) -> anyhow::Result<RunningNode> {
         let Bound { rpc, gossip } = bound;
         let rpc_address = rpc.as_ref().map(rpc::Listener::address).transpose()?;
         if let (Some(address), Some(data)) = (rpc_address, &self.settings.data_dir) {
             let here = SocketAddr::new(self.settings.advertise, address.port());
-            // Must run before other machines see this one.
+            // This check must run before gossip announces this machine.
             consensus::refuse_copy(&*self.site.disk, data, here, &self.identity, &self.spawner).await?;
         }
         if let Some(data) = &self.settings.data_dir {
@@ -230,7 +230,8 @@ impl ClusterNode {
         }
     }
 
-    /// Starts joining. If this disk belongs to a cluster, its id is put in the tags first.
+    /// Starts joining other agents. If the data directory belongs to a cluster, the cluster id is first added
+    /// to the gossip tags.
     async fn start_joining(&self, gossip: &Gossip, tags: &TagSource, part: &Part) -> anyhow::Result<()> {
         let belonging = ClusterInfo::of(&self.replica.load());
         gossip.set_tags(checked(tags.tags(shown(part), &belonging))?).await;
@@ -247,9 +248,9 @@ impl ClusterNode {
         let settings = &self.settings;
         let raft_id = self.identity.node();
         let part = match self.role {
-            disk::Start { server: false, .. } => ServerPart::None,
-            disk::Start { by_flags: true, .. } => ServerPart::ByFlags { raft_id },
-            disk::Start { .. } => ServerPart::Nominated { raft_id, serial: 0 },
+            disk::StartupRole { server: false, .. } => AnnouncedRole::None,
+            disk::StartupRole { by_flags: true, .. } => AnnouncedRole::ByFlags { raft_id },
+            disk::StartupRole { .. } => AnnouncedRole::Nominated { raft_id, serial: 0 },
         };
         let gossip_settings = membership::Settings {
             name: settings.node_name.clone(),
@@ -349,8 +350,8 @@ async fn initialise(server: &Server, certificate: &Certificate, port: u16) -> an
     server.initialize(&certificate.cluster_id, peers).await
 }
 
-/// Publishes to gossip and to the process that started the agent: the cluster id, the agent's role, and whether it
-/// leads.
+/// Publishes the cluster id, the agent's role and whether it is the leader, both to gossip and to the code
+/// that started the agent.
 async fn publish_state(
     state: watch::Sender<AgentState>,
     replica: Arc<Replica>,
@@ -388,7 +389,7 @@ async fn publish_state(
             changed
         });
         let leader_changed = async {
-            // A server that has stopped sends no more changes; its part is replaced soon.
+            // A stopped server sends no more changes; `parts` reports the new role soon.
             if let Some(leaders) = &mut leaders
                 && leaders.changed().await.is_ok()
             {
@@ -413,11 +414,11 @@ fn checked(tags: BTreeMap<String, String>) -> anyhow::Result<Tags> {
     Tags::try_from(tags).context("this node's tags are too long")
 }
 
-fn shown(part: &Part) -> ServerPart {
+fn shown(part: &Part) -> AnnouncedRole {
     let raft_id = part.raft_id;
     match (&part.server, part.nomination) {
-        (None, _) => ServerPart::None,
-        (Some(_), None) => ServerPart::ByFlags { raft_id },
-        (Some(_), Some(serial)) => ServerPart::Nominated { raft_id, serial },
+        (None, _) => AnnouncedRole::None,
+        (Some(_), None) => AnnouncedRole::ByFlags { raft_id },
+        (Some(_), Some(serial)) => AnnouncedRole::Nominated { raft_id, serial },
     }
 }

@@ -19,10 +19,10 @@ use crate::membership::{BoundGossip, Found, Gossip};
 /// File with the machine's last address.
 const FILE: &str = "address.json";
 const FORMAT: Format = Format::new(1);
-/// Timeout of the request to the possible original.
+/// Timeout of the request to the machine that the directory may have been copied from.
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
 /// Number of requests, since a packet may be lost.
-const LOOKS: usize = 2;
+const PROBE_ATTEMPTS: usize = 2;
 
 /// Content of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ struct LastAddress {
 pub(crate) struct ThisAgent<'a> {
     pub(crate) name: &'a str,
     pub(crate) node_id: &'a str,
-    /// Its own gossip address.
+    /// This agent's gossip address.
     pub(crate) address: SocketAddr,
 }
 
@@ -88,7 +88,7 @@ pub(crate) async fn refuse_copy(
 
 /// The result of probing this machine's previous address.
 enum Original {
-    /// An agent with our node id.
+    /// An agent with this agent's node id responded, so the original is still running.
     Lives,
     /// An agent that responds only to peers with its cluster's encryption key. It may be the original.
     Hidden,
@@ -97,7 +97,7 @@ enum Original {
 }
 
 async fn find_original(address: SocketAddr, me: ThisAgent<'_>, bound: &BoundGossip) -> Original {
-    for _ in 0..LOOKS {
+    for _ in 0..PROBE_ATTEMPTS {
         match Gossip::who_is_at(bound, me.name, address, ANSWER_WAIT).await {
             Some(Found::Agent(_, tags)) => {
                 let is_original = tags.as_map().get(TAG_NODE_ID).is_some_and(|id| id == me.node_id);
@@ -186,7 +186,10 @@ mod tests {
         );
         assert!(report.contains("empty data directory"), "{report}");
         tasks.run_until(async {}).await.unwrap();
-        assert!(start(data.path(), "7", elsewhere).await.is_some(), "also after the original has gone");
+        assert!(
+            start(data.path(), "7", elsewhere).await.is_some(),
+            "still rejected after the original stopped"
+        );
     }
 
     #[tokio::test]
@@ -210,7 +213,7 @@ mod tests {
         assert_eq!(start(data.path(), "7", other).await, None);
         let (second, third) = ("127.81.0.5:1".parse().unwrap(), "127.81.0.5:2".parse().unwrap());
         assert_eq!(start(data.path(), "7", second).await, None, "another machine has its address now");
-        assert_eq!(start(data.path(), "7", third).await, None, "nothing answers at its old address");
+        assert_eq!(start(data.path(), "7", third).await, None, "no agent responds at its old address");
     }
 
     #[tokio::test]

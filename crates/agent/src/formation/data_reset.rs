@@ -72,7 +72,7 @@ pub fn reset(
         let name = entry.with_context(|| format!("cannot list {}", data.display()))?.file_name();
         let text = name.to_string_lossy();
         let is_service = text == SERVICES_FOLDER || text == CHECKS_FOLDER;
-        // The protection file concerns the configuration, which does not change with the machine's identity.
+        // The protection file belongs to the configuration, which a reset does not change.
         let stays = text == LOCK_FILE || text == PROTECTION_FILE || text.starts_with(ASIDE);
         if !(stays || keep_services && is_service) {
             put_aside(&name)?;

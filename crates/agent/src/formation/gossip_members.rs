@@ -23,7 +23,7 @@ use crate::rpc::{Identity, RpcError};
 /// The default server RPC port, assumed for an agent that rejects our gossip and so cannot report its port.
 const SERVER_PORT: u16 = 8300;
 
-/// Gossip as [`Members`].
+/// An adapter that implements [`Members`] for [`Gossip`].
 pub(crate) struct GossipMembers {
     pub(crate) gossip: Gossip,
     pub(crate) consensus: Arc<dyn Consensus>,
@@ -34,9 +34,9 @@ pub(crate) struct GossipMembers {
 }
 
 impl GossipMembers {
-    /// Adds the size of our own cluster, including members that are down, because only a machine that is
-    /// alone may be advised to abandon its cluster. Gossip forgets failed members on restart; Raft and the
-    /// catalog do not.
+    /// Updates the size of this agent's cluster in `others` to include members that are down, because only a
+    /// machine that is alone may be advised to abandon its cluster. Gossip forgets failed members on restart;
+    /// Raft and the catalog do not.
     async fn with_own_members(&self, mut others: Vec<OtherCluster>) -> Vec<OtherCluster> {
         if others.is_empty() {
             return others;
@@ -99,7 +99,7 @@ impl GossipMembers {
         }
     }
 
-    /// Compares both clusters in a sentence.
+    /// Describes this agent's cluster and `other` for the error message of a failed join.
     async fn compare(&self, other: &OtherCluster) -> String {
         let mut theirs = None;
         for server in &other.servers {

@@ -38,7 +38,7 @@ const PEERS_MAX: usize = 64;
 /// would otherwise cause a save.
 const SAVE_PACE: Duration = Duration::from_millis(10);
 
-/// Data for this agent's tags.
+/// The inputs from which this agent's gossip tags are built.
 #[derive(Debug, Clone)]
 pub(crate) struct TagSource {
     pub(crate) datacenter: String,
@@ -59,9 +59,9 @@ pub(crate) struct TagSource {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ClusterInfo {
     pub(crate) cluster: Option<ClusterId>,
-    /// How often the cluster was recovered.
+    /// The number of times that the cluster was recovered from a loss of quorum.
     pub(crate) epoch: u64,
-    /// The first cluster in its line of predecessors.
+    /// The original cluster that this one descends from through recoveries.
     pub(crate) origin: Option<ClusterId>,
 }
 
@@ -79,8 +79,9 @@ impl ClusterInfo {
 }
 
 impl TagSource {
-    /// The tags, including the cluster's id once it is known. Names are Consul's where Consul has such a tag.
-    pub(crate) fn tags(&self, part: ServerPart, belonging: &ClusterInfo) -> BTreeMap<String, String> {
+    /// Builds the gossip tags, including the cluster id once it is known. Tags that Consul also has keep
+    /// Consul's names.
+    pub(crate) fn tags(&self, part: AnnouncedRole, belonging: &ClusterInfo) -> BTreeMap<String, String> {
         let role = if part.is_server() { ROLE_SERVER } else { ROLE_CLIENT };
         let mut tags = BTreeMap::from([
             (TAG_ROLE, role.to_owned()),
@@ -94,11 +95,11 @@ impl TagSource {
             ("vsn_max", "3".to_owned()),
         ]);
         match part {
-            ServerPart::None if self.spare => {
+            AnnouncedRole::None if self.spare => {
                 tags.insert(TAG_SPARE, "1".to_owned());
             }
-            ServerPart::None => {}
-            ServerPart::ByFlags { raft_id } => {
+            AnnouncedRole::None => {}
+            AnnouncedRole::ByFlags { raft_id } => {
                 self.server_tags(raft_id, &mut tags);
                 if let Some(expect) = self.expect {
                     tags.insert(TAG_EXPECT, expect.to_string());
@@ -107,7 +108,7 @@ impl TagSource {
                     tags.insert("bootstrap", "1".to_owned());
                 }
             }
-            ServerPart::Nominated { raft_id, serial } => {
+            AnnouncedRole::Nominated { raft_id, serial } => {
                 self.server_tags(raft_id, &mut tags);
                 tags.insert(TAG_NOMINATION, serial.to_string());
             }
@@ -138,16 +139,16 @@ impl TagSource {
 
 /// The server role that an agent announces in its tags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ServerPart {
+pub(crate) enum AnnouncedRole {
     /// A client.
     None,
     /// A server because of its configuration.
     ByFlags { raft_id: u64 },
-    /// A server by nomination; serial 0 if the number of the nomination is unknown.
+    /// A server that autopilot nominated. `serial` is the nomination's number, or 0 if that is unknown.
     Nominated { raft_id: u64, serial: u64 },
 }
 
-impl ServerPart {
+impl AnnouncedRole {
     fn is_server(self) -> bool {
         self != Self::None
     }

@@ -18,12 +18,11 @@ pub struct Keys {
 #[derive(Debug, Clone, Default)]
 pub struct ClusterKeys {
     current: Arc<watch::Sender<Keys>>,
-    /// The latest ring that was offered. It becomes the current one when it is saved.
+    /// The latest keyring that was offered. It becomes the current one once it is saved.
     offered: Arc<watch::Sender<Option<Arc<KeyRing>>>>,
 }
 
 impl ClusterKeys {
-    /// The current keys.
     pub fn current(&self) -> Keys {
         self.current.borrow().clone()
     }

@@ -16,7 +16,7 @@ pub enum ReadMode {
     Stale,
     /// Includes everything that the leader had committed when the read began.
     Default,
-    /// As default, after a majority has confirmed the leader.
+    /// Like `Default`, but a majority first confirms that the leader is still the leader.
     Consistent,
 }
 
@@ -34,7 +34,7 @@ impl ReadMode {
 /// The staleness of a response, for the headers `X-Consul-KnownLeader` and `X-Consul-LastContact`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Freshness {
-    /// Whether the responding server knows a leader.
+    /// Whether the responding server is in contact with a leader.
     pub known_leader: bool,
     /// Time since the last contact with the leader; zero on the leader.
     pub last_contact: Duration,
@@ -59,13 +59,13 @@ pub enum ReadError {
 /// Why a command was not confirmed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ProposeError {
-    /// Not written; a retry is safe.
+    /// The command was not written, so a retry is safe.
     #[error(transparent)]
     NoLeader(#[from] NoLeader),
-    /// Written, but rejected by the catalog, which did not change.
+    /// The command was written to the log, but the catalog rejected it and did not change.
     #[error(transparent)]
     Rejected(#[from] CatalogError),
-    /// Unknown whether it was written: the leader failed during the request.
+    /// The command may or may not have been written, for example because the leader failed during the request.
     #[error("{0}")]
     Uncertain(String),
     /// This server cannot write, for example because its disk is full. Nothing was written.
@@ -77,7 +77,6 @@ pub enum ProposeError {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerRead {
     pub query: ServerQuery,
-    /// The consistency mode.
     pub mode: ReadMode,
     /// Set for a blocking query.
     pub blocking: Option<Blocking>,
@@ -93,7 +92,7 @@ impl ServerRead {
 /// Parameters of a blocking query: respond when the index exceeds `index`, or after `wait`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blocking {
-    /// The index that the client has.
+    /// The index that the client last saw.
     pub index: u64,
     /// Longest time to wait, including jitter.
     pub wait: Duration,
@@ -102,7 +101,6 @@ pub struct Blocking {
 /// An agent's role in Raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConsensusState {
-    /// The leader.
     Leader,
     /// A voter that follows the leader.
     Follower,
@@ -121,13 +119,13 @@ pub struct Peer {
     pub id: u64,
     /// The server's node name.
     pub name: String,
-    /// Address of its RPC port, `ip:8300`.
+    /// The server's RPC address, `ip:8300`.
     pub address: String,
-    /// Whether it has a vote.
+    /// Whether the server is a voter.
     pub voter: bool,
-    /// Whether it is the leader.
+    /// Whether the server is the leader.
     pub leader: bool,
-    /// The incarnation of its disk, which is also its node id.
+    /// The server's incarnation, which is also its node id.
     #[serde(default)]
     pub incarnation: String,
 }
@@ -137,7 +135,6 @@ pub struct Peer {
 pub struct ConsensusStatus {
     /// This agent's role.
     pub state: ConsensusState,
-    /// Raft term.
     pub term: u64,
     /// `ip:8300` of the leader.
     pub leader_address: Option<String>,
@@ -150,11 +147,11 @@ pub struct ConsensusStatus {
     pub last_log_term: Option<u64>,
     /// Index of the last committed entry.
     pub commit_index: u64,
-    /// Index of the last entry applied here.
+    /// Index of the last entry that this agent has applied.
     pub applied_index: u64,
-    /// The servers.
+    /// The servers in the Raft configuration.
     pub peers: Vec<Peer>,
-    /// Message if this server cannot write because its disk is full.
+    /// The message for operators, set while this server's disk is full.
     #[serde(default)]
     pub storage: Option<String>,
 }
@@ -171,7 +168,7 @@ pub trait Consensus: Send + Sync {
     /// Reads server-only data, locally or from a server.
     async fn read(&self, read: ServerRead) -> Result<(ServerAnswer, Freshness), ReadError>;
 
-    /// Age of the local replica.
+    /// Returns how up to date the local replica is.
     fn freshness(&self) -> Freshness;
 
     /// The Raft status. A client gets it from a server, so it may be slightly out of date.

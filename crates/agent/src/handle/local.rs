@@ -56,8 +56,8 @@ pub trait Local: Send + Sync {
         false
     }
 
-    /// Registers or replaces a service with its checks. Returns when it is on disk; the catalog follows shortly
-    /// after.
+    /// Registers or replaces a service with its checks. Returns once the registration is on disk; the catalog
+    /// is updated shortly afterwards.
     async fn register_service(&self, registration: ServiceRegistration) -> Result<(), LocalError>;
 
     /// Removes a service and its checks.

@@ -40,22 +40,20 @@ use super::acl::Acl;
 /// Key in [`Identity::debug_config`]: whether the machines find each other through etcd or a shared file.
 pub const MEETS_IN_ETCD: &str = "MeetsInEtcd";
 
-/// Facts about this agent that do not change while the process runs.
+/// Properties of this agent that do not change while the process runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// UUID of the node, kept in the data directory.
     pub node_id: String,
-    /// Its name in the catalog.
+    /// The node's name in the catalog.
     pub node_name: String,
-    /// Its datacenter.
     pub datacenter: String,
     /// The DNS zone without leading or trailing dots, normally `consul`.
     pub domain: String,
-    /// The address at which other machines reach it.
+    /// The address at which other machines reach this agent.
     pub advertise: IpAddr,
-    /// Whether it was started as a server. [`Consensus::status`] has its current role.
+    /// Whether this agent was started as a server. [`Consensus::status`] has its current role.
     pub server: bool,
-    /// Metadata of the node.
     pub node_meta: BTreeMap<String, String>,
     /// Bound addresses by purpose (`http`, `dns`, `serf_lan`, `server`), for `/v1/agent/self`.
     pub listeners: BTreeMap<String, SocketAddr>,
@@ -69,14 +67,13 @@ pub struct Identity {
 /// the user.
 pub type ReloadRequest = tokio::sync::oneshot::Sender<Result<(), String>>;
 
-/// The parts of the agent that the others use. Cheap to clone.
+/// The agent's shared components. Cheap to clone.
 #[derive(Clone)]
 pub struct AgentHandle {
-    /// Facts about this agent.
     pub identity: Arc<Identity>,
     /// This agent's copy of the catalog.
     pub replica: Arc<Replica>,
-    /// For writes, and for reads with guarantees.
+    /// The replicated log, for writes and consistent reads.
     pub consensus: Arc<dyn Consensus>,
     /// The members of the cluster.
     pub members: Arc<dyn Members>,
@@ -86,7 +83,6 @@ pub struct AgentHandle {
     pub dead_nodes: Arc<ArcSwap<BTreeSet<Arc<str>>>>,
     /// Makes the agent leave the cluster and stop (`PUT /v1/agent/leave`).
     pub leaving: Leaving,
-    /// The change history.
     pub history: History,
     /// The cluster's encryption keys.
     pub keys: ClusterKeys,

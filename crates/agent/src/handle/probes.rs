@@ -10,11 +10,12 @@ use tokio::sync::watch;
 /// A check to run repeatedly.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeOrder {
-    /// Unique number. Results with another one belong to an earlier definition of the check.
+    /// Identifies this definition of the check. Results with a different generation belong to an earlier
+    /// definition.
     pub generation: u64,
-    /// The check's definition.
     pub definition: CheckDefinition,
-    /// Run it soon instead of spreading the first run: the check existed before the agent started.
+    /// Whether to run the check soon instead of staggering its first run. Set for checks that existed before
+    /// the agent started.
     pub soon: bool,
 }
 
@@ -23,7 +24,7 @@ pub type ProbeOrders = Arc<OrdMap<String, Arc<ProbeOrder>>>;
 
 /// The check runner's view of the local state.
 pub trait ProbeBoard: Send + Sync {
-    /// The checks to run; changes with the registrations.
+    /// Watches the set of checks to run, which changes as checks are registered and deregistered.
     fn orders(&self) -> watch::Receiver<ProbeOrders>;
 
     /// Maximum bytes of output kept, unless the check sets a lower limit.

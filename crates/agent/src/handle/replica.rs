@@ -1,6 +1,6 @@
 //! This agent's copy of the catalog, and notifications for readers that wait for a change.
 //!
-//! Readers take the current snapshot without a lock. A change only wakes readers of the changed resource (I7).
+//! Readers take the current snapshot without a lock. A change only wakes readers of the changed resource (invariant I7).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,9 +26,9 @@ pub enum Topic {
     Checks,
     /// Any node, service registration or check.
     Discovery,
-    /// One node and its services (catalog key).
+    /// One node and its services, by the node's catalog key.
     Node(Arc<str>),
-    /// One service with its checks and nodes (catalog key).
+    /// One service with its checks and nodes, by the service's catalog key.
     Service(Arc<str>),
     /// One KV entry.
     Key(Arc<str>),
@@ -107,7 +107,7 @@ impl Replica {
         self.version.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Publishes the catalog after applied entries, and wakes the watchers of what changed.
+    /// Publishes the catalog after entries were applied, and wakes the watchers of the changed resources.
     pub fn publish(&self, catalog: Arc<Catalog>, changes: &Changes) {
         if changes.everything {
             return self.replace(catalog);
@@ -127,7 +127,7 @@ impl Replica {
         }
     }
 
-    /// Replaces the catalog by another one, from an installed snapshot, and wakes all watchers.
+    /// Replaces the whole catalog, as when a snapshot is installed, and wakes all watchers.
     pub fn replace(&self, catalog: Arc<Catalog>) {
         let downstream = self.downstream.lock();
         if let Some(other) = &*downstream {
@@ -143,8 +143,8 @@ impl Replica {
         }
     }
 
-    /// From now on `other` gets every update, before the watchers here are woken. Nothing else may publish to
-    /// `other`, and this replica must not be behind it, or indexes would go backwards.
+    /// Forwards every future update to `other`, before this replica's watchers are woken. Nothing else may
+    /// publish to `other`, and this replica must not be behind it, or indexes would go backwards.
     pub fn attach(&self, other: Arc<Self>) {
         let mut downstream = self.downstream.lock();
         other.replace(self.snapshot());
@@ -342,7 +342,7 @@ mod tests {
         let successor = replica.load().succeeded_by(ClusterId::from_random(3), 1);
         replica.replace(Arc::new(successor));
         let (index, _) = blocking(&replica, topic, 90, Duration::from_mins(5), read).await;
-        assert_eq!(index, 80, "also for a later query with an index of the old cluster");
+        assert_eq!(index, 80, "a later query with an index of the old cluster returns at once too");
         assert!(begin.elapsed() < Duration::from_secs(1), "the query must not have timed out");
     }
 

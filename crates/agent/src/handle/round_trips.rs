@@ -6,7 +6,8 @@ use tokio::sync::{broadcast, watch};
 /// Number of measurements buffered for a slow subscriber. There is one every few seconds.
 const MEASUREMENTS_WAITING_MAX: usize = 64;
 
-/// Gossip's round-trip measurements, and the note that it attaches to probes. Clones share both.
+/// Gossip's round-trip measurements, and the note (a small payload) that gossip attaches to probes. Clones
+/// share both.
 #[derive(Debug, Clone)]
 pub struct RoundTrips {
     note: watch::Sender<Note>,
@@ -14,7 +15,7 @@ pub struct RoundTrips {
 }
 
 impl Default for RoundTrips {
-    /// Without gossip: nothing is measured.
+    /// Creates a handle that is not connected to gossip, so nothing is measured.
     fn default() -> Self {
         Self { note: watch::Sender::default(), measured: broadcast::Sender::new(MEASUREMENTS_WAITING_MAX) }
     }
@@ -26,7 +27,8 @@ impl RoundTrips {
         self.note.send_replace(note);
     }
 
-    /// All round trips that this agent measures from now on. Members of release 0.1 are never measured.
+    /// Subscribes to the round trips that this agent measures from now on. Members that run release 0.1 are
+    /// never measured.
     pub fn subscribe(&self) -> broadcast::Receiver<RoundTrip> {
         self.measured.subscribe()
     }

@@ -17,28 +17,28 @@ pub enum Order {
     Report,
     /// Query the role that the cluster assigns to the server with this Raft id.
     Standing {
-        /// Its Raft id.
+        /// The server's Raft id.
         id: u64,
         /// The nomination that made it a server; `None` if its configuration did.
         nomination: Option<u64>,
     },
-    /// This server wants to leave, and should be replaced first.
+    /// Announce that a server wants to leave, so that it is replaced first.
     Depart {
-        /// Its Raft id.
+        /// The server's Raft id.
         id: u64,
     },
-    /// Remove this server; its agent continues as a client.
+    /// Remove a server from the Raft configuration; its agent continues as a client.
     Retire(Which),
     /// Transfer leadership to another server.
     Transfer(Option<Which>),
-    /// Replace a server by a client.
+    /// Replace a server with a client.
     Replace {
-        /// The server's name; `None` for the dead one.
+        /// The server's name, or `None` to replace the dead server.
         old: Option<String>,
         /// The client's name; `None` for the best candidate.
         new: Option<String>,
     },
-    /// Set the number of servers.
+    /// Set the desired number of servers.
     Want(u32),
     /// Renew the session with this id, in lower case.
     Renew(String),
@@ -54,16 +54,16 @@ impl Order {
 /// How an operator names a server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Which {
-    /// Its node id as in `list-peers`, its Raft id (16 hexadecimal digits), or its node name.
+    /// The server's node id as shown by `list-peers`, its Raft id (16 hexadecimal digits), or its node name.
     Id(String),
-    /// The address of its RPC port.
+    /// The server's RPC address.
     Address(String),
 }
 
 /// The leader's reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OrderReply {
-    /// Done, or started.
+    /// The command was executed or started.
     Done,
     /// Reply to [`Order::Report`].
     Report(Box<Report>),

@@ -13,7 +13,7 @@ const KEPT_MAX: usize = 256;
 /// The latest events, the oldest first.
 type RecentEvents = VecDeque<Arc<UserEvent>>;
 
-type Judge = Box<dyn Fn(&UserEvent) -> bool + Send + Sync>;
+type EventFilter = Box<dyn Fn(&UserEvent) -> bool + Send + Sync>;
 
 /// The filter for incoming user events, and the recent events that passed it. Clones share both.
 #[derive(Clone, Default)]
@@ -21,7 +21,7 @@ pub struct UserEvents(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    judge: OnceLock<Judge>,
+    judge: OnceLock<EventFilter>,
     recent: watch::Sender<RecentEvents>,
 }
 

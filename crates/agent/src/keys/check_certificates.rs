@@ -6,7 +6,7 @@ use corediscover_host::tls::{Authorities, Identity};
 use crate::checks::{AgentTls, Connectors};
 use crate::config::{CheckTls, Settings};
 
-/// Builds the TLS connectors for checks. They use the agent's certificates only if the settings say so.
+/// Builds the TLS connectors for checks. They use the agent's certificates only if that is configured.
 ///
 /// # Errors
 /// If a file cannot be used. The error names the file and the problem.

@@ -28,7 +28,7 @@ pub const KEY_RING_FORMAT: Format = Format::new(1);
 
 /// Content of the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Stored {
+struct KeyringFile {
     /// `None` if the machine was moved to a cluster without a key. A file that lacks this field is damaged.
     #[serde(deserialize_with = "Option::deserialize")]
     ring: Option<KeyRing>,
@@ -70,7 +70,7 @@ impl NextKey {
             })?),
         };
         KEY_RING_FORMAT
-            .encode(&Stored { ring: key.map(KeyRing::new), given })
+            .encode(&KeyringFile { ring: key.map(KeyRing::new), given })
             .context("cannot encode the keyring")
     }
 }
@@ -120,7 +120,7 @@ impl KeyStore {
             {
                 tracing::warn!("ignoring the key in `encrypt`: it is not in the cluster's keyring");
             }
-            let now = Stored { ring: Some(ring.clone()), given: store.given.clone() };
+            let now = KeyringFile { ring: Some(ring.clone()), given: store.given.clone() };
             if stored.as_ref() != Some(&now) {
                 store.save(&ring);
             }
@@ -166,7 +166,7 @@ impl KeyStore {
 
     fn save(&self, ring: &KeyRing) {
         let Some(path) = &self.path else { return };
-        let stored = Stored { ring: Some(ring.clone()), given: self.given.clone() };
+        let stored = KeyringFile { ring: Some(ring.clone()), given: self.given.clone() };
         let written = KEY_RING_FORMAT
             .encode(&stored)
             .map_err(anyhow::Error::from)
@@ -188,7 +188,7 @@ fn was_in_a_cluster(disk: &dyn Disk, folder: Option<&Path>) -> bool {
     folder.is_some_and(|folder| has_cluster_state(disk, folder))
 }
 
-fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Option<Stored>> {
+fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Option<KeyringFile>> {
     let Some(bytes) = read_if_there_on(disk, path)? else { return Ok(None) };
     let advice = "copy the file from another machine in the cluster, or remove it and pass the cluster's key with -encrypt-file";
     KEY_RING_FORMAT.decode(&bytes).map(Some).map_err(|error| error.about_secrets(path, advice))
@@ -305,7 +305,7 @@ mod tests {
         assert_eq!(
             ring(folder.path(), Some(&key(1)), Some(&known)),
             Some(known),
-            "the cluster's keyring wins"
+            "the cluster's keyring takes precedence"
         );
     }
 

@@ -12,11 +12,12 @@ use tokio_util::sync::CancellationToken;
 use crate::AgentState;
 use crate::handle::ClusterKeys;
 
-/// How long all members must have had the key. An agent that restarts without it is invisible for a few
-/// seconds.
+/// How long all members must have had the key before plaintext is disabled. The delay is needed because an
+/// agent that restarts without the key goes unnoticed for a few seconds.
 const SETTLE_AFTER: Duration = Duration::from_mins(1);
 
-/// Runs until `stop`.
+/// Disables plaintext once this agent is the leader and all live members have had the key for
+/// [`SETTLE_AFTER`]. Runs until `stop` is cancelled.
 pub(crate) async fn end_when_all_have_the_key(
     keys: ClusterKeys,
     mut state: watch::Receiver<AgentState>,

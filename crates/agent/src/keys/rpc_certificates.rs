@@ -37,7 +37,7 @@ fn read_files(wanted: &RpcTls, is_server: bool) -> anyhow::Result<Certificates> 
         && let Some(objection) = authorities.objection(identity, own_name)?
     {
         tracing::warn!(
-            hint = "`corediscover tls cert create` creates a new one, and `reload` loads it",
+            hint = "`corediscover tls cert create` creates a new certificate, and `reload` loads it",
             "other agents do not accept this machine's certificate: {objection}"
         );
     }

@@ -21,18 +21,17 @@ const LOOK_PAUSE_MAX: Duration = Duration::from_mins(1);
 
 /// One server's ACL maintenance task.
 pub struct AclDuty {
-    /// The secret of the management token in its configuration.
+    /// The secret of the initial management token in this server's configuration.
     pub management: Option<Secret>,
     /// The server's catalog.
     pub replica: Arc<Replica>,
-    /// For writes.
     pub consensus: Arc<dyn Consensus>,
-    /// Randomness and clock.
+    /// The source of random numbers and wall-clock time.
     pub platform: Arc<dyn Platform>,
 }
 
 impl AclDuty {
-    /// Runs while the server runs; it writes while `leading` is true.
+    /// Runs until `stop` is cancelled, and writes only while `leading` is true.
     ///
     /// # Errors
     /// Never.

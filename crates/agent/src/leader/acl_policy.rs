@@ -19,13 +19,13 @@ use crate::handle::{Consensus, ReadMode, Replica, Topic};
 const POLL: Duration = Duration::from_millis(1024);
 
 /// One agent's ACL policy task.
-pub(crate) struct PolicyDuty {
+pub(crate) struct AclPolicyTask {
     pub(crate) replica: Arc<Replica>,
     pub(crate) consensus: Arc<dyn Consensus>,
     pub(crate) members: MembersReceiver,
 }
 
-impl PolicyDuty {
+impl AclPolicyTask {
     /// Runs until `stop` is cancelled, and writes only while `leading` is true.
     pub(crate) async fn run(
         mut self,

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 pub use self::acl::AclDuty;
-pub(super) use self::acl_policy::PolicyDuty;
+pub(super) use self::acl_policy::AclPolicyTask;
 use self::tombstones::Tombstones;
 use crate::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
 
@@ -41,12 +41,10 @@ const RECONCILE_PACE: Duration = Duration::from_micros(200);
 /// The members from gossip, updated on each change.
 pub type MembersReceiver = watch::Receiver<MemberList>;
 
-/// Facts about this server.
+/// The settings of the leader's tasks.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Its node name.
     pub node_name: String,
-    /// Its datacenter.
     pub datacenter: String,
     /// The initial autopilot configuration, for a cluster that has none.
     pub autopilot: Autopilot,
@@ -62,11 +60,12 @@ pub fn start(
     spawner: &Spawner,
 ) {
     let (seen, heard) = (MemberList::default(), BTreeSet::new());
-    let duties = Duties { settings, replica, consensus, members, leading, seen, heard };
+    let duties = LeaderTasks { settings, replica, consensus, members, leading, seen, heard };
     spawner.start("leader", duties.run(spawner.stop_token()));
 }
 
-/// Keeps `dead` equal to the members that gossip has found dead. Runs on every agent; `own_name` is never included.
+/// Starts a task that keeps `dead` in sync with the members that gossip has marked as failed. Runs on every
+/// agent; `own_name` is never included.
 pub fn follow_dead_nodes(
     own_name: String,
     replica: Arc<Replica>,
@@ -95,19 +94,19 @@ pub fn follow_dead_nodes(
     });
 }
 
-struct Duties {
+struct LeaderTasks {
     settings: Settings,
     replica: Arc<Replica>,
     consensus: Arc<dyn Consensus>,
     members: MembersReceiver,
     leading: watch::Receiver<bool>,
-    /// The members at the last call of [`Duties::listen`].
+    /// The members at the last call of [`LeaderTasks::listen`].
     seen: MemberList,
     /// See [`LeaderView::heard`].
     heard: BTreeSet<Key>,
 }
 
-impl Duties {
+impl LeaderTasks {
     async fn run(mut self, stop: CancellationToken) -> anyhow::Result<()> {
         tokio::select! {
             biased;
@@ -126,7 +125,7 @@ impl Duties {
             if *self.leading.borrow_and_update() {
                 let mut leading = self.leading.clone();
                 tokio::select! {
-                    // The loss of leadership comes first: a former leader must not write any more.
+                    // Check for a loss of leadership first: a former leader must not write any more.
                     biased;
                     _ = leading.wait_for(|leads| !leads) => {}
                     () = self.lead() => return,
@@ -151,7 +150,7 @@ impl Duties {
         self.seen = members;
     }
 
-    /// One term of leadership; the future is dropped when the term ends.
+    /// Runs the leader's tasks for one term. The future is dropped when the term ends.
     async fn lead(&mut self) {
         let since = Instant::now();
         let mut tombstones = Tombstones::default();
@@ -180,22 +179,25 @@ impl Duties {
             let done = async {
                 if !is_fresh {
                     // Reconciliation must see what earlier leaders wrote.
-                    self.consensus.barrier(ReadMode::Default).await?;
+                    self.consensus
+                        .barrier(ReadMode::Default)
+                        .await
+                        .context("cannot catch up with the Raft log")?;
                     is_fresh = true;
                 }
-                self.reconcile(since.elapsed()).await?;
-                self.reap(&mut tombstones).await?;
+                self.reconcile(since.elapsed()).await.context("cannot write all members to the catalog")?;
+                self.reap(&mut tombstones).await.context("cannot remove expired KV tombstones")?;
                 self.configure_autopilot().await.context("cannot apply the configured autopilot settings")
             };
             let pause = match done.await {
-                // In the first round, run again as soon as the grace period for nodes that gossip has not seen yet is
-                // over.
+                // Early in the term, run again as soon as the grace period ends for nodes that gossip has not
+                // seen yet.
                 Ok(()) => match UNHEARD_GRACE.saturating_sub(since.elapsed()) {
                     Duration::ZERO => RECONCILE_INTERVAL,
                     grace => grace,
                 },
                 Err(error) => {
-                    tracing::warn!("cannot write all members to the catalog: {error:#}");
+                    tracing::warn!("a leader task failed, retrying: {error:#}");
                     RETRY_PAUSE
                 }
             };

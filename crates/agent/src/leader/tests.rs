@@ -121,11 +121,11 @@ async fn only_a_leader_writes_members_to_the_catalog() {
     assert_eq!(machine.proposals.load(Ordering::SeqCst), 0);
 
     server.leading.send_replace(true);
-    until("all are there", || machine.health("web") == Some(Status::Passing)).await;
+    until("the members are in the catalog", || machine.health("web") == Some(Status::Passing)).await;
     server.members.send_replace(members(&[("me", MemberStatus::Alive), ("web", MemberStatus::Failed)]));
-    until("dead", || machine.health("web") == Some(Status::Critical)).await;
+    until("the failed member is critical", || machine.health("web") == Some(Status::Critical)).await;
     server.members.send_replace(members(&[("me", MemberStatus::Alive)]));
-    until("gone", || machine.health("web").is_none()).await;
+    until("the reaped member is removed", || machine.health("web").is_none()).await;
     let proposals = machine.proposals.load(Ordering::SeqCst);
     tokio::time::sleep(Duration::from_mins(5)).await;
     assert_eq!(machine.proposals.load(Ordering::SeqCst), proposals, "nothing changed, so nothing is written");
@@ -135,7 +135,7 @@ async fn only_a_leader_writes_members_to_the_catalog() {
     tokio::time::sleep(Duration::from_mins(5)).await;
     assert_eq!(machine.proposals.load(Ordering::SeqCst), proposals);
     server.leading.send_replace(true);
-    until("the new one is there", || machine.health("db") == Some(Status::Passing)).await;
+    until("the new member is in the catalog", || machine.health("db") == Some(Status::Passing)).await;
     server.tasks.run_until(async {}).await.unwrap();
 }
 
@@ -149,7 +149,7 @@ async fn failed_writes_are_retried_and_removed_members_are_restored() {
     until("written", || server.machine.health("web") == Some(Status::Passing)).await;
     let removal = Deregistration { node: "web".to_owned(), ..Deregistration::default() };
     server.machine.write(&Command::Deregister(removal)).unwrap();
-    until("put back", || server.machine.health("web") == Some(Status::Passing)).await;
+    until("the member is restored", || server.machine.health("web") == Some(Status::Passing)).await;
     server.tasks.run_until(async {}).await.unwrap();
 }
 
@@ -163,7 +163,7 @@ async fn configured_autopilot_settings_apply_until_an_operator_changes_them() {
     let autopilot = Autopilot::default();
     machine.write(&Command::Servers(ServersCommand::Configure { autopilot, if_index: None })).unwrap();
     tokio::time::sleep(Duration::from_mins(5)).await;
-    assert!(cleans(), "an operator has changed them");
+    assert!(cleans(), "the operator's settings are kept");
     server.tasks.run_until(async {}).await.unwrap();
 }
 
@@ -196,9 +196,9 @@ async fn every_agent_tracks_dead_members_and_bumps_the_replica_version() {
     follow_dead_nodes("me".to_owned(), replica.clone(), receiver, dead.clone(), &tasks.spawner());
     let version = replica.version();
     sender.send_replace(members(&[("me", MemberStatus::Alive), ("Web", MemberStatus::Failed)]));
-    until("known", || dead.load().contains("web")).await;
+    until("the failed member is listed", || dead.load().contains("web")).await;
     assert_ne!(replica.version(), version);
     sender.send_replace(members(&[("me", MemberStatus::Alive), ("Web", MemberStatus::Alive)]));
-    until("known", || dead.load().is_empty()).await;
+    until("the recovered member is not listed", || dead.load().is_empty()).await;
     tasks.run_until(async {}).await.unwrap();
 }

@@ -1,4 +1,5 @@
-//! Decides when the tombstones of deleted keys can be removed: when no blocking query can still need them.
+//! Decides when the tombstones of deleted KV entries can be removed, which is when no blocking query can
+//! still need them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,7 +13,7 @@ const TOMBSTONE_AGE: Duration = Duration::from_mins(15);
 /// Shortest time between two observations, which limits the precision of the age.
 const OBSERVE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The catalog's index at earlier times.
+/// A record of the catalog's index over time, from which the age of tombstones is derived.
 #[derive(Debug, Default)]
 pub(super) struct Tombstones {
     /// Oldest first; at most [`TOMBSTONE_AGE`] / [`OBSERVE_INTERVAL`] entries, plus one that is old enough.
@@ -26,7 +27,8 @@ impl Tombstones {
         if !is_early {
             self.observed.push_back((now, index));
         }
-        // Without tombstones `due` is not called. Of all old observations only the newest is needed.
+        // Prune here, because `due` is not called while there are no tombstones. Only the newest expired
+        // observation is needed.
         while self.observed.get(1).is_some_and(|(at, _)| *at + TOMBSTONE_AGE <= now) {
             self.observed.pop_front();
         }

@@ -1,5 +1,5 @@
 //! Starts the background tasks for ACLs. Every agent runs all of them, because any member may become the leader of a cluster with
-//! ACLs, whatever its own configuration says.
+//! ACLs, regardless of its own configuration.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::AgentState;
 use crate::acl::{Acl, PolicyFile, Setup};
 use crate::config::{Settings, remember_acls};
 use crate::formation::cluster_node::RunningNode;
-use crate::leader::{AclDuty, PolicyDuty};
+use crate::leader::{AclDuty, AclPolicyTask};
 
 /// Creates the agent's ACLs and starts their tasks.
 pub(crate) fn start(
@@ -30,8 +30,11 @@ pub(crate) fn start(
         .start("acl policy", acl.clone().follow_cluster_policy(policy_file, node.gossip.changes(), stop()));
 
     let leading = leading(node.state.clone(), spawner);
-    let duty =
-        PolicyDuty { replica: replica.clone(), consensus: consensus.clone(), members: node.gossip.changes() };
+    let duty = AclPolicyTask {
+        replica: replica.clone(),
+        consensus: consensus.clone(),
+        members: node.gossip.changes(),
+    };
     spawner.start("acl policy duty", duty.run(leading.clone(), stop()));
 
     let own = &settings.acl.settings;

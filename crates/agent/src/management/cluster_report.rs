@@ -27,7 +27,9 @@ pub(crate) async fn ask(
     let answer = connection.call(Method::Order, encode(&Order::Report)?, ANSWER_WAIT).await;
     connection.close();
     match decode::<OrderAnswer>(&answer?)? {
-        Ok(OrderReply::Report(report)) => Ok((cluster.context("the server is in no cluster yet")?, *report)),
+        Ok(OrderReply::Report(report)) => {
+            Ok((cluster.context("the server has not joined a cluster yet")?, *report))
+        }
         Ok(_) => anyhow::bail!("the server's response is not a report"),
         Err(error) => anyhow::bail!("the server did not return a report: {error}"),
     }

@@ -1,5 +1,5 @@
-//! Autopilot: on the leader, executes what `model::sync::servers` decides, one action at a time, and handles
-//! operator commands about the servers.
+//! Autopilot. On the leader, it executes the actions that `model::sync::servers` decides on, one at a time,
+//! and handles operator commands about the servers.
 
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
@@ -24,7 +24,7 @@ use crate::handle::{
     Steward as CommandHandler, Topic, Which,
 };
 
-/// Polling interval while nothing seems to change, since learners catch up in the meantime.
+/// Polling interval. Polling is needed because a learner can catch up without any notification.
 const LOOK_INTERVAL: Duration = Duration::from_millis(256);
 /// Retry delay after a failed change.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -55,7 +55,7 @@ pub(crate) struct AutopilotTask {
     began: Instant,
     steward: Mutex<Steward>,
     /// See [`AutopilotTask::members`].
-    members: Mutex<Option<Usable>>,
+    members: Mutex<Option<UsableMembers>>,
     /// Notified when an operator command has changed something.
     changed: Notify,
     /// Held while an action is decided and executed, so that the next decision sees the result.
@@ -63,14 +63,14 @@ pub(crate) struct AutopilotTask {
 }
 
 /// The cached result of [`usable`] for a member list and a protocol version.
-struct Usable {
+struct UsableMembers {
     of: MemberList,
     protocol: u32,
     members: Arc<Vec<Member>>,
 }
 
 /// The state of the cluster that a decision is based on, as owned data.
-struct Facts {
+struct DecisionInput {
     configured: Vec<ConfiguredServer>,
     joint: bool,
     members: Arc<Vec<Member>>,
@@ -79,7 +79,7 @@ struct Facts {
     wall: u64,
 }
 
-impl Facts {
+impl DecisionInput {
     /// Returns `None` until the cluster has formed.
     fn view(&self) -> Option<View<'_>> {
         Some(View {
@@ -106,7 +106,7 @@ impl AutopilotTask {
         })
     }
 
-    /// Runs while the server runs.
+    /// Runs autopilot until `stop` is cancelled.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) -> anyhow::Result<()> {
         let mut leaders = self.context.server.leader_changes();
         let mut table = self.context.replica.watch(Topic::Servers);
@@ -172,14 +172,14 @@ impl AutopilotTask {
             return last.members.clone();
         }
         let members = usable(now.to_vec(), protocol);
-        *last = Some(Usable { of: now, protocol, members: members.clone() });
+        *last = Some(UsableMembers { of: now, protocol, members: members.clone() });
         members
     }
 
-    fn facts(&self) -> Facts {
+    fn facts(&self) -> DecisionInput {
         let (configured, joint) = self.context.server.configuration();
         let catalog = self.context.replica.snapshot();
-        Facts {
+        DecisionInput {
             configured,
             joint,
             members: self.members(catalog.protocol()),
@@ -200,7 +200,7 @@ impl AutopilotTask {
         matches!(tokio::time::timeout(APPLIED_WAIT, applied).await, Ok(Ok(())))
     }
 
-    fn next_action(&self, facts: &Facts) -> Option<Action> {
+    fn next_action(&self, facts: &DecisionInput) -> Option<Action> {
         let view = facts.view()?;
         self.steward.lock().step(self.began.elapsed(), &view)
     }
@@ -209,8 +209,8 @@ impl AutopilotTask {
     async fn look(&self) -> Instant {
         let _turn = self.turn.lock().await;
         let facts = self.facts();
-        // Usually the whole log is applied and there is nothing to do. Only an action needs to know what Raft
-        // has accepted since then, and that query wakes Raft up.
+        // Fast path: usually the whole log is applied and there is nothing to do. Querying Raft for newer
+        // entries wakes it up, so do that only before an action.
         if facts.catalog.index() >= self.context.server.log_end() && self.next_action(&facts).is_none() {
             return next_tick(LOOK_INTERVAL);
         }
@@ -226,7 +226,7 @@ impl AutopilotTask {
             Err(error) => {
                 tracing::warn!(
                     action = describe(&action, &facts),
-                    "autopilot cannot change the servers: {error}"
+                    "autopilot cannot change the Raft configuration or server table: {error}"
                 );
                 Instant::now() + RETRY_INTERVAL
             }
@@ -266,7 +266,7 @@ impl AutopilotTask {
         Ok(())
     }
 
-    async fn transfer(&self, to: Option<&Which>, facts: &Facts) -> Result<(), OrderError> {
+    async fn transfer(&self, to: Option<&Which>, facts: &DecisionInput) -> Result<(), OrderError> {
         let to = to.map(|which| find(which, &facts.configured)).transpose()?;
         if to.is_some_and(|server| !server.voter) {
             return Err(OrderError::Refused("that server is not a voter yet".to_owned()));
@@ -412,12 +412,12 @@ fn peer(member: &ServerMember) -> Peer {
 }
 
 /// The name of the server with this Raft id, for the log.
-fn name_of(id: u64, facts: &Facts) -> &str {
+fn name_of(id: u64, facts: &DecisionInput) -> &str {
     facts.configured.iter().find(|server| server.id == id).map_or("a former server", |server| &server.name)
 }
 
-/// An action in words, for the log.
-fn describe(action: &Action, facts: &Facts) -> String {
+/// Describes an action for the log.
+fn describe(action: &Action, facts: &DecisionInput) -> String {
     let name = |id: u64| name_of(id, facts);
     match action {
         Action::Change(ServerChange::AddLearner(member)) => format!("add {} as a learner", member.name),
@@ -437,7 +437,7 @@ fn describe(action: &Action, facts: &Facts) -> String {
 }
 
 /// Logs which server was added, removed or replaced, and why.
-fn audit(action: &Action, facts: &Facts) {
+fn audit(action: &Action, facts: &DecisionInput) {
     let name = |id: u64| name_of(id, facts);
     match action {
         Action::Change(ServerChange::Replace { old, new }) => {

@@ -36,7 +36,7 @@ impl SessionClock {
         Arc::new(Self { server, replica, platform, began: Instant::now(), timekeeper: Mutex::default() })
     }
 
-    /// Runs while the server runs.
+    /// Expires sessions and lock delays while `leading` is true, until `stop` is cancelled.
     pub(crate) async fn run(
         self: Arc<Self>,
         mut leading: watch::Receiver<bool>,
@@ -111,7 +111,7 @@ impl SessionClock {
         let begins = if let SessionCommand::Count { timekeeper } = command { Some(timekeeper) } else { None };
         if let SessionCommand::TimeOver { sessions, .. } = &command {
             for id in sessions {
-                tracing::info!(id, "a session was not renewed in time");
+                tracing::info!(id, "invalidating a session that was not renewed within its TTL");
             }
         }
         self.server.write_as_leader(Command::Table(TableCommand::Sessions(command))).await?;

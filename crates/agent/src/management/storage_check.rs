@@ -15,7 +15,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Interval between checks while the catalog is up to date.
 const LOOK_PAUSE: Duration = Duration::from_mins(1);
 
-/// Runs until `stop`. `full` has a message as long as the disk is full.
+/// Keeps the catalog in sync with `full`, which holds a message while the disk is full. Runs until `stop` is
+/// cancelled.
 pub(crate) async fn run(
     node: String,
     mut full: watch::Receiver<Option<String>>,

@@ -14,14 +14,14 @@ const ADDRESSES_PER_NAME_MAX: usize = 64;
 
 /// A parsed host and port.
 #[derive(Debug, PartialEq, Eq)]
-struct Place<'a> {
+struct HostPort<'a> {
     host: &'a str,
     port: u16,
 }
 
-/// All socket addresses of `text`.
+/// Resolves `text` (a host with an optional port) to all its socket addresses.
 pub(super) async fn resolve(text: &str, default_port: u16) -> anyhow::Result<Vec<SocketAddr>> {
-    let Place { host, port } = parse(text, default_port)?;
+    let HostPort { host, port } = parse(text, default_port)?;
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
     }
@@ -37,7 +37,7 @@ pub(super) async fn resolve(text: &str, default_port: u16) -> anyhow::Result<Vec
     Ok(addresses)
 }
 
-fn parse(text: &str, default_port: u16) -> anyhow::Result<Place<'_>> {
+fn parse(text: &str, default_port: u16) -> anyhow::Result<HostPort<'_>> {
     let text = text.trim();
     if text.starts_with("provider=") {
         return Err(anyhow::anyhow!("cloud auto-join (`{text}`) is not supported"))
@@ -65,12 +65,12 @@ fn parse(text: &str, default_port: u16) -> anyhow::Result<Place<'_>> {
         Some(port) => port.parse().with_context(|| format!("`{port}` is not a port"))?,
         None => default_port,
     };
-    Ok(Place { host, port })
+    Ok(HostPort { host, port })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Place, parse, resolve};
+    use super::{HostPort, parse, resolve};
 
     #[test]
     fn parses_hosts_ports_and_brackets() {
@@ -84,7 +84,7 @@ mod tests {
             ("[fd00::1]:7000", "fd00::1", 7000),
         ];
         for (text, host, port) in good {
-            assert_eq!(parse(text, 8301).unwrap(), Place { host, port }, "{text}");
+            assert_eq!(parse(text, 8301).unwrap(), HostPort { host, port }, "{text}");
         }
         for text in ["", ":8301", "[fd00::1", "[fd00::1]x", "n1:port", "n1:70000", "provider=aws tag=x"] {
             assert!(parse(text, 8301).is_err(), "{text}");

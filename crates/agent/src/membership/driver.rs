@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::flaps::Failures;
-use super::secured::Secured;
+use super::secured::GossipSecurity;
 use super::streams::{Report, Streams};
 use crate::handle::{Keys, RoundTrips, UserEvents};
 use crate::telemetry::{
@@ -26,7 +26,7 @@ use crate::telemetry::{
     UDP_RECEIVED, UDP_SENT,
 };
 
-/// Datagrams read before other events are handled.
+/// Maximum number of datagrams read before other events are handled.
 const DATAGRAMS_PER_TURN: usize = 128;
 /// Minimum time between socket warnings, so that a broken network does not flood the log.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -35,7 +35,7 @@ const PUBLISH_PACE: Duration = Duration::from_micros(200);
 /// Maximum number of simultaneous joins that are logged by name. Beyond that only the count is logged.
 const JOINED_NAMED_MAX: usize = 8;
 
-/// Requests of [`super::Gossip`] handles.
+/// Requests from [`super::Gossip`] handles to the driver.
 #[derive(Debug)]
 pub(super) enum Command {
     Join { to: SocketAddr, reply: oneshot::Sender<Result<(), JoinFailure>> },
@@ -57,12 +57,12 @@ pub(super) struct Driver {
     heard: Arc<Mutex<Instant>>,
     user_events: UserEvents,
     notes: watch::Receiver<Note>,
-    secured: Secured,
+    secured: GossipSecurity,
     keys: watch::Receiver<Keys>,
     joins: BTreeMap<u64, oneshot::Sender<Result<(), JoinFailure>>>,
     questions: BTreeMap<u64, oneshot::Sender<Option<Vec<u8>>>>,
     leavers: Vec<oneshot::Sender<()>>,
-    /// The members have changed since they were published.
+    /// Whether the member list has changed since it was last published.
     unpublished: bool,
     /// When changes may be published next, see [`PUBLISH_PACE`].
     publish_at: Instant,
@@ -84,7 +84,7 @@ impl Driver {
         user_events: UserEvents,
         heard: Arc<Mutex<Instant>>,
     ) -> Self {
-        let secured = Secured::default();
+        let secured = GossipSecurity::default();
         Self {
             swim,
             started,
@@ -109,8 +109,8 @@ impl Driver {
         }
     }
 
-    /// Uses these keys.
-    pub(super) fn secured(self, secured: Secured) -> Self {
+    /// Sets the encryption keys.
+    pub(super) fn secured(self, secured: GossipSecurity) -> Self {
         Self { keys: secured.keys.changes(), secured, ..self }
     }
 
@@ -156,7 +156,7 @@ impl Driver {
     }
 
     fn read_datagrams(&mut self) {
-        // One byte more than allowed, so that a longer datagram is seen to be too long.
+        // One byte more than the limit, so that an oversized datagram is detected.
         let mut buffer = [0; DATAGRAM_BYTES_MAX + 1];
         for _ in 0..DATAGRAMS_PER_TURN {
             match self.udp.try_receive(&mut buffer) {

@@ -46,10 +46,10 @@ mod tests {
         let (mut failures, start) = (Failures::default(), Instant::now());
         let mut is_flap =
             |change, name, seconds| failures.is_flap(change, name, start + Duration::from_secs(seconds));
-        assert!(!is_flap(Change::Joined, "web-1", 0), "it is new");
+        assert!(!is_flap(Change::Joined, "web-1", 0), "a first join is not a flap");
         assert!(!is_flap(Change::Failed, "web-1", 10));
         assert!(is_flap(Change::Joined, "web-1", 60));
-        assert!(!is_flap(Change::Joined, "web-1", 61), "it was counted");
+        assert!(!is_flap(Change::Joined, "web-1", 61), "the flap was already counted");
         assert!(!is_flap(Change::Failed, "web-1", 70));
         assert!(!is_flap(Change::Joined, "web-1", 140), "it was down for over a minute");
         assert!(!is_flap(Change::Failed, "web-1", 150));

@@ -18,7 +18,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(500);
 /// started in two separate groups.
 const ISLAND_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Runs until `stop`. Sets the handle's `looked` when every address was tried once.
+/// Keeps joining until `stop` is cancelled. Sets the handle's `looked` flag once every address has been tried.
 pub(super) async fn run(gossip: Gossip, wishes: Joining, stop: CancellationToken) -> anyhow::Result<()> {
     let nothing_to_join = wishes.retry_join.is_empty() && wishes.remembered.is_empty();
     if nothing_to_join {

@@ -38,7 +38,7 @@ use tracing::debug;
 
 use self::driver::{Command, Driver};
 pub use self::secured::Found;
-use self::secured::Secured;
+use self::secured::GossipSecurity;
 use crate::handle::{ClusterKeys, JoinReport, NoSuchMember, RoundTrips, UserEvents};
 
 /// Gossip's port, UDP and TCP (Consul's `serf_lan`).
@@ -58,15 +58,14 @@ const IN_USE: &str =
 /// Settings of this member.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Unique in the cluster.
+    /// The member's name, which must be unique in the cluster.
     pub name: String,
-    /// The address at which other members reach it.
+    /// The address at which other members reach this one.
     pub advertise: SocketAddr,
-    /// Its tags.
     pub tags: Tags,
     /// Seed of all random choices; different on every member.
     pub seed: u64,
-    /// Times and limits of the protocol.
+    /// The protocol's timeouts and limits.
     pub config: Config,
 }
 
@@ -82,7 +81,7 @@ pub struct Joining {
 }
 
 /// The result of joining one address.
-enum Joined {
+enum JoinOutcome {
     Well,
     Not(OtherCluster),
     /// The other agent requires a key that this one lacks, or has no key. Includes the message for the user.
@@ -96,7 +95,7 @@ pub struct BoundGossip {
     udp: Datagrams,
     tcp: Listener,
     address: SocketAddr,
-    secured: Secured,
+    secured: GossipSecurity,
 }
 
 impl BoundGossip {
@@ -104,7 +103,7 @@ impl BoundGossip {
     /// agents without a key.
     #[must_use]
     pub fn secured(self, keys: ClusterKeys, platform: Arc<dyn Platform>, never_plain: bool) -> Self {
-        Self { secured: Secured { keys, platform, never_plain }, ..self }
+        Self { secured: GossipSecurity { keys, platform, never_plain }, ..self }
     }
 
     /// The bound address, with the port that the system chose if port 0 was requested.
@@ -121,11 +120,11 @@ pub struct Gossip {
     looked: watch::Sender<bool>,
     other_clusters: Arc<Mutex<BTreeMap<SocketAddr, OtherCluster>>>,
     round_trips: RoundTrips,
-    /// When something last arrived at the port.
+    /// When a datagram or request last arrived at the gossip port.
     heard: Arc<Mutex<Instant>>,
     user_events: UserEvents,
     network: Network,
-    secured: Secured,
+    secured: GossipSecurity,
     name: Arc<str>,
     own_addresses: [SocketAddr; 2],
 }
@@ -156,7 +155,7 @@ impl Gossip {
             let chosen = tcp.address().context("cannot get the local gossip address")?;
             match network.datagrams(chosen).await {
                 Ok(udp) => {
-                    let (network, secured) = (network.clone(), Secured::default());
+                    let (network, secured) = (network.clone(), GossipSecurity::default());
                     return Ok(BoundGossip { network, udp, tcp, address: chosen, secured });
                 }
                 Err(_) if attempts > 0 => {}
@@ -193,7 +192,7 @@ impl Gossip {
         let Settings { name, advertise, tags, seed, config } = settings;
         ensure!(
             !advertise.ip().is_unspecified() && advertise.port() != 0,
-            "{advertise} cannot be advertised: others could not reach it"
+            "cannot advertise {advertise}: other agents could not connect to it"
         );
         let started = Instant::now();
         let config = Config { tick_offset: timers::since_tick(started, TICK), ..config };
@@ -307,9 +306,9 @@ impl Gossip {
         let mut report = JoinReport::default();
         for outcome in outcomes.into_iter().flatten() {
             match outcome {
-                Ok(Joined::Well) => report.joined += 1,
-                Ok(Joined::Not(other)) => report.other_clusters.push(other),
-                Ok(Joined::Locked(locked, reason)) => {
+                Ok(JoinOutcome::Well) => report.joined += 1,
+                Ok(JoinOutcome::Not(other)) => report.other_clusters.push(other),
+                Ok(JoinOutcome::Locked(locked, reason)) => {
                     report.failures.push((locked.address.to_string(), reason));
                     report.locked.push(locked);
                 }
@@ -319,9 +318,9 @@ impl Gossip {
         report
     }
 
-    async fn join_address(&self, to: SocketAddr) -> Result<Joined, (String, String)> {
+    async fn join_address(&self, to: SocketAddr) -> Result<JoinOutcome, (String, String)> {
         if self.own_addresses.contains(&to) {
-            return Ok(Joined::Well);
+            return Ok(JoinOutcome::Well);
         }
         let result: Option<Result<(), JoinFailure>> = self.ask(|reply| Command::Join { to, reply }).await;
         if let Some(Err(failure)) = &result
@@ -330,9 +329,9 @@ impl Gossip {
             return Err((to.to_string(), reason));
         }
         match result {
-            Some(Ok(())) => Ok(Joined::Well),
+            Some(Ok(())) => Ok(JoinOutcome::Well),
             Some(Err(JoinFailure::OtherCluster(there))) => {
-                Ok(Joined::Not(other_cluster(to, &there, &self.name, &self.members())))
+                Ok(JoinOutcome::Not(other_cluster(to, &there, &self.name, &self.members())))
             }
             Some(Err(failure @ (JoinFailure::KeyNeeded | JoinFailure::NoKey))) => {
                 let here = self.members();
@@ -343,7 +342,7 @@ impl Gossip {
                     own: cluster_of(here.get(&self.name)),
                     own_members: staying(&here),
                 };
-                Ok(Joined::Locked(locked, failure.to_string()))
+                Ok(JoinOutcome::Locked(locked, failure.to_string()))
             }
             Some(Err(failure)) => Err((to.to_string(), failure.to_string())),
             None => Err((to.to_string(), "gossip has stopped".to_owned())),

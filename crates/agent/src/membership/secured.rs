@@ -25,21 +25,21 @@ pub enum Found {
 
 /// The keys, and the random bits that encryption needs.
 #[derive(Debug, Clone)]
-pub(super) struct Secured {
+pub(super) struct GossipSecurity {
     pub(super) keys: ClusterKeys,
     pub(super) platform: Arc<dyn Platform>,
     /// See [`crate::config::Encrypt::never_plain`].
     pub(super) never_plain: bool,
 }
 
-impl Default for Secured {
+impl Default for GossipSecurity {
     /// Without a key.
     fn default() -> Self {
         Self { keys: ClusterKeys::default(), platform: Arc::new(HostPlatform), never_plain: false }
     }
 }
 
-impl Secured {
+impl GossipSecurity {
     /// The keys for the state machine.
     pub(super) fn secrets(&self) -> Option<Secrets> {
         let Keys { ring, demanded } = self.keys.current();

@@ -31,7 +31,7 @@ const INCOMING_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 /// Time without a failed accept after which the same error is logged again.
 const ACCEPTING_AGAIN: Duration = Duration::from_mins(1);
-/// Reports waiting for the driver, which handles one in microseconds.
+/// Capacity of the queue of reports to the driver, which handles each in microseconds.
 pub(super) const REPORTS_WAITING_MAX: usize = 256;
 /// Memory in bytes that is reserved for a frame before its content arrives.
 const FRAME_BYTES_RESERVED: usize = 16 * 1024;
@@ -39,9 +39,9 @@ const FRAME_BYTES_RESERVED: usize = 16 * 1024;
 /// A message from a connection to the driver.
 #[derive(Debug)]
 pub(super) enum Report {
-    /// A request of another agent; the reply is a frame, or none.
+    /// A request from another agent. The reply is a frame, or `None` to close without one.
     Request { bytes: Vec<u8>, reply: oneshot::Sender<Option<Vec<u8>>> },
-    /// Progress of a request of this agent.
+    /// The progress of an outgoing request.
     Progress(Input),
 }
 
@@ -104,7 +104,7 @@ impl Streams {
         self.spawner.start_short("gossip reply", async move {
             tokio::select! {
                 biased;
-                () = slot.closed_for_another() => debug!(%from, "a gossip connection was closed for a newer one"),
+                () = slot.closed_for_another() => debug!(%from, "a gossip connection was evicted to make room for a new one"),
                 answered = timeout(INCOMING_TIMEOUT, answer(stream, reports, &slot)) => match answered {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => debug!(%from, %error, "a gossip connection broke"),
@@ -158,7 +158,7 @@ async fn ask(
     reports: &mpsc::Sender<Report>,
 ) -> Result<Vec<u8>, StreamFailure> {
     let deadline = Instant::now() + limit;
-    // From the bound address, so that others see the address that this agent advertises.
+    // Connect from the bound address, so that peers see the address that this agent advertises.
     let connected = tokio::time::timeout_at(deadline, network.connect(Some(own), to)).await;
     let stream = match connected {
         Ok(Ok(stream)) => stream,

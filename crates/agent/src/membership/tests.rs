@@ -254,7 +254,7 @@ async fn serves_a_hundred_concurrent_connections_from_one_address() {
     let _agent = Agent::start("n1", here, &[]).await;
     // On a busy machine, a connection can time out first.
     let answered = async { while ask_together(here, 100).await.is_err() {} };
-    tokio::time::timeout(PATIENCE, answered).await.expect("no connection is closed for another one");
+    tokio::time::timeout(PATIENCE, answered).await.expect("no connection is evicted");
 }
 
 #[tokio::test]

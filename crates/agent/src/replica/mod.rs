@@ -1,7 +1,8 @@
-//! A client, which is an agent that is not a server. It follows one server to keep a replica of the nodes,
-//! services and checks, and forwards writes and fresh reads to that server.
+//! The client role. An agent that is not a server follows one server to keep a replica of the nodes, services
+//! and checks, and forwards writes and fresh reads to that server.
 //!
-//! The replica serves reads even without any server, also after a restart (I5). KV entries are never kept here.
+//! The replica serves reads even when no server is reachable, including after a restart (invariant I5). It
+//! never holds KV entries.
 
 mod key_reads;
 mod store;
@@ -47,18 +48,17 @@ const STATUS_WAIT: Duration = Duration::from_secs(2);
 /// Delay before the same server is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The settings of a client.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The disk that the data directory is on.
     pub disk: Arc<dyn Disk>,
-    /// Threads for work that blocks.
+    /// Runs blocking work on other threads.
     pub platform: Arc<dyn Platform>,
-    /// Where the replica is kept for the next start; `None` keeps it in memory only.
+    /// The data directory in which the replica is saved for the next start. `None` keeps it in memory only.
     pub data: Option<PathBuf>,
 }
 
-/// A running client; clones share it.
+/// A handle to a running client. Clones share the same client.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -83,15 +83,15 @@ struct Inner {
     reads_consistent: Barrier,
     key_reads: mpsc::Sender<key_reads::Waiter>,
     spawner: Spawner,
-    /// Cancelled to stop the updates of the replica, and nothing else.
+    /// Cancelled to stop updating the replica while the rest of the client keeps running.
     retire: CancellationToken,
     retired: CancellationToken,
     platform: Arc<dyn Platform>,
 }
 
 impl Client {
-    /// Starts with the replica of the last run, if there is one, and follows one of `servers`: their RPC addresses,
-    /// which may change and may be empty at first.
+    /// Loads the replica that the last run saved, if any, and starts following a server. `servers` holds the
+    /// servers' RPC addresses, which may change and may be empty at first.
     ///
     /// # Errors
     /// When the replica's directory cannot be used.
@@ -202,7 +202,8 @@ impl Inner {
                 let asked = tokio::select! {
                     biased;
                     asked = server.call_speaking(protocol, request.method, request.body.clone(), wait) => asked,
-                    // A dead machine does not close its connections, but the stream notices its silence.
+                    // A dead machine does not close its connections, but the replica stream times out and
+                    // switches servers.
                     _ = servers.changed() => Err(RpcError::Lost("this client stopped following the server".to_owned())),
                     () = stop.cancelled() => return Err(RpcError::Lost("this agent is stopping or has become a server".to_owned())),
                 };
@@ -285,7 +286,7 @@ impl Consensus for Client {
         let body = encode(&command).map_err(|error| ProposeError::Unavailable(error.to_string()))?;
         let deadline = Instant::now() + HOLD;
         let request = Request { method: Method::Propose, body };
-        // While one server is too old, every server rejects the write.
+        // Do not retry after `TooOld`: while one server is too old, every server rejects the write.
         let again = |error: &RpcError| error.nothing_done() && !matches!(error, RpcError::TooOld(_));
         let asked = self.inner.ask(command.protocol(), request, deadline, WRITE_WAIT, again).await;
         match asked {

@@ -14,14 +14,14 @@ const FORMAT_VERSION: u32 = 1;
 const HEADER_BYTES: usize = 16;
 
 /// A saved replica.
-pub(super) struct Saved {
+pub(super) struct SavedReplica {
     pub(super) catalog: Catalog,
     /// Whether the version that saved it knew all tables that this version knows. Otherwise rows may be
     /// missing.
     pub(super) is_complete: bool,
 }
 
-/// The file of the replica.
+/// The file in which the replica is saved.
 pub(super) struct ReplicaFile {
     disk: Arc<dyn Disk>,
     path: PathBuf,
@@ -39,7 +39,7 @@ impl ReplicaFile {
     }
 
     /// The catalog as it was saved, if it can be read.
-    pub(super) fn load(&self) -> Option<Saved> {
+    pub(super) fn load(&self) -> Option<SavedReplica> {
         let read = read_if_there_on(&*self.disk, &self.path)
             .and_then(|bytes| bytes.map(|bytes| decode(&bytes)).transpose());
         read.unwrap_or_else(|error| {
@@ -63,15 +63,18 @@ impl ReplicaFile {
     }
 }
 
-fn decode(bytes: &[u8]) -> anyhow::Result<Saved> {
-    anyhow::ensure!(bytes.len() >= HEADER_BYTES && bytes[0..8] == MAGIC, "it is not a replica");
+fn decode(bytes: &[u8]) -> anyhow::Result<SavedReplica> {
+    anyhow::ensure!(bytes.len() >= HEADER_BYTES && bytes[0..8] == MAGIC, "it is not a replica file");
     let number = |from: usize| u32::from_le_bytes(std::array::from_fn(|at| bytes[from + at]));
     anyhow::ensure!(
         number(8) == FORMAT_VERSION,
-        "it has format {}; this program reads {FORMAT_VERSION}",
+        "it has format {}; this version reads formats up to {FORMAT_VERSION}",
         number(8)
     );
     anyhow::ensure!(crc32fast::hash(&bytes[HEADER_BYTES..]) == number(12), "its checksum is wrong");
     let tables = &bytes[HEADER_BYTES..];
-    Ok(Saved { catalog: Catalog::from_bytes(tables)?, is_complete: Catalog::is_complete_snapshot(tables) })
+    Ok(SavedReplica {
+        catalog: Catalog::from_bytes(tables)?,
+        is_complete: Catalog::is_complete_snapshot(tables),
+    })
 }

@@ -29,7 +29,7 @@ const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 /// Minimum time between saves of a changed replica.
 const SAVE_PAUSE: Duration = Duration::from_mins(1);
 
-/// Follows one server after the other until the client stops, then saves the replica.
+/// Follows a server, switching to the next on failure, until the client stops. Then saves the replica.
 pub(super) async fn run(inner: Arc<Inner>) -> anyhow::Result<()> {
     let stop = inner.spawner.stop_token();
     let mut saved = 0;
@@ -79,7 +79,7 @@ async fn save(inner: &Arc<Inner>, saved: u64) -> u64 {
 
 async fn follow_servers(inner: &Arc<Inner>) {
     let mut servers = inner.servers.clone();
-    // Clients spread over the servers by their ids.
+    // Each client starts at a server derived from its id, to spread the load.
     let mut turn = usize::try_from(inner.identity.node() >> 1).unwrap_or(0);
     let mut pause = PAUSE_FIRST;
     loop {
@@ -113,7 +113,7 @@ async fn follow(inner: &Inner, address: SocketAddr) -> anyhow::Error {
 
 async fn try_follow(inner: &Inner, address: SocketAddr) -> anyhow::Result<()> {
     let connection = Connection::open(address, &inner.identity, &inner.spawner).await?;
-    let cluster = connection.peer().cluster.clone().context("the server is in no cluster yet")?;
+    let cluster = connection.peer().cluster.clone().context("the server has not joined a cluster yet")?;
     ensure!(inner.identity.adopt(&cluster), "the server is in another cluster");
     // Drop the KV entries that are left from when this agent was a server.
     let mut catalog = inner.replica.snapshot().of_every_agent();
@@ -132,12 +132,12 @@ async fn try_follow(inner: &Inner, address: SocketAddr) -> anyhow::Result<()> {
         let Some(event) = event else { return Ok(()) };
         match decode(&event)? {
             FollowEvent::Snapshot { total, piece } => {
-                ensure!(total <= SNAPSHOT_BYTES_MAX, "a snapshot of {total} bytes is too long");
+                ensure!(total <= SNAPSHOT_BYTES_MAX, "a snapshot of {total} bytes is too large");
                 snapshot.extend_from_slice(&piece);
                 if snapshot.len() as u64 >= total {
                     catalog = Catalog::from_bytes(&std::mem::take(&mut snapshot))?;
-                    // A server of an earlier version may send a snapshot while it is still receiving the log. That
-                    // would remove all names here.
+                    // A server of an earlier version may send a snapshot while it is still receiving the log.
+                    // Installing that snapshot would empty this replica.
                     let has_some = inner.replica.load().index() > 0;
                     ensure!(
                         !has_some || catalog.cluster().is_some(),
@@ -174,7 +174,10 @@ async fn try_follow(inner: &Inner, address: SocketAddr) -> anyhow::Result<()> {
                     led_at = Instant::now();
                 }
                 let has_others = inner.servers.borrow().len() > 1;
-                ensure!(!has_others || led_at.elapsed() < LEADERLESS_MAX, "the server knows no leader");
+                ensure!(
+                    !has_others || led_at.elapsed() < LEADERLESS_MAX,
+                    "the server has no contact with a leader"
+                );
             }
         }
         if fresh && inner.server.borrow().is_none() {

@@ -1,6 +1,7 @@
 //! Tests of a client against a fake server: the stream, its interruptions, and the requests sent to the server.
 //!
-//! (Client and real server are tested together in `tests/it`, because parts of the agent do not know each other.)
+//! A client and a real server are tested together in `tests/it`, because the agent's components do not depend
+//! on each other.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -206,7 +207,7 @@ async fn client_applies_the_snapshot_then_commands_and_resumes_after_reconnectin
     until("the index of a keep-alive", || replica.load().index() == 50).await;
 
     first.run_until(async {}).await.unwrap();
-    until("the loss is seen", || client.followed().is_none()).await;
+    until("the client notices that the server is gone", || client.followed().is_none()).await;
     assert_eq!(names(&replica), ["first", "second"], "the replica serves reads without servers");
     let address = stage.start(&tasks, cluster()).await;
     servers.send_replace(vec![address]);
@@ -385,7 +386,7 @@ async fn client_switches_away_from_a_server_without_a_leader() {
         tokio::time::advance(Duration::from_millis(500)).await;
         tokio::time::resume();
     }
-    assert_ne!(client.followed(), Some(servers[0]), "it stays there");
+    assert_ne!(client.followed(), Some(servers[0]), "the client still follows the server without a leader");
     until("the other server", || client.followed() == Some(servers[1])).await;
     assert!(client.freshness().known_leader);
 }
@@ -405,5 +406,5 @@ async fn kv_writes_alone_do_not_cause_the_replica_to_be_saved() {
         process.run_until(async {}).await.unwrap();
         saved.push(std::fs::read(data.path().join("replica/discovery.snapshot")).unwrap());
     }
-    assert!(saved[0] == saved[1], "it was written again");
+    assert!(saved[0] == saved[1], "the replica file was rewritten");
 }

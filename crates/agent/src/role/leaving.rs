@@ -1,5 +1,5 @@
-//! Graceful stop and permanent leave. A server first hands over its leadership and, when leaving, its place
-//! as a server.
+//! Graceful stop and permanent leave. A server first transfers leadership and, if it is leaving, waits for
+//! another machine to replace it.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const REMOVAL_WAIT: Duration = Duration::from_secs(2);
 const REMOVAL_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Roles {
-    /// Before a server stops, moves the leadership to another one, so that no election is needed.
+    /// Transfers leadership to another server before this one stops, so that no election is needed.
     pub(crate) async fn hand_over_leadership(&self) {
         if let Some(server) = self.part().server {
             hand_over_leadership(&server).await;

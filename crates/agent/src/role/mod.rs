@@ -1,7 +1,8 @@
 //! This machine's role as server or client, and the change between them while the agent runs.
 //!
-//! The cluster decides: a client becomes a server when the log nominates it, and a server becomes a client when the
-//! cluster no longer lists it. DNS and HTTP keep answering from the shared replica meanwhile.
+//! The cluster decides the role: a client becomes a server when an entry in the log nominates it, and a
+//! server becomes a client when the cluster no longer lists it. DNS and HTTP are served from the shared
+//! replica throughout the change.
 
 pub(super) mod disk;
 mod leaving;
@@ -41,7 +42,7 @@ use super::handle::{Consensus, Replica, Topic};
 use super::membership::Gossip;
 use super::rpc::{Identity, Link, Listener, Router};
 
-/// How often a server that has no contact with a leader asks whether it is still a server.
+/// How often a server that has no contact with a leader checks whether the cluster still lists it as a server.
 const STANDING_INTERVAL: Duration = Duration::from_millis(1024);
 /// How often a nominated machine checks whether it has become a voter.
 const PROMOTION_INTERVAL: Duration = Duration::from_millis(50);
@@ -55,7 +56,7 @@ const CLIENT_GRACE: Duration = Duration::from_secs(3);
 /// directory.
 const ROOM_BYTES: u64 = 64 << 10;
 
-/// Facts about the machine that do not change while it runs.
+/// Properties of the machine that do not change while the agent runs.
 pub(super) struct Machine {
     pub(super) settings: Settings,
     pub(super) site: Site,
@@ -66,7 +67,7 @@ pub(super) struct Machine {
     pub(super) node_id: String,
     pub(super) replica: Arc<Replica>,
     pub(super) spawner: Spawner,
-    /// The cluster that it was assigned to at its start.
+    /// The cluster that the machine was assigned to when the agent started.
     pub(super) told: Option<ClusterId>,
     pub(super) promises: Arc<Promises>,
 }
@@ -83,9 +84,8 @@ impl Machine {
 pub(super) struct Part {
     /// The Raft server, if the machine is a server.
     pub(super) server: Option<Server>,
-    /// Its Raft id.
     pub(super) raft_id: u64,
-    /// The nomination that made it a server; `None` if its configuration did.
+    /// The nomination that made the machine a server; `None` if its configuration did.
     pub(super) nomination: Option<u64>,
 }
 
@@ -103,18 +103,16 @@ pub(super) struct Roles {
 }
 
 /// The next change of role.
-enum Next {
+enum RoleChange {
     Promoted(Box<RunningServer>),
     Dismissed(Standing),
     Join(ClusterId),
     Recover(Recovery),
 }
 
-/// The parts that are running.
+/// The running server or client.
 pub(super) enum Running {
-    /// A server.
     Server(RunningServer),
-    /// A client.
     Client(RunningClient),
 }
 
@@ -137,12 +135,11 @@ impl Running {
 }
 
 impl Roles {
-    /// Starts in the role that the disk records. `rpc` is the bound port of a server, with the identity it was bound
-    /// for.
+    /// Starts in the role that the disk records. On a server, `rpc` is the bound RPC listener and its router.
     pub(super) async fn start(
         machine: Machine,
         gossip: Gossip,
-        start: disk::Start,
+        start: disk::StartupRole,
         rpc: Option<(Listener, Arc<Router>)>,
         identity: Arc<Identity>,
     ) -> anyhow::Result<(Arc<Self>, Running)> {
@@ -195,25 +192,30 @@ impl Roles {
             };
             // While the role changes, nothing else is handled.
             running = match next {
-                Next::Promoted(server) => Running::Server(*server),
-                Next::Dismissed(standing) => Running::Client(self.demote(running.group(), standing).await?),
-                Next::Join(successor) => Running::Client(self.join_successor(&running, successor).await?),
-                Next::Recover(recovery) => self.recover(running, recovery).await?,
+                RoleChange::Promoted(server) => Running::Server(*server),
+                RoleChange::Dismissed(standing) => {
+                    Running::Client(self.demote(running.group(), standing).await?)
+                }
+                RoleChange::Join(successor) => {
+                    Running::Client(self.join_successor(&running, successor).await?)
+                }
+                RoleChange::Recover(recovery) => self.recover(running, recovery).await?,
             };
         }
     }
 
-    /// Waits for the next change. A client that is becoming a server finishes that first, whatever else is requested.
+    /// Waits for the next role change. A promotion that is in progress keeps running while a recovery request
+    /// is checked.
     async fn next(
         &self,
         running: &Running,
         recoveries: &mut mpsc::Receiver<Recovery>,
-    ) -> anyhow::Result<Next> {
+    ) -> anyhow::Result<RoleChange> {
         let change = async {
             match running {
-                Running::Server(server) => Ok(Next::Dismissed(self.until_dismissed(server).await)),
+                Running::Server(server) => Ok(RoleChange::Dismissed(self.until_dismissed(server).await)),
                 Running::Client(client) => {
-                    self.until_promoted(client).await.map(|server| Next::Promoted(Box::new(server)))
+                    self.until_promoted(client).await.map(|server| RoleChange::Promoted(Box::new(server)))
                 }
             }
         };
@@ -221,13 +223,13 @@ impl Roles {
         loop {
             tokio::select! {
                 biased;
-                successor = self.until_succeeded(running.identity()) => return Ok(Next::Join(successor)),
+                successor = self.until_succeeded(running.identity()) => return Ok(RoleChange::Join(successor)),
                 Some(recovery) = recoveries.recv() => match running {
-                    Running::Server(_) => return Ok(Next::Recover(recovery)),
+                    Running::Server(_) => return Ok(RoleChange::Recover(recovery)),
                     // A role change in progress continues if the recovery is rejected.
                     Running::Client(client) => {
                         if let Some(recovery) = self.allow_at_client(client, recovery).await {
-                            return Ok(Next::Recover(recovery));
+                            return Ok(RoleChange::Recover(recovery));
                         }
                     }
                 },
@@ -259,8 +261,8 @@ impl Roles {
         loop {
             look.tick().await;
             let settled = running.server.is_in_touch() && running.server.votes();
-            // A new machine asks too, because it would wait forever if it was never made a server. Before the
-            // cluster has formed there is no leader to respond.
+            // A new machine sends the query too, because it would wait forever if it was never added as a
+            // server. Before the cluster has formed, there is no leader to respond.
             if settled || self.leaving.load(Ordering::Relaxed) {
                 continue;
             }
@@ -278,8 +280,8 @@ impl Roles {
         }
     }
 
-    /// Whether there is disk space to record the end of the server generation. Without it the agent would
-    /// exit, and again at every start.
+    /// Whether there is enough disk space to record the end of the server generation. Without that space the
+    /// agent would exit, and fail again at every start.
     fn has_room(&self) -> bool {
         let Machine { settings, site, .. } = &self.machine;
         settings.data_dir.as_deref().is_none_or(|data| may_fit(&*site.disk, data, ROOM_BYTES))
@@ -293,7 +295,7 @@ impl Roles {
     async fn demote(&self, server: &Spawner, standing: Standing) -> anyhow::Result<RunningClient> {
         let reason = match standing {
             Standing::Retired => "another machine replaced it, or it was removed",
-            _ => "the cluster does not know it as a server",
+            _ => "the cluster does not list it as a server",
         };
         tracing::warn!(reason, "audit: this machine is no longer a server and continues as a client");
         self.switch.close().await;

@@ -1,4 +1,4 @@
-//! Safety checks before a successor cluster is formed: asks all remaining servers whether they object.
+//! Safety checks before a successor cluster is formed. Each remaining server is queried and must agree.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -130,8 +130,8 @@ impl Roles {
                     }
                 }
                 Err(RpcError::Refused(_)) => self.look_at_stranger(address, &own, true).await?,
-                // It may have a leader and the KV entries, and would abandon them for a successor that has
-                // none.
+                // That server may have a leader and the KV entries, and would abandon them for a successor
+                // without KV entries.
                 Err(error)
                     if alive.contains(&address)
                         || error.is_about_trust()
@@ -148,7 +148,8 @@ impl Roles {
         Ok(())
     }
 
-    /// The servers that gossip or the catalog knows, dead or alive. After a restart, gossip does not know the dead ones.
+    /// The addresses of all servers in gossip or the catalog, dead or alive. The catalog is needed because
+    /// gossip forgets dead servers on restart.
     fn known_servers(&self) -> BTreeSet<SocketAddr> {
         let members = self.gossip.members();
         let seen = members.servers().filter_map(ServerMember::of).map(|server| server.address);
@@ -202,8 +203,8 @@ impl Roles {
         Ok(survivors)
     }
 
-    /// A client in a cluster that was recovered more often than ours. That cluster's servers may be unreachable at
-    /// the moment.
+    /// The name of a client in a cluster that was recovered more often than this one. Clients are checked
+    /// because that cluster's servers may be unreachable.
     fn later_client(&self, own: &ClusterId) -> Option<String> {
         let epoch = self.machine.replica.load().servers().epoch;
         let members = self.gossip.members();
@@ -299,7 +300,10 @@ impl Roles {
         // The servers that hold older promises must have yielded to this one.
         for (survivor, founder) in &taken {
             if self.ask_promise(survivor, recovery, true).await?.is_some() {
-                return Err(format!("{} keeps its promise to {founder}: try again", survivor.name()));
+                return Err(format!(
+                    "{} is still bound by its promise to let {founder} recover the cluster: try again",
+                    survivor.name()
+                ));
             }
         }
         Ok(())

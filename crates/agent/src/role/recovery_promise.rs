@@ -32,13 +32,13 @@ struct Record {
     cluster: ClusterId,
     /// Node name of the server that may form the successor.
     founder: String,
-    /// The end of our log at that time. Entries committed after it prove a leader with a majority; entries that are
-    /// only written may come from a leader that has lost its majority.
+    /// The end of this server's log when the promise was made. An entry committed after that position proves
+    /// that a leader has a majority; an uncommitted one may come from a leader that has lost it.
     term: Option<u64>,
     index: u64,
 }
 
-/// The promises of this machine.
+/// This machine's recovery promises, and its own recovery attempt.
 pub(crate) struct Promises {
     /// This machine's node name.
     name: String,
@@ -58,7 +58,7 @@ struct Attempt {
     settled: bool,
 }
 
-/// This machine's own attempt; ends when dropped.
+/// A guard for this machine's own attempt, which ends when the guard is dropped.
 pub(super) struct OwnAttempt<'a>(&'a Promises);
 
 impl Drop for OwnAttempt<'_> {
@@ -91,8 +91,8 @@ impl Promises {
         OwnAttempt(self)
     }
 
-    /// The server that we promised the recovery of `cluster` to, if the promise still holds. `committed` is the last
-    /// position of our log that is known to be committed.
+    /// The server that this machine promised may recover `cluster`, if the promise still holds. `committed`
+    /// is the last position in the local log that is known to be committed.
     pub(super) fn made(&self, cluster: &ClusterId, committed: LogEnd) -> anyhow::Result<Option<String>> {
         let record = self.load()?.filter(|record| record.cluster == *cluster && record.founder != self.name);
         Ok(record.filter(|record| committed <= (record.term, record.index)).map(|record| record.founder))
@@ -122,13 +122,14 @@ impl Promises {
         Ok(PromiseAnswer::Promised)
     }
 
-    /// Whether our own attempt has priority. Of two simultaneous attempts the one with the alphabetically first name
-    /// continues; otherwise both could yield again and again.
+    /// Whether this machine's attempt takes precedence. Of two simultaneous attempts, the one with the
+    /// alphabetically first node name continues; otherwise both could keep yielding to each other.
     fn goes_before(&self, asker: &str) -> bool {
         self.attempt.lock().as_ref().is_some_and(|own| own.settled || self.name.as_str() <= asker)
     }
 
-    /// Ends our own attempt, if there is one; false if it is already final.
+    /// Yields this machine's attempt, if any, to `asker`. Returns `false` if the attempt is final or takes
+    /// precedence.
     fn give_way(&self, asker: &str) -> bool {
         let mut attempt = self.attempt.lock();
         let Some(own) = &mut *attempt else { return true };
@@ -239,16 +240,16 @@ mod tests {
             "a majority has committed an entry"
         );
         let own = machine("m", &disk).made(&ClusterId::from_random(1), (Some(4), 41)).unwrap();
-        assert_eq!(own.as_deref(), Some("b"), "the promise binds its maker");
+        assert_eq!(own.as_deref(), Some("b"), "the promise also binds the server that made it");
         assert_eq!(
             machine("m", &disk).made(&ClusterId::from_random(2), END).unwrap(),
             None,
-            "it only concerns this cluster"
+            "the promise applies to one cluster only"
         );
     }
 
     #[test]
-    fn first_name_wins_between_simultaneous_attempts() {
+    fn alphabetically_first_server_wins_between_simultaneous_attempts() {
         let (first, second) = (SimulatedDisk::new(1), SimulatedDisk::new(2));
         let (first, second) = (machine("a", &first), machine("b", &second));
         let (one, other) = (first.begin(), second.begin());

@@ -32,9 +32,9 @@ const CALM_INTERVAL: Duration = Duration::from_millis(4096);
 pub(super) struct Lineage {
     /// The cluster itself.
     pub(super) cluster: ClusterId,
-    /// How often it was recovered.
+    /// The number of times that the cluster was recovered.
     epoch: u64,
-    /// The clusters that it was recovered from, the latest last.
+    /// The clusters that it was recovered from, oldest first.
     pub(super) predecessors: Vec<ClusterId>,
 }
 
@@ -60,7 +60,8 @@ fn goes_before(theirs: (u64, &ClusterId), ours: (u64, &ClusterId)) -> bool {
 }
 
 impl Roles {
-    /// Waits for a successor of our cluster, confirmed by its leader with a majority.
+    /// Waits until a successor of this machine's cluster is found, and its leader has confirmed it with a
+    /// majority.
     pub(super) async fn until_succeeded(&self, identity: &Identity) -> ClusterId {
         let mut members = self.gossip.changes();
         let mut pause = LOOK_INTERVAL;
@@ -120,7 +121,7 @@ impl Roles {
         strangers.collect()
     }
 
-    /// Asks the server at `address` for its leader's information on the ancestry of its cluster.
+    /// Fetches the ancestry of the cluster that the server at `address` belongs to, as reported by its leader.
     pub(super) async fn ask_lineage(&self, address: SocketAddr) -> anyhow::Result<Lineage> {
         let asker = self.machine.identity(0, None);
         let (cluster, report) = cluster_report::ask(address, &asker, &self.machine.spawner).await?;
@@ -147,8 +148,8 @@ impl Roles {
         self.open_client(Some(successor))
     }
 
-    /// The successor of `cluster`, if it has already been formed. A request is repeated when its response was
-    /// lost.
+    /// The successor of `cluster`, if it has already been formed. This makes a recovery request idempotent,
+    /// so it can be retried when the response was lost.
     fn successor_of(&self, cluster: &ClusterId) -> Option<ClusterId> {
         let catalog = self.machine.replica.load();
         let is_it = catalog.servers().predecessors.last() == Some(cluster);
@@ -204,7 +205,8 @@ impl Roles {
         let opened = match self.found(successor.clone(), replica).await {
             Ok(opened) => opened,
             Err(error) => {
-                // The change may already be final. The agent stops, and finds out at its next start.
+                // The successor may or may not exist. The agent stops, and the next start determines which
+                // from the disk.
                 let text = format!(
                     "{BROKE_OFF}: {}; run the command here again when the agent has restarted",
                     causes(&error)
@@ -268,7 +270,7 @@ mod tests {
         let (smaller, larger) = if one < other { (&one, &other) } else { (&other, &one) };
         assert!(goes_before((1, smaller), (1, larger)) && !goes_before((1, larger), (1, smaller)));
         assert!(goes_before((2, larger), (1, smaller)) && !goes_before((1, smaller), (2, larger)));
-        assert!(!goes_before((1, smaller), (1, smaller)), "itself");
+        assert!(!goes_before((1, smaller), (1, smaller)), "a cluster does not take precedence over itself");
         let of = |cluster: &ClusterId, epoch, before: &[&ClusterId]| Lineage {
             cluster: cluster.clone(),
             epoch,

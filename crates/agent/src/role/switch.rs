@@ -15,7 +15,7 @@ use crate::handle::{
     ReadMode, ServerRead,
 };
 
-/// How long requests in progress may take when the role changes: a write takes milliseconds.
+/// How long a role change waits for requests in progress. A write takes only milliseconds.
 const DRAIN_WAIT: Duration = Duration::from_secs(1);
 
 /// Passes requests to the current server or client. During a change of role, requests wait for the new one.
@@ -43,8 +43,8 @@ impl Recovery {
     }
 }
 
-/// Prefix of the error when it is unknown whether a successor was formed. The agent stops, and finds out at
-/// its next start.
+/// Prefix of the error when it is unknown whether a successor was formed. The agent then stops, and the next
+/// start determines the outcome from the disk.
 pub(crate) const BROKE_OFF: &str = "the recovery was interrupted";
 /// Capacity of the queue of recovery commands.
 const RECOVERIES_WAITING_MAX: usize = 1;
@@ -79,7 +79,7 @@ impl Switch {
         }
     }
 
-    /// Passes all requests to `inner`.
+    /// Routes all requests to `inner` from now on, and releases the waiting ones.
     pub(super) fn set(&self, inner: Arc<dyn Consensus>) {
         let turn = self.slot.load().turn + 1;
         self.slot.store(Arc::new(Slot { inner, turn, open: true, under_way: TaskTracker::new() }));

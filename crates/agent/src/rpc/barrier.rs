@@ -1,4 +1,4 @@
-//! Consistent reads: one request to the leader serves all reads that were waiting when it was sent.
+//! Batches read index requests: one request to the leader serves all reads that were waiting when it was sent.
 //!
 //! A read that arrives during a request waits for the next one: the earlier response could miss a write that
 //! the reader already knows of.
@@ -41,7 +41,7 @@ impl Barrier {
         (Self { waiting }, run(reads, stop, ask))
     }
 
-    /// An index that is at least as high as that of every write confirmed before this call.
+    /// Returns an index that is at least as high as that of every write acknowledged before this call.
     ///
     /// # Errors
     /// If no leader responds before `deadline`.

@@ -47,7 +47,6 @@ impl Channel {
         Self { address, expected, identity, spawner, state, abandoned: CancellationToken::new() }
     }
 
-    /// The server's address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

@@ -67,18 +67,18 @@ impl Drop for Pending<'_> {
 
 /// Fails the pending requests when the connection's task ends. Shutdown drops that task, and the requests
 /// would otherwise wait for their timeouts.
-struct Closing {
+struct CloseGuard {
     shared: Weak<Shared>,
     reason: String,
 }
 
-impl Closing {
+impl CloseGuard {
     fn because(mut self, reason: String) {
         self.reason = reason;
     }
 }
 
-impl Drop for Closing {
+impl Drop for CloseGuard {
     fn drop(&mut self) {
         if let Some(shared) = self.shared.upgrade() {
             shared.closed.cancel();
@@ -104,7 +104,7 @@ impl Connection {
             closed: closed.clone(),
         });
         let theirs = Arc::downgrade(&shared);
-        let closing = Closing { shared: theirs.clone(), reason: "closed by this agent".to_owned() };
+        let closing = CloseGuard { shared: theirs.clone(), reason: "closed by this agent".to_owned() };
         spawner.start_short("rpc connection", async move {
             let reading = async {
                 loop {
@@ -139,7 +139,6 @@ impl Connection {
         &self.peer
     }
 
-    /// Whether the connection is closed.
     pub fn is_closed(&self) -> bool {
         self.shared.closed.is_cancelled()
     }

@@ -33,8 +33,8 @@ pub enum Needed {
 }
 
 impl Needed {
-    /// The number that a rejection carries in place of the protocol version. In place of the name it carries
-    /// this enum's `Display` text, which release 0.1 shows to its operator.
+    /// The value that a rejection handshake carries in its version field. Its name field carries this enum's
+    /// `Display` string, which release 0.1 shows to the operator.
     pub(super) fn version(self) -> u32 {
         match self {
             Self::Key => 0,
@@ -73,12 +73,13 @@ pub(super) enum Side {
     Server = 2,
 }
 
-/// Why a connection was accepted. It is closed when that reason no longer holds, for example after its key was removed.
+/// The basis on which a connection was accepted. The connection is closed when that no longer holds, for
+/// example after its key was removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TrustBasis {
     /// Plaintext was allowed. The value is our side of the connection.
     Plain(Side),
-    /// Certificates.
+    /// A verified certificate.
     Certificate,
     /// A key that both sides have.
     Key(KeyId),
@@ -99,7 +100,7 @@ pub struct Certificates {
     pub verify_outgoing: bool,
 }
 
-/// How the connections of this agent are encrypted. Clones share it.
+/// The encryption settings of this agent's connections. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct Encryption(Arc<Shared>);
 
@@ -218,7 +219,7 @@ impl SecurityPolicy<'_> {
         self.certificates.as_ref().is_some_and(|certificates| certificates.verify_outgoing)
     }
 
-    /// Whether this agent asks servers for an encrypted connection.
+    /// Whether this agent tries TLS when it connects to a server.
     pub(super) fn calls_encrypted(&self) -> bool {
         self.keys.ring.is_some() || self.verifies_servers()
     }
@@ -263,7 +264,7 @@ impl SecurityPolicy<'_> {
         !self.keys.demanded && self.has_certificate()
     }
 
-    /// TLS for a connection to the server at this address, and the name in its certificate.
+    /// The TLS configuration for a connection to the server at `to`, and the name expected in its certificate.
     pub(super) fn connecting(
         &self,
         to: IpAddr,

@@ -1,6 +1,6 @@
-//! The frame format `length u32 | id u64 | kind u8 | body` (big endian), and the handshake.
+//! The RPC frame format, `length u32 | id u64 | kind u8 | body` (big endian), and the handshake frames.
 //!
-//! Also has the two loops that move frames between a socket and a queue.
+//! Also contains the functions that read frames from a socket and write queued frames to it.
 
 use std::io;
 
@@ -17,7 +17,7 @@ use super::{FRAME_BYTES_MAX, HANDSHAKE_WAIT, Hello, RpcError, decode, encode};
 
 /// Maximum handshake size in bytes. Limits the memory that an unauthenticated peer can make us allocate.
 const HELLO_BYTES_MAX: usize = 4 << 10;
-/// Frames of one connection that may wait to be written.
+/// Capacity of a connection's queue of outgoing frames.
 pub(super) const FRAMES_WAITING_MAX: usize = 1024;
 /// Maximum number of frames combined into one write.
 const FRAMES_TOGETHER_MAX: usize = 64;

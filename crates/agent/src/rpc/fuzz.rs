@@ -1,4 +1,4 @@
-//! Fuzz targets: any bytes as the data of a new connection, plain and encrypted.
+//! Fuzz targets that parse arbitrary bytes as the input of a new connection, plaintext or encrypted.
 
 #![allow(clippy::unwrap_used, reason = "only tests run this code")]
 
@@ -15,7 +15,7 @@ use super::{Hello, Method, PROTOCOL_VERSION, RemoteError, decode};
 /// Our name, which must not be revealed to a peer without the key.
 const SECRET_NAME: &str = "the-name-of-this-agent";
 
-/// Reads a handshake and frames. Each frame that was read must be encoded to the same bytes again.
+/// Reads a handshake and frames, and checks that each frame survives an encoding round trip.
 pub fn frames(bytes: &[u8]) {
     let ours =
         Hello { version: PROTOCOL_VERSION, cluster: None, node: 1, name: "me".to_owned(), protocol: 2 };

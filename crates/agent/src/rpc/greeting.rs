@@ -30,7 +30,7 @@ pub(super) struct Session<'a> {
     pub(super) ring: Option<&'a KeyRing>,
     /// The TLS channel binding, which only the two ends of this connection know.
     pub(super) binding: [u8; BINDING_BYTES],
-    /// Whether the other side needs no key.
+    /// Whether the peer is accepted without a key.
     pub(super) is_trusted: bool,
 }
 

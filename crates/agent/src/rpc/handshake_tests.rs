@@ -285,7 +285,7 @@ async fn requests_work_over_an_encrypted_connection() {
     let address = serve(with_keys(&[1], true), &tasks).await;
     let identity = Identity::on(with_keys(&[1], true), 2, "two", Some(cluster()));
     let channel = Channel::new(address, Some(SERVER), identity, tasks.spawner());
-    // More than the buffers of TLS hold.
+    // Larger than the TLS buffers.
     let long = Bytes::from(vec![7; 1 << 20]);
     let calls = (0..8).map(|_| channel.call(Method::Propose, long.clone(), WAIT));
     for answer in futures_util::future::join_all(calls).await {

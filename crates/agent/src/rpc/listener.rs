@@ -131,7 +131,7 @@ impl Listener {
         })
     }
 
-    /// The bound address; a port of 0 was replaced by a real one.
+    /// The bound address, with the port that the system chose if port 0 was requested.
     ///
     /// # Errors
     /// If the socket's local address cannot be read.
@@ -160,9 +160,10 @@ impl Listener {
                         continue;
                     }
                     refused += 1;
-                    // Logged at powers of two: the first time at once, and a flood does not fill the log.
+                    // Log at powers of two, so that the first refusal is logged at once but a flood does not
+                    // fill the log.
                     if refused.is_power_of_two() {
-                        let hint = "`ss -tn` shows which machine holds them";
+                        let hint = "`ss -tn` shows which machine holds the connections";
                         tracing::warn!(%from, times = refused, hint, "refusing an RPC connection: too many are open");
                     }
                 }
@@ -351,7 +352,10 @@ mod tests {
         open[0].call(Method::Propose, Bytes::from("x"), wait).await.unwrap();
         let newest = Connection::open(address, &identity, &tasks.spawner()).await.unwrap();
         assert_eq!(newest.call(Method::Propose, Bytes::from("y"), wait).await.unwrap(), "y");
-        assert!(open[1].call(Method::Propose, Bytes::from("z"), wait).await.is_err(), "it was closed");
+        assert!(
+            open[1].call(Method::Propose, Bytes::from("z"), wait).await.is_err(),
+            "the connection was evicted"
+        );
         assert_eq!(open[0].call(Method::Propose, Bytes::from("z"), wait).await.unwrap(), "z");
     }
 }

@@ -23,10 +23,10 @@ pub struct ReadIndexQuestion {
 /// The index that a replica must have applied before a consistent read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadIndex {
-    /// For a replica with all data.
+    /// The index for a server's replica, which holds all data.
     pub index: u64,
-    /// For a replica of discovery data only: the last entry up to `index` that concerns it. Zero if the server did
-    /// not determine it.
+    /// The index for a client's replica: the last entry up to `index` that changes discovery data. Zero if
+    /// the server did not determine it.
     pub discovery: u64,
 }
 
@@ -41,7 +41,8 @@ pub type OrderAnswer = Result<OrderReply, OrderError>;
 pub struct PromiseQuestion {
     /// The cluster whose quorum is lost.
     pub cluster: ClusterId,
-    /// The server that had the earlier promise has yielded to the sender, or an operator overrides the promise.
+    /// Whether an earlier promise is void, because its holder has yielded to the sender or an operator
+    /// overrides it.
     pub released: bool,
 }
 
@@ -69,7 +70,6 @@ pub type ServerReadAnswer = Result<(ServerAnswer, Freshness), NoLeader>;
 pub struct KvReadQuestion {
     /// The KV entries to read.
     pub query: KvQuery,
-    /// The consistency mode.
     pub mode: ReadMode,
     /// Set for a blocking query.
     pub blocking: Option<Blocking>,
@@ -96,14 +96,13 @@ pub struct FollowQuestion {
 pub enum FollowEvent {
     /// The next part of a snapshot of the discovery data; complete after `total` bytes.
     Snapshot {
-        /// Bytes of all parts together.
+        /// The size of the whole snapshot in bytes.
         total: u64,
-        /// This part.
         piece: Bytes,
     },
-    /// Encoded commands with their indexes, in order and without gaps as far as discovery data is concerned.
+    /// Encoded commands with their indexes, in order. No command that changes discovery data is left out.
     Commands(Vec<(u64, Bytes)>),
-    /// Everything up to `index` was sent. Also sent regularly when nothing changes, to show that the server is alive.
+    /// A keep-alive: all changes up to `index` have been sent. It is sent regularly even when nothing changes.
     Alive {
         /// Index of the last applied entry.
         index: u64,

@@ -2,7 +2,7 @@
 //! connection.
 //!
 //! This module handles connections, their encryption, timeouts and limits; handlers interpret the requests. The handshake
-//! contains the sender's cluster id, and agents of different clusters reject each other (I1).
+//! contains the sender's cluster id, and agents of different clusters reject each other (invariant I1).
 
 mod barrier;
 mod channel;
@@ -44,8 +44,8 @@ pub use self::encryption::{Certificates, Encryption, Needed};
 pub use self::listener::{Listener, Router};
 pub use self::server_read::server_read;
 
-/// Maximum nesting depth of values. Ours have ten levels; more deeply nested batches could overflow the stack
-/// during decoding.
+/// Maximum nesting depth of decoded values. Valid messages have ten levels; deeply nested batches could
+/// overflow the stack.
 const DEPTH_MAX: usize = 64;
 /// Version of the frame format, which must match on both sides. [`Hello::protocol`] determines which requests
 /// are supported.
@@ -66,7 +66,7 @@ pub enum Method {
     RaftAppend = 1,
     /// Raft: a request for a vote.
     RaftVote = 2,
-    /// Raft: asks whether a vote would be given.
+    /// Raft: a pre-vote request, which checks whether a vote would be granted.
     RaftPreVote = 3,
     /// Raft: a part of a snapshot.
     RaftSnapshot = 4,
@@ -140,7 +140,7 @@ impl Method {
         matches!(self, Self::ReadIndex | Self::ReadIndexHere | Self::KvRead | Self::Read)
     }
 
-    /// Whether it belongs to the Raft protocol itself, which only members of one cluster speak.
+    /// Whether the method is part of the Raft protocol, which is restricted to members of the same cluster.
     pub fn is_raft(self) -> bool {
         matches!(
             self,
@@ -172,9 +172,9 @@ fn first_protocol() -> u32 {
 /// An agent's network and encryption settings for connections to other agents. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct Link {
-    /// The network.
     pub network: Network,
-    /// Local address of outgoing connections, by which other servers recognise us; `None` lets the system choose.
+    /// Source address of outgoing connections, by which other servers recognise this agent. `None` lets the
+    /// system choose.
     pub from: Option<IpAddr>,
     /// How connections are encrypted.
     pub encryption: Encryption,
@@ -265,7 +265,7 @@ impl Identity {
         }
     }
 
-    /// Whether we may communicate with `other`.
+    /// Checks that `other` did not reject this agent, uses the same RPC version, and is not in another cluster.
     fn check(&self, other: &Hello) -> Result<(), RpcError> {
         if let Some(needed) = Needed::of_version(other.version) {
             return Err(RpcError::unproven(needed, other.clone()));
@@ -289,7 +289,6 @@ impl Identity {
 /// A request whose body is still encoded.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// The kind of request.
     pub method: Method,
     /// The request's data, in the encoding of its method.
     pub body: Bytes,

@@ -35,7 +35,7 @@ pub(crate) fn recorded(name: &str) -> Bytes {
     recorded_by(protocol::FIRST, name)
 }
 
-/// The bytes of a message that this protocol version introduced.
+/// The recorded bytes of a message that was introduced in protocol version `protocol`.
 pub(crate) fn recorded_by(protocol: u32, name: &str) -> Bytes {
     let path = format!("{FOLDER}/protocol-{protocol}/{name}");
     Bytes::from(std::fs::read(&path).unwrap_or_else(|error| panic!("{path}: {error}")))
@@ -46,11 +46,7 @@ pub(crate) fn recorded_by(protocol: u32, name: &str) -> Bytes {
 pub(crate) fn value<T: Serialize + DeserializeOwned>(name: &str) -> T {
     let bytes = recorded(name);
     let value: T = decode(&bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
-    assert_eq!(
-        encode(&value).unwrap(),
-        bytes,
-        "{name}: an earlier release wrote this value with other bytes"
-    );
+    assert_eq!(encode(&value).unwrap(), bytes, "{name}: an earlier release encoded this value differently");
     value
 }
 

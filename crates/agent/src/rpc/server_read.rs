@@ -1,4 +1,4 @@
-//! Reads of data that only servers hold, sent to a server of any release.
+//! Sends reads of server-only data to a server, falling back to the older method for release 0.1.
 
 use bytes::Bytes;
 use corediscover_model::catalog::{KvQuery, ServerAnswer, ServerQuery, ServerRows};

@@ -53,7 +53,8 @@ pub(crate) fn lock(settings: &Settings) -> anyhow::Result<Option<Box<dyn Held>>>
     lock_folder(&HostDisk, folder, &folder.join(LOCK_FILE)).map(Some)
 }
 
-/// The incarnation of the data directory; created with it. In memory (`-dev`) every start has a new one.
+/// Reads the incarnation of the data directory, or creates one. Without a data directory (`-dev`), every
+/// start gets a new one.
 pub(crate) fn incarnation(settings: &Settings, site: &Site) -> anyhow::Result<Incarnation> {
     let fresh = || Incarnation::from_random(site.platform.random_bits());
     let Some(folder) = &settings.data_dir else { return Ok(fresh()) };
@@ -189,7 +190,7 @@ pub(crate) fn definitions(
     Ok((services, settings.checks.iter().map(check).collect::<anyhow::Result<_>>()?))
 }
 
-/// The facts that the HTTP API reports about this agent.
+/// The properties that the HTTP API reports about this agent.
 pub(crate) fn identity(settings: &Settings, node_id: &str, sockets: &Sockets) -> Identity {
     let mut listeners = BTreeMap::from([("serf_lan".to_owned(), sockets.gossip)]);
     let first = |list: &[SocketAddr]| list.first().copied();

@@ -1,5 +1,6 @@
-//! Reloads the configuration while the agent runs (SIGHUP, `PUT /v1/agent/reload`): either all of it is applied, or
-//! nothing and the error is reported. Reloads run one at a time and complete even if the requester disconnects.
+//! Reloads the configuration while the agent runs (SIGHUP, `PUT /v1/agent/reload`). A reload either applies
+//! completely, or changes nothing and reports the error. Reloads run one at a time and complete even if the
+//! requester disconnects.
 
 use std::sync::Arc;
 

@@ -1,9 +1,10 @@
 //! Crash and damage tests for the log and the snapshots of a server.
 //!
-//! A run of the real code on a simulated disk is recorded. The test then replays the changes of the disk one by one and
-//! simulates a power failure after each. Sectors and file names that are not synced may or may not survive it: every
-//! subset is tried when there are few of them, otherwise a sample. Recovery must find the log and its marks exactly as
-//! they were after some number of operations: at least all that were acknowledged, at most all that had begun.
+//! The test records a run of the real code on a simulated disk, then replays the disk operations one by one
+//! and simulates a power failure after each. Unsynced sectors and file names may or may not survive the
+//! failure: every subset is tried when there are few of them, otherwise a sample. Recovery must find the log
+//! and its marks (vote, committed and purged position) exactly as they were after some prefix of the
+//! operations. That prefix must include every acknowledged operation and none that had not begun.
 //!
 //! `COREDISCOVER_CRASH_RUNS` sets the number of additional runs with fresh seeds; `COREDISCOVER_CRASH_SEED` repeats one run.
 
@@ -17,12 +18,12 @@ use corediscover_host::disk::simulated::{Event, SimulatedDisk};
 use histories::panics::first_panic;
 use histories::say;
 
-use self::recovery::{Explored, damage_everything, explore, recover, recover_after_crash};
+use self::recovery::{Coverage, damage_everything, explore, recover, recover_after_crash};
 use self::run::{LOG, Progress, Run, SNAPSHOTS};
 
 /// Seeds that always run. Add the seed of every failure that is found.
 const SEEDS: std::ops::Range<u64> = 1..7;
-/// Number of runs with fresh seeds in a soak run, unless the environment sets another. Other runs have none by default.
+/// Default number of runs with fresh seeds in a soak test. Outside a soak test, the default is zero.
 const FRESH_RUNS: u64 = 2;
 /// Maximum number of steps in one run.
 const STEPS: usize = 90;
@@ -62,7 +63,7 @@ fn play(what: &str, mut one: impl FnMut(u64)) {
 
 #[test]
 fn a_crash_at_any_moment_loses_no_acknowledged_write() {
-    let mut total = Explored::default();
+    let mut total = Coverage::default();
     play("crashes at any moment", |seed| {
         let run = recorded(seed);
         let disk = SimulatedDisk::new(seed);
@@ -81,7 +82,7 @@ fn a_crash_at_any_moment_loses_no_acknowledged_write() {
             }
         }
     });
-    let Explored { moments, whole, crashes } = total;
+    let Coverage { moments, whole, crashes } = total;
     say(&format!(
         "{crashes} crashes at {moments} crash points, {whole} of them with every subset of unsynced writes"
     ));

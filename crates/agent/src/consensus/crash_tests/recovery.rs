@@ -13,15 +13,15 @@ use super::run::{History, LOG, Progress, Run, SNAPSHOTS, content_of, settings, s
 use crate::consensus::log::Log;
 use crate::consensus::types::{Entry, LogId, Proposal, TypeConfig};
 
-/// Up to this many unsynced pieces, every subset of them is tried.
+/// Maximum number of unsynced pieces (sectors and file names) for which every subset is tried.
 const EXHAUSTIVE_MAX: usize = 8;
 /// Number of random subsets that are tried when there are more pieces.
 const SAMPLES: usize = 16;
 
 /// Coverage counters.
 #[derive(Default)]
-pub(super) struct Explored {
-    /// Changes of the disk after which a crash was simulated.
+pub(super) struct Coverage {
+    /// Number of crash points: disk operations after which a crash was simulated.
     pub(super) moments: u64,
     /// Crash points at which every subset of the unsynced pieces was tried.
     pub(super) whole: u64,
@@ -49,7 +49,10 @@ pub(super) fn recover(
     let found = content_of(&log);
     let saved = known.snapshots_done..=known.snapshots_begun;
     if !saved.clone().any(|at| history.snapshots[at] == snapshot) {
-        return Err(format!("the snapshot is none of {saved:?}: {:?}", snapshot.map(|(meta, _)| meta)));
+        return Err(format!(
+            "the snapshot matches none of the snapshots {saved:?}: {:?}",
+            snapshot.map(|(meta, _)| meta)
+        ));
     }
     let position = snapshot.and_then(|(meta, _)| meta.last_log_id);
     if found.purged > position {
@@ -112,7 +115,7 @@ pub(super) fn explore(
     known: Progress,
     random: &mut u64,
     what: &str,
-    explored: &mut Explored,
+    explored: &mut Coverage,
 ) {
     let pieces = disk.unsynced();
     let subsets = subsets(pieces, random);

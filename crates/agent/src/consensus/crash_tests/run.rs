@@ -17,7 +17,7 @@ use crate::consensus::log::{Log, LogSettings, Pump};
 use crate::consensus::snapshot::SnapshotStore;
 use crate::consensus::types::{Entry, LogId, Proposal, SnapshotMeta, TypeConfig, Vote};
 
-/// Bytes of the first segment.
+/// Size of the first segment in bytes.
 const SEGMENT_BYTES: u64 = 4096;
 
 pub(super) const LOG: &str = "/data/log";
@@ -218,7 +218,7 @@ impl Run {
         self.log.purge(upto).now_or_never().unwrap()
     }
 
-    /// Runs the writer until it has nothing to do.
+    /// Runs the writer until it is idle.
     pub(super) fn settle(&mut self) {
         while self.step(false) {}
     }

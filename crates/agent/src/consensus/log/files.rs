@@ -1,4 +1,4 @@
-//! The files of the log, as the writer uses them. A group of jobs becomes one frame, one write and one fdatasync.
+//! Writes the segment files of the Raft log. Each group of jobs becomes one frame, one write and one fdatasync.
 //!
 //! This code has no clock and no thread of its own, so that a simulation can drive it.
 
@@ -13,21 +13,21 @@ use corediscover_host::disk::{is_full, may_fit};
 use super::LogSettings;
 use super::queue::Job;
 use super::record::{self, ALIGNMENT, Marks, Record};
-use super::recovery::Recovered;
+use super::recovery::RecoveredLog;
 use super::room::{self, Room, Space};
 use super::segment::{self, SECTOR_BYTES, Segment};
 use crate::consensus::types::LogId;
 
 /// A segment that is no longer written.
 #[derive(Debug)]
-pub(super) struct Closed {
+pub(super) struct ClosedSegment {
     pub(super) path: PathBuf,
     /// The highest index of an entry that was ever in it.
     pub(super) highest: Option<u64>,
 }
 
 /// The segment that follows the active one.
-enum Next {
+enum NextSegment {
     /// Not created yet. Holds the error if creating it failed.
     Missing(Option<Arc<str>>),
     /// A thread is creating it. Holds the error of an earlier attempt, if any.
@@ -38,13 +38,13 @@ enum Next {
 /// The open files of a log. After any error except a full disk they must not be used any more.
 pub(super) struct Files {
     pub(super) settings: LogSettings,
-    closed: VecDeque<Closed>,
+    closed: VecDeque<ClosedSegment>,
     active: Segment,
     offset: u64,
     highest: Option<u64>,
     ordinal: u64,
     marks: Marks,
-    next: Next,
+    next: NextSegment,
     buffer: Vec<u8>,
     /// No intact frame follows the last one yet, so damage to it would look like a torn write.
     unsealed: bool,
@@ -55,11 +55,11 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// Continues the files of a recovered log; creates the first segment if there is none.
+    /// Resumes writing to a recovered log. Creates the first segment if there is none.
     ///
     /// # Errors
     /// When the disk reports an error.
-    pub(super) fn new(settings: LogSettings, recovered: Recovered, marks: Marks) -> io::Result<Self> {
+    pub(super) fn new(settings: LogSettings, recovered: RecoveredLog, marks: Marks) -> io::Result<Self> {
         let (active, offset, highest) = if let Some(active) = recovered.active {
             active
         } else {
@@ -75,7 +75,7 @@ impl Files {
             highest,
             ordinal: recovered.ordinal,
             marks,
-            next: recovered.spare.map_or(Next::Missing(None), Next::Ready),
+            next: recovered.spare.map_or(NextSegment::Missing(None), NextSegment::Ready),
             buffer: Vec::new(),
             unsealed: !recovered.sealed,
             made_in_vain: false,
@@ -190,22 +190,22 @@ impl Files {
         let need = (segment::HEADER_BYTES + checkpoint.len() + length.next_multiple_of(ALIGNMENT)) as u64;
         let next = self.next_segment(need)?;
         let older = std::mem::replace(&mut self.active, next);
-        self.closed.push_back(Closed { path: older.path, highest: self.highest.take() });
+        self.closed.push_back(ClosedSegment { path: older.path, highest: self.highest.take() });
         self.offset = segment::HEADER_BYTES as u64;
         Ok(())
     }
 
     fn next_segment(&mut self, need: u64) -> io::Result<Segment> {
-        match std::mem::replace(&mut self.next, Next::Missing(None)) {
-            Next::Making(thread, _) => self.made(thread.join())?,
+        match std::mem::replace(&mut self.next, NextSegment::Missing(None)) {
+            NextSegment::Making(thread, _) => self.made(thread.join())?,
             other => self.next = other,
         }
-        if matches!(&self.next, Next::Ready(next) if next.capacity >= need)
-            && let Next::Ready(next) = std::mem::replace(&mut self.next, Next::Missing(None))
+        if matches!(&self.next, NextSegment::Ready(next) if next.capacity >= need)
+            && let NextSegment::Ready(next) = std::mem::replace(&mut self.next, NextSegment::Missing(None))
         {
             return Ok(next);
         }
-        if let Next::Ready(short) = std::mem::replace(&mut self.next, Next::Missing(None)) {
+        if let NextSegment::Ready(short) = std::mem::replace(&mut self.next, NextSegment::Missing(None)) {
             self.settings.disk.remove(&short.path)?;
         }
         let sequence = self.active.sequence + 1;
@@ -217,7 +217,7 @@ impl Files {
             Err(io::ErrorKind::StorageFull.into())
         };
         if let Err(error) = &made {
-            self.next = Next::Missing(Some(error.to_string().into()));
+            self.next = NextSegment::Missing(Some(error.to_string().into()));
         }
         made
     }
@@ -227,11 +227,11 @@ impl Files {
         self.next = match made {
             Ok(Ok(segment)) => {
                 self.made_in_vain = false;
-                Next::Ready(segment)
+                NextSegment::Ready(segment)
             }
             Ok(Err(error)) if is_full(&error) => {
                 self.made_in_vain = true;
-                Next::Missing(Some(error.to_string().into()))
+                NextSegment::Missing(Some(error.to_string().into()))
             }
             Ok(Err(error)) => return Err(error),
             Err(_) => return Err(io::Error::other("the thread that creates log segments panicked")),
@@ -245,15 +245,16 @@ impl Files {
     /// # Errors
     /// When the disk reports an error other than that it is full.
     pub(super) fn prepare_next(&mut self, retry: bool) -> io::Result<()> {
-        if let Next::Making(thread, _) = &self.next {
+        if let NextSegment::Making(thread, _) = &self.next {
             if thread.is_finished()
-                && let Next::Making(thread, _) = std::mem::replace(&mut self.next, Next::Missing(None))
+                && let NextSegment::Making(thread, _) =
+                    std::mem::replace(&mut self.next, NextSegment::Missing(None))
             {
                 self.made(thread.join())?;
             }
             return Ok(());
         }
-        let Next::Missing(why) = &self.next else { return Ok(()) };
+        let NextSegment::Missing(why) = &self.next else { return Ok(()) };
         let why = why.clone();
         let due = self.offset >= self.active.capacity / 2;
         if !due || (why.is_some() && !retry) {
@@ -265,21 +266,23 @@ impl Files {
         let folder = self.settings.folder.clone();
         // Check the space first: otherwise every attempt would fill a nearly full disk to the last byte.
         if !may_fit(&*disk, &folder, capacity) {
-            self.next = Next::Missing(Some(io::Error::from(io::ErrorKind::StorageFull).to_string().into()));
+            self.next =
+                NextSegment::Missing(Some(io::Error::from(io::ErrorKind::StorageFull).to_string().into()));
             return Ok(());
         }
         let threads = disk.threads();
         let make = move || segment::create(&*disk, &folder, sequence, capacity);
         if threads {
             let thread = std::thread::Builder::new().name("log segment".to_owned()).spawn(make)?;
-            self.next = Next::Making(thread, why);
+            self.next = NextSegment::Making(thread, why);
             Ok(())
         } else {
             self.made(Ok(make()))
         }
     }
 
-    /// Whether the last attempt to create a segment ran out of space although the disk had reported enough.
+    /// Whether the last attempt to create a segment ran out of space although the disk had reported enough
+    /// free space.
     pub(super) fn made_in_vain(&self) -> bool {
         self.made_in_vain
     }
@@ -287,14 +290,14 @@ impl Files {
     /// Whether maintenance is pending: the next segment is missing or being created, or purged segments are
     /// not removed yet.
     pub(super) fn needs_maintenance(&self) -> bool {
-        self.unremoved || matches!(&self.next, Next::Making(..) | Next::Missing(Some(_)))
+        self.unremoved || matches!(&self.next, NextSegment::Making(..) | NextSegment::Missing(Some(_)))
     }
 
-    /// How much space is left.
+    /// The disk space status of the log.
     pub(super) fn space(&self) -> Space {
         let (next, why) = match &self.next {
-            Next::Missing(why) | Next::Making(_, why) => (why.is_none(), why.clone()),
-            Next::Ready(_) => (true, None),
+            NextSegment::Missing(why) | NextSegment::Making(_, why) => (why.is_none(), why.clone()),
+            NextSegment::Ready(_) => (true, None),
         };
         let room = room::room(self.active.capacity, self.offset, next);
         Space { room, why: why.filter(|_| room != Room::Enough) }
@@ -356,7 +359,7 @@ impl Drop for Files {
     fn drop(&mut self) {
         // Wait for the segment that is being created: it must be complete or removed before the directory is
         // opened again.
-        if let Next::Making(thread, _) = std::mem::replace(&mut self.next, Next::Missing(None))
+        if let NextSegment::Making(thread, _) = std::mem::replace(&mut self.next, NextSegment::Missing(None))
             && !matches!(thread.join(), Ok(Ok(_)))
         {
             tracing::warn!("cannot create the next Raft log segment");

@@ -1,4 +1,4 @@
-//! The log on a full disk, for the different ways in which a disk runs out of space.
+//! Tests of the log on a full disk, covering the different ways in which a disk runs out of space.
 
 use std::path::Path;
 use std::time::Duration;
@@ -82,7 +82,7 @@ async fn writes_that_do_not_fit_wait_in_order_until_there_is_space() {
 
 #[tokio::test(start_paused = true)]
 #[allow(clippy::disallowed_methods, reason = "the test awaits the tasks that it spawns")]
-async fn a_server_that_stops_does_not_wait_for_space() {
+async fn shutdown_does_not_wait_for_disk_space() {
     let disk = SimulatedDisk::new(2);
     let (log, mut tasks) = simulated(&disk);
     disk.set(|faults| (faults.capacity, faults.copy_on_write) = (Some(SMALL), true));

@@ -1,4 +1,4 @@
-//! Fuzz target for `corediscover::fuzz`: any bytes as a segment of the log.
+//! Fuzz target for `corediscover::fuzz`: parses arbitrary bytes as a log segment.
 
 #![allow(clippy::unwrap_used, reason = "only tests run this code")]
 

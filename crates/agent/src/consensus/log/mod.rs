@@ -1,8 +1,8 @@
 //! A server's Raft log: a custom write-ahead log, or an in-memory one for `-dev`.
 //!
-//! Entries since the last purge are also held in memory, so that replication and apply never read the disk.
-//! Nothing is acknowledged before fdatasync (I6). [`record`] describes the format, and [`recovery`] which
-//! damage is truncated and which is a fatal error.
+//! Entries since the last purge are also held in memory, so that replicating and applying them never reads
+//! the disk. Nothing is acknowledged before fdatasync (invariant I6). [`record`] describes the format, and
+//! [`recovery`] explains which damage is truncated and which is fatal.
 
 mod files;
 #[cfg(test)]
@@ -46,7 +46,8 @@ pub(super) const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 /// Maximum number of appends that wait for the disk. Further appends block Raft, which then accepts no more
 /// proposals.
 const APPENDS_WAITING_MAX: usize = 1024;
-/// Maximum bytes of commands that replication reads at once: about as much as one RPC frame should hold.
+/// Maximum total size of the commands that replication reads at once: about as much as one RPC frame should
+/// hold.
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Location and segment sizes of the log.
@@ -55,9 +56,9 @@ pub(super) struct LogSettings {
     pub(super) disk: Arc<dyn Disk>,
     /// The directory of the segments. It must contain nothing else.
     pub(super) folder: PathBuf,
-    /// Bytes of the first segment.
+    /// Size of the first segment in bytes.
     pub(super) first_bytes: u64,
-    /// Maximum bytes of a segment.
+    /// Maximum size of a segment in bytes.
     pub(super) max_bytes: u64,
 }
 
@@ -78,7 +79,7 @@ impl LogSettings {
     }
 }
 
-/// The log; clones share it.
+/// A handle to the Raft log. Clones share the same log.
 #[derive(Clone)]
 pub(super) struct Log {
     content: Arc<RwLock<Content>>,
@@ -157,7 +158,7 @@ impl Log {
         last.map_or(0, |last| last.index)
     }
 
-    /// Bytes of commands held since the last purge.
+    /// Total size in bytes of the commands since the last purge.
     pub(super) fn bytes(&self) -> usize {
         self.content.read().bytes
     }
@@ -184,7 +185,7 @@ impl Log {
         }
     }
 
-    /// Waits until a closed log is written, when the writer is a task.
+    /// Waits until the writer task of a closed log has written all queued jobs.
     #[cfg(test)]
     pub(super) async fn written(&self) {
         if let Some(writer) = &self.writer {
@@ -200,7 +201,7 @@ impl Log {
     }
 }
 
-/// Bytes of the command in an entry.
+/// Size in bytes of the command in an entry, or 0 if it holds none.
 pub(super) fn weight(entry: &Entry) -> usize {
     match &entry.payload {
         openraft::EntryPayload::Normal(proposal) => proposal.0.len(),
@@ -209,7 +210,7 @@ pub(super) fn weight(entry: &Entry) -> usize {
 }
 
 impl Content {
-    /// The entries of a range: at least one, and no more once `bytes_max` bytes of commands are reached.
+    /// Reads the entries in `range`, stopping once their commands add up to `bytes_max` bytes.
     fn read(&self, range: &impl RangeBounds<u64>, bytes_max: usize) -> Vec<Entry> {
         let Some(first) = self.entries.front().map(|entry| entry.log_id.index) else { return Vec::new() };
         let end = first + self.entries.len() as u64;

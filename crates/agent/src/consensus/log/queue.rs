@@ -12,11 +12,11 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot, watch};
 use super::room::Space;
 use crate::consensus::types::{Entry, LogId, TypeConfig, Vote};
 
-/// Bytes after which a group commit takes no further jobs. Writing 1 MiB takes about a millisecond, and no job should
-/// wait much longer than one such write.
+/// Size in bytes at which a group commit takes no further jobs. Writing 1 MiB takes about a millisecond, and
+/// no job should wait much longer than one such write.
 const GROUP_BYTES_MAX: usize = 1 << 20;
 
-/// A change to write, with the receiver of the result.
+/// A change to write to the log. Appends and votes carry a callback or channel for the result.
 pub(super) enum Job {
     Append(Vec<Entry>, IOFlushed<TypeConfig>, OwnedSemaphorePermit),
     Vote(Vote, oneshot::Sender<io::Result<()>>),
@@ -30,7 +30,7 @@ impl Job {
         entries.iter().map(super::weight).sum()
     }
 
-    /// Reports the result to the receiver.
+    /// Reports the result to the caller that queued the job.
     pub(super) fn answer(self, result: io::Result<()>) {
         match self {
             Self::Append(_, callback, _permit) => callback.io_completed(result),
@@ -54,7 +54,7 @@ impl Failure {
 }
 
 #[derive(Default)]
-struct Waiting {
+struct QueueState {
     jobs: VecDeque<Job>,
     /// The newest committed position that is not written yet; it is written together with the next job.
     committed: Option<LogId>,
@@ -74,7 +74,7 @@ pub(super) enum Wake {
 }
 
 /// The result of [`Queue::take`], besides the jobs.
-pub(super) struct Taken {
+pub(super) struct TakeResult {
     pub(super) committed: Option<LogId>,
     /// No more jobs will come.
     pub(super) stop: bool,
@@ -82,7 +82,7 @@ pub(super) struct Taken {
 
 /// A FIFO queue of jobs from Raft to the writer.
 pub(super) struct Queue {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<QueueState>,
     /// Wakes a writer that runs as a thread.
     changed: Condvar,
     /// Wakes a writer that runs as a task.
@@ -143,7 +143,7 @@ impl Queue {
         self.woken.notify_one();
     }
 
-    /// Watches the space on the disk.
+    /// Watches the disk space status.
     pub(super) fn space(&self) -> watch::Receiver<Space> {
         self.space.subscribe()
     }
@@ -159,8 +159,8 @@ impl Queue {
         })
     }
 
-    /// Takes a group of jobs.
-    pub(super) fn take(&self, group: &mut Vec<Job>) -> Taken {
+    /// Moves the next group of jobs from the queue into `group`.
+    pub(super) fn take(&self, group: &mut Vec<Job>) -> TakeResult {
         let mut waiting = self.waiting.lock();
         let mut bytes = 0;
         while bytes < GROUP_BYTES_MAX
@@ -169,7 +169,7 @@ impl Queue {
             bytes += job.weight();
             group.push(job);
         }
-        Taken { committed: waiting.committed.take(), stop: waiting.stop && waiting.jobs.is_empty() }
+        TakeResult { committed: waiting.committed.take(), stop: waiting.stop && waiting.jobs.is_empty() }
     }
 
     /// Whether the writer should exit. There may still be jobs in the queue.
@@ -184,7 +184,7 @@ impl Queue {
         std::mem::take(&mut waiting.jobs)
     }
 
-    fn wakes(waiting: &Waiting, patience: Option<Duration>) -> bool {
+    fn wakes(waiting: &QueueState, patience: Option<Duration>) -> bool {
         // A writer that waits with a timeout writes the committed position when the timeout expires.
         !waiting.jobs.is_empty() || waiting.stop || (patience.is_none() && waiting.committed.is_some())
     }

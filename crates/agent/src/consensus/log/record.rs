@@ -1,10 +1,15 @@
 //! The binary format of the log: records, and frames that hold one group commit each.
 //!
-//! These are pure functions. A frame is `length u32 | checksum u32 | ordinal u64 | records`, little endian, and begins at a
-//! multiple of [`ALIGNMENT`]. A frame is written only after the one before it is on disk. A crash can therefore break only the
-//! last frame, and a broken frame with an intact one after it is damage. So that damage to the last frame is detected too, a
-//! *seal* follows it soon: a frame at the start of the next sector that only repeats the marks. The checksum is seeded with a
-//! random salt of the segment, so that no value that a user stores can look like a frame.
+//! A frame is `length u32 | checksum u32 | ordinal u64 | records`, little endian, and begins at a multiple of
+//! [`ALIGNMENT`]. The checksum is seeded with the segment's random salt, so that a value stored by a user
+//! cannot be mistaken for a frame.
+//!
+//! A frame is written only after the previous one is on disk. A crash can therefore tear only the last frame,
+//! and a broken frame that is followed by an intact one indicates corruption. To detect corruption of the
+//! last frame too, the writer soon appends a *seal*: a frame at the start of the next sector that only
+//! repeats the [`Marks`].
+//!
+//! The functions in this module do no I/O.
 
 use bytes::Bytes;
 use openraft::EntryPayload;
@@ -15,7 +20,7 @@ use crate::rpc::decode as decode_value;
 
 /// Frames begin at multiples of this many bytes, which shortens the search for an intact frame after a broken one.
 pub(super) const ALIGNMENT: usize = 8;
-/// Bytes before the records of a frame.
+/// Size of the frame header, which precedes the records.
 pub(super) const FRAME_HEADER_BYTES: usize = 16;
 
 const KIND_ENTRY: u8 = 1;
@@ -34,7 +39,6 @@ const PAYLOAD_MEMBERSHIP: u8 = 2;
 pub(super) enum Record {
     /// The entry that follows the last one.
     Entry(Entry),
-    /// The vote of this node.
     Vote(Vote),
     /// The committed position. It saves work after a restart, but nothing depends on it.
     Committed(LogId),
@@ -58,9 +62,9 @@ pub(super) struct Marks {
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub(super) enum DecodeError {
     /// The record is truncated, which indicates a bug in the writer.
-    #[error("a record ends early")]
+    #[error("a record is truncated")]
     Short,
-    /// Written by a later version.
+    /// The record was written by a later version.
     #[error("unknown record kind {0}")]
     Kind(u8),
     /// The membership of an entry cannot be read.

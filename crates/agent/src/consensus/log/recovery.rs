@@ -1,7 +1,7 @@
 //! Opens a log: reads the files on disk into entries and marks.
 //!
 //! A torn tail (the last frame, which was never acknowledged) is truncated. Any other damage is an error that
-//! names the file and the offset, because skipping it could lose an acknowledged write (I6).
+//! names the file and the offset, because skipping it could lose an acknowledged write (invariant I6).
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use corediscover_host::disk::Disk;
 use corediscover_host::hint::WithHint as _;
 
-use super::files::Closed;
+use super::files::ClosedSegment;
 use super::record::{Marks, Record, decode};
 use super::segment::{self, Segment};
 use super::weight;
@@ -27,7 +27,7 @@ const ADVICE_WRITABLE: &str =
 pub(super) struct Content {
     pub(super) entries: VecDeque<Entry>,
     pub(super) marks: Marks,
-    /// Bytes of the commands in `entries`.
+    /// Total size in bytes of the commands in `entries`.
     pub(super) bytes: usize,
     /// The index that the next entry must have, once the records determine it.
     expected: Option<u64>,
@@ -37,7 +37,7 @@ impl Content {
     /// Applies one record.
     ///
     /// # Errors
-    /// When an entry does not follow the last.
+    /// When an entry's index does not follow that of the previous entry.
     pub(super) fn replay(&mut self, record: Record) -> anyhow::Result<()> {
         match record {
             Record::Entry(entry) => {
@@ -66,7 +66,7 @@ impl Content {
         Ok(())
     }
 
-    /// Adds entries that follow the last.
+    /// Appends entries.
     pub(super) fn extend(&mut self, entries: &[Entry]) {
         self.bytes += entries.iter().map(weight).sum::<usize>();
         self.entries.extend(entries.iter().cloned());
@@ -94,10 +94,10 @@ fn next(index: u64) -> anyhow::Result<u64> {
 }
 
 /// A log read from disk.
-pub(super) struct Recovered {
+pub(super) struct RecoveredLog {
     pub(super) content: Content,
     /// The older segments, in order.
-    pub(super) closed: VecDeque<Closed>,
+    pub(super) closed: VecDeque<ClosedSegment>,
     /// The segment to continue, the offset of its next frame, and the highest index of an entry in it.
     pub(super) active: Option<(Segment, u64, Option<u64>)>,
     /// A segment created in advance.
@@ -110,13 +110,14 @@ pub(super) struct Recovered {
 
 /// Reads the log in `folder`, which may be empty.
 ///
-/// After a process was killed, the kernel may show bytes that are not on the disk, even after a failed sync. Everything that is
-/// accepted here is therefore made durable again: the file names are synced, and the last frame is written once more.
+/// After a process was killed, the page cache may hold bytes that are not on the disk, even after a failed
+/// sync. Recovery therefore makes the accepted data durable again: it syncs the directory and rewrites the
+/// last frame.
 ///
 /// # Errors
 /// When a file is damaged. The error names the file and the offset.
-pub(super) fn recover(disk: &dyn Disk, folder: &Path) -> anyhow::Result<Recovered> {
-    let mut recovered = Recovered {
+pub(super) fn recover(disk: &dyn Disk, folder: &Path) -> anyhow::Result<RecoveredLog> {
+    let mut recovered = RecoveredLog {
         content: Content::default(),
         closed: VecDeque::new(),
         active: None,
@@ -178,7 +179,7 @@ pub(super) fn recover(disk: &dyn Disk, folder: &Path) -> anyhow::Result<Recovere
     if let Some((path, offset, bytes)) = last_frame {
         disk.open(&path)
             .and_then(|file| file.write_at(&bytes, offset).and_then(|()| file.sync_data()))
-            .with_context(|| format!("cannot write the last frame of {} again", path.display()))
+            .with_context(|| format!("cannot rewrite the last frame of {}", path.display()))
             .hint(ADVICE_WRITABLE)?;
     }
     recovered.ordinal = last_ordinal.map_or(0, |last| last + 1);
@@ -188,7 +189,7 @@ pub(super) fn recover(disk: &dyn Disk, folder: &Path) -> anyhow::Result<Recovere
     Ok(recovered)
 }
 
-impl Recovered {
+impl RecoveredLog {
     fn place(&mut self, segment: Segment, end: u64, highest: Option<u64>, empty: bool) -> anyhow::Result<()> {
         if empty && self.active.is_some() {
             if let Some(other) = self.spare.replace(segment) {
@@ -197,13 +198,13 @@ impl Recovered {
             return Ok(());
         }
         if let Some((older, _, highest)) = self.active.replace((segment, end, highest)) {
-            self.closed.push_back(Closed { path: older.path, highest });
+            self.closed.push_back(ClosedSegment { path: older.path, highest });
         }
         Ok(())
     }
 }
 
-fn replay(recovered: &mut Recovered, records: &[u8], highest: &mut Option<u64>) -> anyhow::Result<()> {
+fn replay(recovered: &mut RecoveredLog, records: &[u8], highest: &mut Option<u64>) -> anyhow::Result<()> {
     let records = decode(records)?;
     recovered.sealed =
         records.iter().all(|record| matches!(record, Record::Checkpoint(_) | Record::Committed(_)));
@@ -227,7 +228,11 @@ fn finish(content: &mut Content) -> anyhow::Result<()> {
         );
         content.purge(&purged);
     } else if let (Some(first), None) = (content.entries.front(), content.marks.purged) {
-        ensure!(first.log_id.index == 0, "the log begins at entry {}", first.log_id.index);
+        ensure!(
+            first.log_id.index == 0,
+            "the log begins at entry {}, but no entries were purged",
+            first.log_id.index
+        );
     }
     #[cfg(test)]
     if histories::mutants::is(histories::mutants::Mutant::AcknowledgedEntryDropped) {

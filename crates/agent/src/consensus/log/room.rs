@@ -1,4 +1,4 @@
-//! Classifies the space that is left for the log. These are pure functions.
+//! Classifies the disk space that is left for the log.
 //!
 //! A segment is preallocated, so its unused part belongs to the log even if other files fill the disk. When
 //! the next segment cannot be created, only that part is left. First large writes are rejected, then
@@ -24,7 +24,7 @@ pub(in crate::consensus) enum Room {
     Stuck,
 }
 
-/// [`Room`] with the reason.
+/// The disk space status of the log: its [`Room`] and, if space is short, the cause.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::consensus) struct Space {
     pub(in crate::consensus) room: Room,
@@ -32,7 +32,8 @@ pub(in crate::consensus) struct Space {
     pub(in crate::consensus) why: Option<Arc<str>>,
 }
 
-/// The room in a segment of `capacity` bytes that is written up to `offset`. `next`: whether another segment can follow.
+/// Classifies the space in a segment of `capacity` bytes that is written up to `offset`. `next` is whether
+/// another segment can follow.
 pub(super) fn room(capacity: u64, offset: u64, next: bool) -> Room {
     if next {
         Room::Enough

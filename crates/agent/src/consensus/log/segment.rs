@@ -32,7 +32,7 @@ pub(super) const SECTOR_BYTES: usize = 512;
 pub(super) struct Segment {
     pub(super) file: Box<dyn DiskFile>,
     pub(super) path: PathBuf,
-    /// The number of the segment: 1, 2, 3… without a gap.
+    /// The sequence number of the segment. Numbers start at 1 and have no gaps.
     pub(super) sequence: u64,
     /// Seeds the checksums.
     pub(super) salt: u64,
@@ -40,7 +40,6 @@ pub(super) struct Segment {
     pub(super) capacity: u64,
 }
 
-/// The file name of a segment.
 pub(super) fn path_of(folder: &Path, sequence: u64) -> PathBuf {
     folder.join(format!("{sequence:020}.{EXTENSION}"))
 }
@@ -132,13 +131,15 @@ pub(super) fn open(disk: &dyn Disk, folder: &Path, sequence: u64) -> anyhow::Res
     let version = u32::from_le_bytes(std::array::from_fn(|at| bytes[8 + at]));
     let checked = crc32fast::hash(&bytes[..60]).to_le_bytes() == bytes[60..HEADER_BYTES];
     if checked && version != FORMAT_VERSION {
-        return Err(anyhow::anyhow!("{shown} has log format {version}; this program reads {FORMAT_VERSION}"))
-            .hint(corediscover_host::files::ADVICE_NEWER);
+        return Err(anyhow::anyhow!(
+            "{shown} has log format {version}; this version reads formats up to {FORMAT_VERSION}"
+        ))
+        .hint(corediscover_host::files::ADVICE_NEWER);
     }
     let salt = number(24);
     ensure!(
         bytes[..HEADER_BYTES] == header(sequence, salt),
-        "{shown} is damaged at offset 8: the header does not match its checksum or its name"
+        "{shown} is damaged at offset 8: the header does not match its checksum or the file name"
     );
     let capacity = bytes.len() as u64;
     Ok((Segment { file, path, sequence, salt, capacity }, bytes))
@@ -173,7 +174,8 @@ pub(super) fn scan(bytes: &[u8], salt: u64, before: Option<u64>) -> Scan<'_> {
     Scan { frames, end, torn, whole_behind }
 }
 
-/// The frame at `end`, or a seal: the next frame in order, at the start of the next sector and with only zeros before it.
+/// Returns the frame at `end` or, failing that, a seal. A seal has the next ordinal, starts at the next
+/// sector boundary, and is preceded only by zeros.
 fn next_frame(bytes: &[u8], salt: u64, end: usize, last: Option<u64>) -> Option<(usize, Frame<'_>)> {
     if let Some(frame) = frame_at(bytes.get(end..)?, salt) {
         return Some((end, frame));

@@ -127,7 +127,8 @@ fn open_on(disk: &SimulatedDisk) -> Log {
     Log::open(on(disk)).unwrap()
 }
 
-/// A segment with one frame per entry, and no seal yet: its bytes and where each frame begins and ends.
+/// Writes a segment with one frame per entry and no seal. Returns its bytes and the start and end of each
+/// frame.
 async fn one_segment(disk: &SimulatedDisk, count: u64) -> (Vec<u8>, Vec<(usize, usize)>) {
     let mut log = open_on(disk);
     let mut frames = Vec::new();
@@ -146,7 +147,7 @@ async fn one_segment(disk: &SimulatedDisk, count: u64) -> (Vec<u8>, Vec<(usize, 
     (bytes, frames)
 }
 
-/// A disk that holds only `segment`, as the first one.
+/// A disk on which `segment` is the first and only segment.
 fn disk_with(segment: &[u8]) -> SimulatedDisk {
     let disk = SimulatedDisk::new(1);
     disk.create_folder(Path::new(FOLDER)).unwrap();
@@ -184,7 +185,9 @@ async fn damage_before_the_last_frame_is_reported_with_file_and_offset() {
         let opened = Log::open(on(&disk_with(&damaged)));
         let hit = frames.iter().position(|(start, end)| (*start..*end).contains(&at));
         match (hit, at < HEADER_BYTES) {
-            (Some(4), _) => assert_eq!(entries(&opened.unwrap()).await.len(), 4, "the last may be torn"),
+            (Some(4), _) => {
+                assert_eq!(entries(&opened.unwrap()).await.len(), 4, "the last frame may be torn")
+            }
             (None, false) => assert_eq!(entries(&opened.unwrap()).await.len(), 5, "padding is ignored"),
             (hit, _) => {
                 let Err(error) = opened else { panic!("damage at {at} went unnoticed") };

@@ -45,7 +45,7 @@ impl Writer {
     /// When no thread can be started.
     pub(super) fn start(files: Files) -> io::Result<Self> {
         let queue = Arc::new(Queue::default());
-        let mut core = Core::new(Arc::clone(&queue), files);
+        let mut core = WriterState::new(Arc::clone(&queue), files);
         let run = move || {
             let mut wake = Wake::Work;
             loop {
@@ -74,7 +74,7 @@ impl Writer {
     pub(super) fn pumped(files: Files) -> (Self, Pump) {
         let queue = Arc::new(Queue::default());
         let ended = tokio_util::sync::CancellationToken::new();
-        let pump = Pump(Core::new(Arc::clone(&queue), files), ended.clone());
+        let pump = Pump(WriterState::new(Arc::clone(&queue), files), ended.clone());
         (Self { queue, thread: Mutex::default(), pumped: Some(ended) }, pump)
     }
 
@@ -129,7 +129,7 @@ impl Drop for Writer {
 
 /// The writer as a task of a simulation.
 #[cfg(test)]
-pub(in crate::consensus) struct Pump(Core, tokio_util::sync::CancellationToken);
+pub(in crate::consensus) struct Pump(WriterState, tokio_util::sync::CancellationToken);
 
 #[cfg(test)]
 impl Pump {
@@ -163,7 +163,7 @@ impl Pump {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NextStep {
     End,
-    /// There may be more to do.
+    /// More jobs may be queued, so run another round at once.
     Again,
     /// Wait for jobs, at most this long.
     Wait(Option<Duration>),
@@ -171,8 +171,8 @@ enum NextStep {
     Hold,
 }
 
-/// The files, with the group of jobs that is being written.
-struct Core {
+/// The writer's state: the log files and the group of jobs that is being written.
+struct WriterState {
     queue: Arc<Queue>,
     files: Files,
     group: Vec<Job>,
@@ -181,7 +181,7 @@ struct Core {
     looked: Option<Instant>,
 }
 
-impl Core {
+impl WriterState {
     fn new(queue: Arc<Queue>, files: Files) -> Self {
         Self { queue, files, group: Vec::new(), committed: None, looked: None }
     }

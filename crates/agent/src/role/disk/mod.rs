@@ -1,4 +1,4 @@
-//! Reads a machine's role from its data directory. The Raft log is the only source of truth (I3).
+//! Reads a machine's role from its data directory. The Raft log is the only source of truth (invariant I3).
 //!
 //! A machine with a Raft directory is a server, regardless of its flags. When it stops being one, the
 //! directory is archived, never deleted. If it becomes a server again it gets a new Raft id, because the log
@@ -29,24 +29,24 @@ struct Record {
 
 /// The role of a machine at its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Start {
+pub(crate) struct StartupRole {
     /// The current server generation; 0 if the machine has never stopped being a server.
     pub(crate) life: u32,
-    /// Whether it starts as a server.
+    /// Whether the machine starts as a server.
     pub(crate) server: bool,
-    /// Whether it is a server only because its flags say so.
+    /// Whether the machine is a server because of its flags, which applies only in generation 0.
     pub(crate) by_flags: bool,
 }
 
-/// Determines the machine's role. `flags` is whether the flags ask for a server, which only applies in
-/// generation 0.
+/// Determines the machine's role. `flags` is whether the agent is configured as a server, which applies only
+/// in generation 0.
 pub(crate) fn look(
     disk: &dyn Disk,
     data: Option<&Path>,
     flags: bool,
     incarnation: &Incarnation,
-) -> anyhow::Result<Start> {
-    let Some(data) = data else { return Ok(Start { life: 0, server: flags, by_flags: flags }) };
+) -> anyhow::Result<StartupRole> {
+    let Some(data) = data else { return Ok(StartupRole { life: 0, server: flags, by_flags: flags }) };
     let life = load(disk, data)?;
     let folder = data.join(consensus::FOLDER);
     if let Some(owner) = consensus::owner_of(disk, &folder)?
@@ -73,7 +73,7 @@ pub(crate) fn look(
     }
     let there = is_there(disk, &folder)?;
     let by_flags = flags && life == 0;
-    Ok(Start { life, server: there || by_flags, by_flags })
+    Ok(StartupRole { life, server: there || by_flags, by_flags })
 }
 
 /// Whether the machine has ever stopped being a server, so that its flags do not determine its role.

@@ -7,7 +7,7 @@ use corediscover_host::disk::{Disk as _, HostDisk};
 use corediscover_host::files::{write_atomic, write_atomic_on};
 use corediscover_model::election::Incarnation;
 
-use super::{MODE_PRIVATE, Start, load, look, retire, succeed};
+use super::{MODE_PRIVATE, StartupRole, load, look, retire, succeed};
 use crate::consensus::{FOLDER, NEXT_FOLDER, owner_of};
 
 #[test]
@@ -15,15 +15,15 @@ fn the_role_on_disk_takes_precedence_over_the_flags() {
     let folder = tempfile::tempdir().unwrap();
     let (data, incarnation) = (folder.path(), Incarnation::from_random(7));
     let look = |flags| look(&HostDisk, Some(data), flags, &incarnation).unwrap();
-    assert_eq!(look(false), Start { life: 0, server: false, by_flags: false });
-    assert_eq!(look(true), Start { life: 0, server: true, by_flags: true });
+    assert_eq!(look(false), StartupRole { life: 0, server: false, by_flags: false });
+    assert_eq!(look(true), StartupRole { life: 0, server: true, by_flags: true });
     std::fs::create_dir(data.join("raft")).unwrap();
-    assert_eq!(look(false), Start { life: 0, server: true, by_flags: false });
+    assert_eq!(look(false), StartupRole { life: 0, server: true, by_flags: false });
     assert_eq!(retire(&HostDisk, Some(data), 0).unwrap(), 1);
     assert!(data.join("raft.retired-0").is_dir());
-    assert_eq!(look(true), Start { life: 1, server: false, by_flags: false });
+    assert_eq!(look(true), StartupRole { life: 1, server: false, by_flags: false });
     std::fs::create_dir(data.join("raft")).unwrap();
-    assert_eq!(look(false), Start { life: 1, server: true, by_flags: false });
+    assert_eq!(look(false), StartupRole { life: 1, server: true, by_flags: false });
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn interrupted_archiving_is_completed_at_the_next_start() {
     write_atomic(&data.join("raft-life.json"), br#"{"format": 1, "life": 1}"#, MODE_PRIVATE).unwrap();
     assert_eq!(
         look(&HostDisk, Some(data), true, &incarnation).unwrap(),
-        Start { life: 1, server: false, by_flags: false }
+        StartupRole { life: 1, server: false, by_flags: false }
     );
     assert!(data.join("raft.retired-0/owner.json").is_file());
 }
@@ -62,7 +62,7 @@ fn with_successor_at_hand() -> SimulatedDisk {
 }
 
 /// The machine's role when it starts on this disk, and the generation that its log belongs to.
-fn started(disk: &SimulatedDisk, flags: bool) -> (Start, Option<u32>) {
+fn started(disk: &SimulatedDisk, flags: bool) -> (StartupRole, Option<u32>) {
     let start = look(disk, Some(Path::new(DATA)), flags, &machine()).unwrap();
     assert!(!disk.exists(&Path::new(DATA).join(NEXT_FOLDER)).unwrap(), "the prepared successor must be gone");
     let owner = owner_of(disk, &Path::new(DATA).join(FOLDER)).unwrap();
@@ -70,13 +70,14 @@ fn started(disk: &SimulatedDisk, flags: bool) -> (Start, Option<u32>) {
     (start, life)
 }
 
-const AS_BEFORE: (Start, Option<u32>) = (Start { life: 0, server: true, by_flags: false }, Some(0));
-const CLIENT: (Start, Option<u32>) = (Start { life: 1, server: false, by_flags: false }, None);
-const FOUNDER: (Start, Option<u32>) = (Start { life: 1, server: true, by_flags: false }, Some(1));
+const AS_BEFORE: (StartupRole, Option<u32>) =
+    (StartupRole { life: 0, server: true, by_flags: false }, Some(0));
+const CLIENT: (StartupRole, Option<u32>) = (StartupRole { life: 1, server: false, by_flags: false }, None);
+const FOUNDER: (StartupRole, Option<u32>) = (StartupRole { life: 1, server: true, by_flags: false }, Some(1));
 
 /// Simulates a crash after each disk operation of `change`, with every subset of the unsynced operations kept.
 /// Returns the resulting roles without duplicates.
-fn after_each_crash(change: impl FnOnce(&SimulatedDisk)) -> Vec<(Start, Option<u32>)> {
+fn after_each_crash(change: impl FnOnce(&SimulatedDisk)) -> Vec<(StartupRole, Option<u32>)> {
     let (disk, replayed) = (with_successor_at_hand(), with_successor_at_hand());
     disk.record();
     change(&disk);
