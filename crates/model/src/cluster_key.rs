@@ -85,15 +85,16 @@ impl FromStr for KeyId {
 #[derive(Clone)]
 pub struct ClusterKey {
     bytes: Box<[u8]>,
-    /// An HMAC of its length under the key itself; equal for equal keys only.
+    /// An HMAC of the key's length, keyed with the key itself. Two keys have the same fingerprint only if
+    /// they are equal.
     fingerprint: [u8; PROOF_BYTES],
 }
 
 impl ClusterKey {
-    /// A key of 16, 24 or 32 random bytes.
+    /// Creates a key from 16, 24 or 32 random bytes.
     ///
     /// # Errors
-    /// [`WrongKey::Length`].
+    /// Returns [`WrongKey::Length`] for any other length.
     pub fn new(bytes: &[u8]) -> Result<Self, WrongKey> {
         if !KEY_BYTES.contains(&bytes.len()) {
             return Err(WrongKey::Length);

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-/// `1 key`, `2 keys`.
+/// Formats a count with its noun in the singular or plural: `1 key`, `2 keys`.
 pub fn counted(count: impl Display, thing: &str) -> String {
     let count = count.to_string();
     let plural = if count == "1" { "" } else { "s" };

@@ -10,8 +10,9 @@ const CONTEXT: usize = 3;
 /// The difference between `old` and `new`; empty if they are equal.
 pub fn unified(old_name: &str, old: &str, new_name: &str, new: &str) -> String {
     let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
-    // `Myers` limits its search by the size of the input, as Git does, and then accepts a diff that is not minimal. So it
-    // needs no deadline, which would read the clock. `RawMyers` and `Lcs` have no such limit.
+    // Like Git, `Myers` limits its search according to the input size and then settles for a diff that is not
+    // minimal. It therefore needs no deadline, which would require reading the clock. `RawMyers` and `Lcs`
+    // have no such limit.
     let hunks = group_diff_ops(capture_diff_slices(Algorithm::Myers, &old, &new), CONTEXT);
     if hunks.is_empty() {
         return String::new();

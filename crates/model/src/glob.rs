@@ -30,8 +30,8 @@ pub fn glob(pattern: &str, name: &str) -> bool {
     let Some(parts) = parse_pattern(pattern) else { return false };
     let name: Vec<char> = name.chars().collect();
     let (mut part, mut at) = (0, 0);
-    // Position of the last star, and the end of the text that it matches. After a mismatch, only the last star needs to match
-    // more.
+    // The position of the last star in the pattern, and the position in `name` at which its match ends. After
+    // a mismatch, it is enough to backtrack to this star and let it match one more character.
     let mut star: Option<(usize, usize)> = None;
     loop {
         match (parts.get(part), name.get(at)) {

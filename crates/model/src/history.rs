@@ -5,8 +5,8 @@ use serde::Serialize;
 
 use super::catalog::{Catalog, NodeRow, ServerTable, Service, Status, Swap};
 
-/// Maximum length of a change's text, in characters. Check output can be long, and its beginning is the most
-/// informative.
+/// Maximum length of [`Change::text`] in characters. Check output can be long, and its beginning is the most
+/// informative part.
 const TEXT_CHARS_MAX: usize = 300;
 
 const ADDED: &str = "added";
@@ -37,9 +37,9 @@ pub struct Change {
     pub time: String,
     /// The kind of object that changed.
     pub kind: Subject,
-    /// The node.
+    /// The node's name.
     pub node: String,
-    /// The service; empty if it concerns the whole node.
+    /// The service's name; empty if the change concerns the whole node.
     pub service: String,
     /// The service's id.
     #[serde(rename = "ServiceID")]
@@ -108,7 +108,8 @@ fn compare_instances(before: &NodeRow, after: &NodeRow, changes: &mut Vec<Change
     changes.extend(gone.map(|(_, service)| of_instance(before, service, REMOVED)));
 }
 
-/// A new check is reported only if it is not passing. A newly added object is otherwise assumed to be healthy.
+/// Reports the checks whose status changed. A new check is reported only if it is not passing, because added
+/// nodes and instances are assumed to be healthy.
 fn compare_checks(before: Option<&NodeRow>, after: &NodeRow, changes: &mut Vec<Change>) {
     for check in after.checks.iter() {
         let known = before.and_then(|before| before.checks.get(&check.check_id)).map(|known| known.status);

@@ -5,13 +5,12 @@ use std::net::IpAddr;
 /// The container engine's socket file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Socket {
-    /// Its path.
     pub path: String,
     /// Its permission bits.
     pub mode: u32,
     /// The name of its group, or the group id if it has no name.
     pub group: String,
-    /// Whether it is Podman's, which has a compatible API.
+    /// Whether the socket belongs to Podman, whose API is compatible with Docker's.
     pub podman: bool,
 }
 
@@ -31,9 +30,8 @@ pub enum Purpose {
 /// One file or directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Its path.
     pub path: String,
-    /// Its purpose, or the purpose of what it holds.
+    /// The purpose of the file or, for a directory, of the files in it.
     pub purpose: Purpose,
     /// Its permission bits.
     pub mode: u32,
@@ -44,9 +42,7 @@ pub struct Entry {
 /// Transport protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Protocol {
-    /// TCP.
     Tcp,
-    /// UDP.
     Udp,
 }
 
@@ -76,12 +72,9 @@ pub struct Holder {
 /// A listening socket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listener {
-    /// Its protocol.
     pub protocol: Protocol,
-    /// Its address.
     pub address: IpAddr,
-    /// Its port.
     pub port: u16,
-    /// The process that has it open; `None` if the current user may not see that.
+    /// The process that has the socket open; `None` if the current user lacks permission to find out.
     pub holder: Option<Holder>,
 }

@@ -1,4 +1,4 @@
-//! Names that the generated units and the binary must agree on.
+//! Names and paths on which the generated systemd units and the binary must agree.
 
 /// The environment variable that names the user to switch to when the process is started as root.
 pub const USER_VARIABLE: &str = "COREDISCOVER_USER";

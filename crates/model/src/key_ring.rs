@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 pub use super::cluster_key::{ClusterKey, KEY_ID_BYTES, KeyId, NoKeyId, PROOF_BYTES, WrongKey};
 
-/// Maximum number of keys in a keyring. Every member's gossip tags list their ids.
+/// Maximum number of keys in a keyring. It is small because every member lists the key ids in its gossip tags.
 pub const KEYS_MAX: usize = 4;
 
 /// Why a keyring change was rejected. The messages are Consul's.
@@ -105,7 +105,7 @@ impl KeyRing {
         self.keys().find(|key| key.id() == id)
     }
 
-    /// Whether machines with these two rings can talk to each other.
+    /// Whether the two keyrings have a key in common, so that machines that use them can communicate.
     pub fn shares_a_key_with(&self, other: &Self) -> bool {
         self.keys().any(|key| other.get(key.id()).is_some())
     }
@@ -133,8 +133,8 @@ impl KeyRing {
         }
     }
 
-    /// Whether the cluster has decided how to treat agents without the key. Until then, a single machine that
-    /// was given the key while its cluster had none makes all others accept such agents again.
+    /// Whether the cluster has decided how to treat agents without the key. Until it has, one machine that
+    /// received the key while its cluster had none can make all other machines accept such agents again.
     pub fn is_settled(&self) -> bool {
         self.version > 0 && self.plain != PlainText::Ending
     }
@@ -148,7 +148,7 @@ impl KeyRing {
     /// Adds a key for reading incoming messages. Installing an existing key is not an error.
     ///
     /// # Errors
-    /// [`RingError::Full`].
+    /// Returns [`RingError::Full`] if the keyring already has [`KEYS_MAX`] keys.
     pub fn install(&mut self, key: ClusterKey) -> Result<(), RingError> {
         if self.keys().any(|known| *known == key) {
             return Ok(());
@@ -164,7 +164,7 @@ impl KeyRing {
     /// Makes an installed key the primary one.
     ///
     /// # Errors
-    /// [`RingError::NotInstalled`].
+    /// Returns [`RingError::NotInstalled`] if the key is not in the keyring.
     pub fn make_primary(&mut self, key: &ClusterKey) -> Result<(), RingError> {
         if *key == self.primary {
             return Ok(());
@@ -178,7 +178,7 @@ impl KeyRing {
     /// Removes a key. As in Consul, removing a key that is not installed is not an error.
     ///
     /// # Errors
-    /// [`RingError::Primary`].
+    /// Returns [`RingError::Primary`] if the key is the primary key.
     pub fn remove(&mut self, key: &ClusterKey) -> Result<(), RingError> {
         if *key == self.primary {
             return Err(RingError::Primary);
@@ -189,9 +189,9 @@ impl KeyRing {
         Ok(())
     }
 
-    /// The keyring after an operator has manually given this machine another key, which becomes the primary
-    /// one. The other keys are kept as far as there is room. The version is unchanged, so the cluster's own
-    /// changes take precedence.
+    /// Returns the keyring with `key`, which an operator has configured on this machine by hand, as the
+    /// primary key. The other keys are kept, up to [`KEYS_MAX`] in total. The version is unchanged, so the
+    /// cluster's own changes take precedence.
     #[must_use]
     pub fn given(&self, key: ClusterKey) -> Self {
         let others = self.keys().filter(|known| **known != key).take(KEYS_MAX - 1).cloned().collect();
@@ -224,8 +224,8 @@ impl RingState {
         &self.ids
     }
 
-    /// The sort key. Manually given keys can produce two keyrings with the same version. The larger one then
-    /// takes precedence, because it lets more machines communicate.
+    /// The sort key. Manually configured keys can produce two keyrings with the same version. The keyring
+    /// with more keys then takes precedence, because it lets more machines communicate.
     fn rank(&self) -> (u64, PlainText, usize, &[KeyId]) {
         (self.version, self.plain, self.ids.len(), &self.ids)
     }
@@ -333,7 +333,7 @@ mod tests {
         let before = KeyRing::new(key(1));
         let given = before.given(key(2));
         assert_eq!(given.keys().collect::<Vec<_>>(), [&key(2), &key(1)]);
-        assert!(given.is_later_than(&before), "the others learn the key");
+        assert!(given.is_later_than(&before), "the new keyring spreads to the other machines");
         let mut changed = before.clone();
         changed.install(key(3)).unwrap();
         assert!(changed.is_later_than(&given));

@@ -8,7 +8,8 @@ pub struct Lines {
     line: usize,
     /// Nested values, by object key or list position.
     below: BTreeMap<String, Self>,
-    /// Whether the value is a list that was made of repeated blocks. Without this, adding a block would scan all earlier ones.
+    /// Whether the value is a list built from repeated blocks. Without this flag, adding a block would have
+    /// to scan all earlier ones.
     pub(crate) is_repeated_block: bool,
 }
 

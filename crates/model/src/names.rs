@@ -1,16 +1,17 @@
-//! Validated names: checked once, when they are parsed.
+//! Machine ids, datacenter names and cluster ids, as types that are validated once, when they are parsed.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// Longest machine-id in bytes: systemd's have 32; ids given by hand may be longer, but stay one etcd path element.
+/// Maximum length of a machine-id in bytes. Ids from systemd have 32. Manually chosen ids may be longer, but
+/// must be usable as one element of an etcd path.
 const MACHINE_ID_BYTES_MAX: usize = 64;
 /// Longest DNS label in bytes (RFC 1035 §2.3.4).
 pub const DNS_LABEL_BYTES_MAX: usize = 63;
-/// Longest domain in bytes, also for the agent's `domain`. A DNS name has at most 253 bytes, and some are needed for the names of
-/// nodes and services.
+/// Maximum length of a domain in bytes, including the agent's `domain` setting. A DNS name has at most 253
+/// bytes, and the rest is left for node and service names.
 pub const DOMAIN_BYTES_MAX: usize = 199;
 /// Longest datacenter name in bytes: it is one DNS label.
 const DATACENTER_BYTES_MAX: usize = DNS_LABEL_BYTES_MAX;
@@ -18,8 +19,10 @@ const DATACENTER_BYTES_MAX: usize = DNS_LABEL_BYTES_MAX;
 /// Why a name is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    /// Not usable as a bootstrap key.
-    #[error("`{0}` is not a machine-id: use 1 to 64 letters, digits, `-`, `_` or `.`, as in /etc/machine-id")]
+    /// An invalid machine-id, which could not be used in a bootstrap key.
+    #[error(
+        "`{0}` is not a valid machine-id: use 1 to 64 letters, digits, `-`, `_` or `.`, as in /etc/machine-id"
+    )]
     MachineId(String),
     /// An invalid datacenter name. The message is Consul's.
     #[error("datacenter can only contain lowercase alphanumeric, - or _ characters.")]

@@ -1,5 +1,6 @@
-//! Builds hints for an agent that was asked to join a different cluster. Two clusters cannot be merged, so
-//! machines have to move. A hint never discards the data of a cluster that has other members.
+//! Builds hints for the operator of an agent that tried to join a different cluster. Two clusters cannot be
+//! merged, so machines have to move from one to the other. A hint never suggests discarding the data of a
+//! cluster that has other members.
 
 use std::net::SocketAddr;
 
@@ -10,9 +11,9 @@ use crate::shell::quote;
 
 /// The value for `operator reset --encrypt` if the target cluster has no key.
 pub const NO_KEY: &str = "none";
-/// The hint for when this machine cannot simply move.
+/// The hint for a machine that may not move on its own; see [`may_move`].
 const KEEP_ONE: &str = "decide which cluster to keep; then move the other cluster's machines one at a time, \
-                        and take the KV entries along with the last one (`corediscover operator export`)";
+                        and export its KV entries before you move the last one (`corediscover operator export`)";
 
 /// How this machine's agent is run. Needed to build the command that moves it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,7 +22,7 @@ pub struct Place {
     pub program: String,
     /// The agent's data directory; `None` if it keeps its state in memory.
     pub data_dir: Option<String>,
-    /// The agent's unit; `None` if something else started it.
+    /// The agent's systemd unit; `None` if the agent was not started by systemd.
     pub unit: Option<String>,
     /// Whether the unit has `--etcd`, which must then name the other cluster's etcd.
     pub has_etcd: bool,
@@ -47,17 +48,19 @@ fn reset(address: SocketAddr, encrypt: Option<&str>, program: &str, data_dir: &s
     format!("{program} operator reset --data-dir {data_dir} --keep-services --join {address}{encrypt}")
 }
 
-/// The value for `operator reset --encrypt` with which a machine that has contacted another cluster can join
-/// it. `theirs` and `ours` are the two keyrings. Returns `None` if neither has a key, or if the other cluster
-/// hands its key to agents that join without one.
+/// The value for `operator reset --encrypt` that lets this machine join another cluster that it has
+/// contacted. `theirs` is that cluster's keyring and `ours` is this machine's. Returns `None` if this machine
+/// has no keyring, which means that neither side has a key, or that the other cluster hands its key to agents
+/// that join without one.
 pub fn key_there(theirs: Option<&RingState>, ours: Option<&RingState>) -> Option<String> {
     let ours = ours?;
     let common = theirs.and_then(|theirs| theirs.ids().iter().find(|id| ours.has(**id)));
     Some(common.map_or_else(|| NO_KEY.to_owned(), ToString::to_string))
 }
 
-/// The command that moves this machine to the other cluster. It stops if the export fails. `None` if the machine must not
-/// move, or if one command cannot do it.
+/// The shell command that moves this machine to the other cluster. The command does not reset the machine if
+/// the export fails. Returns `None` if the machine must not move, or if the agent has no data directory or no
+/// systemd unit.
 pub fn moving_command(other: &OtherCluster, place: &Place) -> Option<String> {
     let (data_dir, unit) = (place.data_dir.as_ref()?, quote(place.unit.as_ref()?));
     let reset = reset(other.address, other.encrypt.as_deref(), &place.program, data_dir);
@@ -65,7 +68,7 @@ pub fn moving_command(other: &OtherCluster, place: &Place) -> Option<String> {
     let (edit, comment) = if place.has_etcd {
         (
             format!("systemctl edit --full {unit} && "),
-            " # in the editor, give it the --etcd of the other cluster",
+            " # in the editor, set --etcd to the other cluster's etcd",
         )
     } else {
         Default::default()
@@ -80,7 +83,7 @@ pub fn advice(other: &OtherCluster, place: &Place) -> String {
     if !may_move(other) {
         return KEEP_ONE.to_owned();
     }
-    let how = "to move this machine there, after exporting its KV entries and services to a file";
+    let how = "to export this machine's KV entries and services to a file and move it to that cluster";
     match (moving_command(other, place), &place.data_dir) {
         (Some(command), _) => format!("{how}: {command}"),
         (None, Some(data_dir)) => format!(
@@ -88,7 +91,7 @@ pub fn advice(other: &OtherCluster, place: &Place) -> String {
             export(other, &place.program),
             reset(other.address, other.encrypt.as_deref(), &place.program, data_dir)
         ),
-        // Without a data directory, every start is a new machine.
+        // Without a data directory, the agent starts as a new machine every time, so no reset is needed.
         (None, None) => format!(
             "{how}: `{}`, and start the agent again with -join {}",
             export(other, &place.program),
@@ -98,8 +101,9 @@ pub fn advice(other: &OtherCluster, place: &Place) -> String {
 }
 
 /// The hint for an operator whose join was rejected because the encryption keys differ. Nothing is known
-/// about the other cluster yet, so the hint only leads to a second join, which compares the two clusters.
-/// `has_key` says whether this agent has a key. The commands never put a key on the command line.
+/// about the other cluster yet, so the hint only prepares a second join attempt, which can then compare the
+/// two clusters. `has_key` is true if this agent has a key. The suggested commands never put a key on the
+/// command line.
 pub fn advice_on_keys(locked: &Locked, has_key: bool, place: &Place) -> String {
     let Place { program, data_dir, unit, .. } = place;
     let (address, host) = (locked.address, locked.address.ip());
@@ -271,7 +275,7 @@ mod tests {
             "systemctl start",
         ];
         let found: Vec<usize> = steps.iter().map(|step| command.find(step).unwrap()).collect();
-        assert!(found.is_sorted() && command.contains(" # in the editor, give it the --etcd "), "{command}");
+        assert!(found.is_sorted() && command.contains(" # in the editor, set --etcd to "), "{command}");
     }
 
     #[test]

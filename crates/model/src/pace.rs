@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Clusters with up to this many members have no delay.
 pub const MEMBERS_WITHOUT_PAUSE: usize = 64;
 
-/// The delay after one run of the work: `each` per member.
+/// The delay after one run of the work: `each` times the number of members, or zero in a small cluster.
 pub fn pause(members: usize, each: Duration) -> Duration {
     if members <= MEMBERS_WITHOUT_PAUSE {
         return Duration::ZERO;

@@ -8,7 +8,7 @@ use crate::duration;
 /// Overwrites a generated file in the repository, for `make regenerate`.
 #[allow(clippy::disallowed_methods, reason = "the previous content is in git")]
 pub fn regenerate(path: &Path, text: &str) {
-    std::fs::write(path, text).expect("a file of the repository can be written");
+    std::fs::write(path, text).expect("the generated file should be writable");
 }
 
 /// Takes the next part of a multi-part input. Each part is prefixed with its length (two bytes, big endian).

@@ -27,7 +27,7 @@ impl fmt::Display for NotText {
                 self.line
             ),
             Problem::Utf16 => write!(f, "line {}: invalid UTF-16; save the file as UTF-8", self.line),
-            Problem::Utf32 => write!(f, "this is UTF-32; save the file as UTF-8"),
+            Problem::Utf32 => write!(f, "the file is encoded as UTF-32; save the file as UTF-8"),
         }
     }
 }
@@ -107,7 +107,7 @@ mod tests {
         for (bytes, words) in [
             (&b"a\nb\ngr\xf6\xdfe"[..], "line 3: the byte 0xF6 is not UTF-8; save the file as UTF-8"),
             (b"\xff\xfea\0\n\0b", "line 2: invalid UTF-16"),
-            (b"\xff\xfe\0\0a\0\0\0", "this is UTF-32; save the file as UTF-8"),
+            (b"\xff\xfe\0\0a\0\0\0", "the file is encoded as UTF-32; save the file as UTF-8"),
         ] {
             let told = decode(bytes).unwrap_err().to_string();
             assert!(told.contains(words), "{told}");

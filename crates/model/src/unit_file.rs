@@ -23,12 +23,12 @@ pub struct Position {
     pub column: usize,
 }
 
-/// Something about a line that a linter may want to report.
+/// A peculiarity of a line that a linter may report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Remark<'a> {
     /// The line has [`LINE_BYTES_LIMIT`] bytes or more.
     Long {
-        /// Its length.
+        /// The line's length in bytes.
         bytes: usize,
     },
     /// The line is a comment inside a continued value.

@@ -2,7 +2,8 @@
 
 /// This release's version.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The version of Consul whose behaviour we follow; clients parse it from `agent/self`, tags and `consul version`.
+/// The Consul version that is reported to clients, which parse it from `agent/self`, gossip tags and
+/// `consul version`. Compatibility was checked against a running Consul 1.10.11; 1.21 was only read, not run.
 pub const CONSUL_VERSION: &str = "1.21.4";
 /// The version of consul-template whose behaviour `corediscover template` follows; scripts parse it.
 pub const CONSUL_TEMPLATE_VERSION: &str = "0.42.1";

@@ -102,7 +102,7 @@ impl Enforcement {
     }
 }
 
-/// `deny`, or `deny,key-list`.
+/// Formats the settings as in the gossip tag, such as `deny` or `deny,key-list`.
 impl fmt::Display for Enforcement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.level.as_str())?;
@@ -115,7 +115,8 @@ impl fmt::Display for Enforcement {
 pub struct Announcement {
     /// The configured settings.
     pub enforcement: Enforcement,
-    /// The agent has a data directory of release 0.1, so the settings apply only once the cluster has tokens.
+    /// Whether the settings are deferred until the cluster has tokens, because the agent's data directory was
+    /// created by release 0.1.
     pub waits: bool,
 }
 
@@ -129,7 +130,8 @@ impl Announcement {
         Some(Self { enforcement: Enforcement { level, key_list_policy: has(KEY_LIST) }, waits: has(WAITS) })
     }
 
-    /// The settings that an agent with this value of the tag applies; `None` if it has no such settings.
+    /// The settings in effect on the agent that announces `tag`; `None` if the tag is missing or invalid, or
+    /// if the settings are still deferred.
     pub fn in_effect(tag: Option<&str>, cluster_has_tokens: bool) -> Option<Enforcement> {
         let announced = Self::parse(tag?)?;
         (cluster_has_tokens || !announced.waits).then_some(announced.enforcement)

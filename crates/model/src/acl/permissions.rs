@@ -84,12 +84,12 @@ pub struct Permissions(Arc<Inner>);
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Inner {
     rules: Rules,
-    otherwise: Otherwise,
+    otherwise: Fallback,
 }
 
 /// The fallback when no rule matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum Otherwise {
+enum Fallback {
     Everything,
     Default(DefaultPolicy),
 }
@@ -97,7 +97,7 @@ enum Otherwise {
 impl Permissions {
     /// Allows everything. Used for management tokens, and for every request while ACLs are disabled.
     pub fn all() -> Self {
-        Self(Arc::new(Inner { rules: Rules::default(), otherwise: Otherwise::Everything }))
+        Self(Arc::new(Inner { rules: Rules::default(), otherwise: Fallback::Everything }))
     }
 
     /// Denies everything.
@@ -111,13 +111,13 @@ impl Permissions {
         for policy in policies {
             rules.merge(policy);
         }
-        Self(Arc::new(Inner { rules, otherwise: Otherwise::Default(default) }))
+        Self(Arc::new(Inner { rules, otherwise: Fallback::Default(default) }))
     }
 
     /// Whether these permissions are valid under `policy`. Permissions include the default policy they were
     /// computed with.
     pub fn is_under(&self, policy: DefaultPolicy) -> bool {
-        self.0.otherwise == Otherwise::Everything || self.0.otherwise == Otherwise::Default(policy)
+        self.0.otherwise == Fallback::Everything || self.0.otherwise == Fallback::Default(policy)
     }
 
     /// Whether any key that begins with `prefix` may be readable. If not, the caller can skip those keys.
@@ -126,7 +126,7 @@ impl Permissions {
         let names = self.0.rules.0.get(&Kind::Key);
         let inherited = names
             .and_then(|names| names.by_prefix(prefix))
-            .map_or(!matches!(self.0.otherwise, Otherwise::Default(DefaultPolicy::Deny)), |access| {
+            .map_or(!matches!(self.0.otherwise, Fallback::Default(DefaultPolicy::Deny)), |access| {
                 access != Access::Deny
             });
         let mut rules = names.into_iter().flat_map(|names| names.exact.iter().chain(&names.prefix));
@@ -149,19 +149,20 @@ impl Permissions {
         };
         match (granted, otherwise) {
             (Some(granted), _) => granted != Access::Deny && granted >= wanted,
-            (None, Otherwise::Everything) => true,
-            (None, Otherwise::Default(DefaultPolicy::Allow)) => resource != Resource::Acl,
-            (None, Otherwise::Default(DefaultPolicy::Deny)) => false,
+            (None, Fallback::Everything) => true,
+            (None, Fallback::Default(DefaultPolicy::Allow)) => resource != Resource::Acl,
+            (None, Fallback::Default(DefaultPolicy::Deny)) => false,
         }
     }
 
-    /// Whether the default policy or any rule of a kind that `is_relevant` grants this access. If not, [`Permissions::allows`]
-    /// is false for every name, and a request can be rejected before the names in it are parsed.
+    /// Whether the default policy grants this access, or any rule does whose kind satisfies `is_relevant`. If
+    /// not, [`Permissions::allows`] is false for every name, and a request can be rejected before the names
+    /// in it are parsed.
     pub fn allows_any(&self, wanted: Access, is_relevant: impl Fn(Kind) -> bool) -> bool {
         let Inner { rules, otherwise } = &*self.0;
         let relevant = rules.0.iter().filter(|(kind, _)| is_relevant(**kind));
         let mut granted = relevant.flat_map(|(_, names)| names.exact.values().chain(names.prefix.values()));
-        *otherwise != Otherwise::Default(DefaultPolicy::Deny)
+        *otherwise != Fallback::Default(DefaultPolicy::Deny)
             || granted.any(|granted| *granted != Access::Deny && *granted >= wanted)
     }
 }
@@ -252,7 +253,9 @@ impl Names {
     fn by_prefix(&self, name: &str) -> Option<Access> {
         let mut end = name;
         loop {
-            // The last rule at or before `end` is either the longest matching prefix or bounds its length.
+            // The last rule that sorts at or before `end` is the longest match if it is a prefix of `end`.
+            // Otherwise no match can be longer than the prefix that the two share, so the search continues
+            // there.
             let upto: (Bound<&str>, Bound<&str>) = (Bound::Unbounded, Bound::Included(end));
             let (prefix, access) = self.prefix.range::<str, _>(upto).next_back()?;
             if end.starts_with(prefix.as_str()) {
@@ -326,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subtree_is_removed_only_if_no_rule_protects_a_part_of_it() {
+    fn recursive_delete_is_denied_if_a_rule_protects_part_of_the_subtree() {
         let rules = keys(
             &[("app/", Access::Write), ("app/a/", Access::Read), ("x/", Access::Write)],
             &[("app/b/c", Access::Deny)],

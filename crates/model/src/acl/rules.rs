@@ -46,7 +46,7 @@ struct Rule {
     word: &'static str,
     target: Target,
     access: Access,
-    /// For services, the access to intentions, which have no effect here.
+    /// The access level for a service's intentions. It is parsed but not enforced.
     intentions: Option<Access>,
 }
 
@@ -164,7 +164,7 @@ fn block_of(kind: Kind, block: Item<'_>) -> Result<(Access, Option<Access>), (us
             other => return Err(wrong(unknown(other))),
         }
     }
-    let policy = policy.ok_or_else(|| (block.line(), "it has no `policy`".to_owned()))?;
+    let policy = policy.ok_or_else(|| (block.line(), "the `policy` field is missing".to_owned()))?;
     Ok((policy, intentions))
 }
 
@@ -187,9 +187,9 @@ fn at(line: usize, rule: &str, problem: &str) -> RulesError {
 
 fn unknown(word: &str) -> String {
     if ENTERPRISE.contains(&word) {
-        return "only Consul Enterprise has it".to_owned();
+        return "only supported by Consul Enterprise".to_owned();
     }
-    "there is no such rule".to_owned()
+    "unknown keyword".to_owned()
 }
 
 fn no_name(key: &str) -> String {
@@ -247,18 +247,15 @@ mod tests {
                 "\nkey \"a\" {\n policy = \"zz\" }",
                 "line 3: key \"a\": policy: \"read\", \"list\", \"write\" or \"deny\" is expected, not \"zz\"",
             ),
-            ("key \"a\" {}", "line 1: key \"a\": it has no `policy`"),
+            ("key \"a\" {}", "line 1: key \"a\": the `policy` field is missing"),
             ("key { policy = \"read\" }", "line 1: key \"policy\": `{ policy = \"…\" }` is expected"),
             ("key = \"read\"", "line 1: key: a name is missing, as in `key \"NAME\" { policy = \"read\" }`"),
-            (
-                "acl = \"read\"\nkeyprefix \"a\" { policy = \"deny\" }",
-                "line 2: keyprefix: there is no such rule",
-            ),
+            ("acl = \"read\"\nkeyprefix \"a\" { policy = \"deny\" }", "line 2: keyprefix: unknown keyword"),
             ("service \"a\" { policy = \"list\" }", "not \"list\""),
-            ("node \"a\" { policy = \"read\" intentions = \"read\" }", "intentions: there is no such rule"),
+            ("node \"a\" { policy = \"read\" intentions = \"read\" }", "intentions: unknown keyword"),
             (
                 "key \"a\" { policy = \"read\" sentinel { code = \"x\" } }",
-                "sentinel: only Consul Enterprise has it",
+                "sentinel: only supported by Consul Enterprise",
             ),
             ("operator { policy = \"read\" }", "line 1: operator: a string is expected"),
             ("{\"key\":", "EOF"),

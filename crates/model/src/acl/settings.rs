@@ -44,7 +44,7 @@ pub struct Tokens {
     pub agent: Option<Secret>,
     /// Grants access to this agent while no server is reachable.
     pub agent_recovery: Option<Secret>,
-    /// For registrations in configuration files.
+    /// Used to register the services and checks that are defined in configuration files.
     pub config_file_service_registration: Option<Secret>,
     /// Used for DNS queries.
     pub dns: Option<Secret>,

@@ -22,7 +22,7 @@ pub struct Template {
 /// The template for a service that registers itself and discovers others. Service identities use it too.
 pub const SERVICE: Template = Template {
     name: "builtin/service",
-    description: "For a service that registers itself and its sidecar proxy, and finds others.",
+    description: "For a service that registers itself and its sidecar proxy, and discovers other services.",
     text: "\nservice \"{{.Name}}\" {\n\tpolicy = \"write\"\n}\nservice \"{{.Name}}-sidecar-proxy\" {\n\tpolicy = \"write\"\n}\n\
            service_prefix \"\" {\n\tpolicy = \"read\"\n}\nnode_prefix \"\" {\n\tpolicy = \"read\"\n}",
 };
@@ -30,7 +30,7 @@ pub const SERVICE: Template = Template {
 /// The template for a node's agent. Node identities use it too.
 pub const NODE: Template = Template {
     name: "builtin/node",
-    description: "For an agent, which registers its node and finds services.",
+    description: "For an agent, which registers its node and discovers services.",
     text: "\nnode \"{{.Name}}\" {\n\tpolicy = \"write\"\n}\nservice_prefix \"\" {\n\tpolicy = \"read\"\n}",
 };
 

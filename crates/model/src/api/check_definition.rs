@@ -70,7 +70,7 @@ pub const CHECK: Table = Table {
 /// Returns Consul's error messages, validating in the same order as Consul.
 pub fn decode_check(value: &Value) -> Result<CheckRegistration, ApiError> {
     let fields = CHECK.take(value)?;
-    let common = Common::read(&fields)?;
+    let common = CommonFields::read(&fields)?;
     if common.name.is_empty() {
         return Err(ApiError::Invalid("Missing check name".to_owned()));
     }
@@ -110,7 +110,7 @@ pub(super) fn decode_service_checks(
     let count = all.len();
     let mut checks = Vec::with_capacity(count);
     for (position, (fields, definition)) in all.iter().zip(definitions).enumerate() {
-        let common = Common::read(fields)?;
+        let common = CommonFields::read(fields)?;
         let status = parse_status(&common.status, "Status for checks must 'passing', 'warning', 'critical'")?;
         let given = [common.check_id, common.id].into_iter().find(|id| !id.is_empty());
         let check_id = given.unwrap_or_else(|| match count {
@@ -134,7 +134,7 @@ pub(super) fn decode_service_checks(
     Ok(checks)
 }
 
-struct Common {
+struct CommonFields {
     id: String,
     check_id: String,
     name: String,
@@ -142,7 +142,7 @@ struct Common {
     status: String,
 }
 
-impl Common {
+impl CommonFields {
     fn read(fields: &Fields<'_>) -> Result<Self, ApiError> {
         Ok(Self {
             id: fields.text("ID")?,
@@ -161,7 +161,8 @@ fn parse_status(text: &str, otherwise: &str) -> Result<Option<Status>, ApiError>
     Status::parse(text).map(Some).ok_or_else(|| ApiError::Invalid(otherwise.to_owned()))
 }
 
-/// Clients such as py-consul send seconds without a unit. Consul reads nanoseconds, and then checks once a second.
+/// Decodes `Interval`. Clients such as py-consul send a number of seconds without a unit. Consul reads that
+/// number as nanoseconds and raises it to the minimum of one second, so the result here is one second too.
 fn interval(fields: &Fields<'_>) -> Result<Duration, DecodeError> {
     match fields.duration("Interval") {
         Err(DecodeError::NoUnit { .. }) => Ok(Duration::from_secs(1)),

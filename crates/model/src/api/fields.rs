@@ -77,7 +77,8 @@ impl Table {
         self.find(written).map(|(name, _)| name)
     }
 
-    /// Finds the documented name for `written`; `true` if it was written in full, not as an alias or in snake case.
+    /// Finds the documented name for `written`. The flag is `false` if it matched through an alias or in
+    /// snake case.
     fn find(&self, written: &str) -> Option<(&'static str, bool)> {
         if let Some(name) = self.names.iter().find(|name| name.eq_ignore_ascii_case(written)) {
             return Some((name, true));

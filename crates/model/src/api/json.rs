@@ -12,7 +12,7 @@ pub fn text(out: &mut Vec<u8>, text: &str) {
     go::append_str(out, text);
 }
 
-/// Appends text without quotes or escapes.
+/// Appends a JSON fragment as is, without quoting or escaping it.
 pub fn raw(out: &mut Vec<u8>, json: &str) {
     out.extend_from_slice(json.as_bytes());
 }

@@ -70,7 +70,7 @@ pub(super) fn decode_mesh(fields: &Fields<'_>) -> Mesh {
 }
 
 /// Decodes the mesh fields of an agent registration and validates the proxy settings. `has_place` is true if
-/// the service has a port or a socket path.
+/// the service has a port or a socket path to listen on.
 pub(super) fn decode_agent_mesh(fields: &Fields<'_>, kind: &str, has_place: bool) -> Result<Mesh, ApiError> {
     if fields.is_set("Connect") || fields.get("Connect").is_some_and(asks_for_mesh) {
         let text = "Invalid service: Connect is not supported, this agent has no service mesh";
@@ -117,7 +117,7 @@ fn mesh(mut proxy: Option<Value>, connect: Option<&Value>, locality: Option<&Val
         String::from_utf8(out).expect("JSON is UTF-8")
     };
     if let Some(Value::Object(proxy)) = &mut proxy {
-        // Consul always shows these three.
+        // Consul always includes `Mode`, `MeshGateway` and `Expose`.
         for (name, otherwise) in [("Mode", Value::from("")), ("MeshGateway", Value::Object(Map::new()))] {
             proxy.entry(name).or_insert(otherwise);
         }

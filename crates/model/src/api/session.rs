@@ -32,7 +32,7 @@ const SERVICE_CHECK: Table =
 const SECOND: i64 = 1_000_000_000;
 /// Consul's default lock delay.
 const LOCK_DELAY_DEFAULT: i64 = 15 * SECOND;
-/// Smaller numbers are seconds, larger ones nanoseconds (Consul's rule).
+/// As in Consul, a numeric `LockDelay` below this value is in seconds, and any other is in nanoseconds.
 const LOCK_DELAY_SECONDS_BELOW: f64 = 1000.0;
 const TTL_MIN: i64 = 10 * SECOND;
 const TTL_MAX: i64 = 86_400 * SECOND;

@@ -18,7 +18,7 @@ pub struct ServiceSummary<'a> {
     checks_passing: usize,
     checks_warning: usize,
     checks_critical: usize,
-    // Not in Consul, whose check counts do not show how many instances are healthy.
+    // Consul has no such fields. Its check counts do not show how many instances are healthy.
     instances_passing: usize,
     instances_warning: usize,
     instances_critical: usize,

@@ -261,7 +261,7 @@ mod tests {
     use super::{parse_first, parse_whole};
 
     #[test]
-    fn text_after_the_first_value_is_ignored() {
+    fn input_after_the_first_value_is_ignored() {
         assert_eq!(
             parse_first(br#" {"a":[1,-2.5e3,true,null,{}]} trailing"#).unwrap(),
             json!({"a": [1, -2.5e3, true, null, {}]})

@@ -13,7 +13,8 @@ pub struct CheckRows {
     by_id: OrdMap<Arc<str>, Arc<Check>>,
     /// The checks of each service instance, sorted by id. Node-level checks have the empty service id.
     by_service: OrdMap<Arc<str>, Vec<Arc<Check>>>,
-    /// The number of node-level checks with each status. Every instance on the node needs them for its own status.
+    /// The number of node-level checks with each status. Cached, because the status of every instance on the
+    /// node depends on them.
     node_statuses: [usize; 3],
 }
 
@@ -52,7 +53,8 @@ impl CheckRows {
         self.node_statuses[status as usize]
     }
 
-    /// The tags for another check of this service: the list that its checks share, or a new list for its first check.
+    /// The tags to store in a new check of `service`: the list that its existing checks share, or a new list
+    /// if it has none.
     pub(super) fn tags_for(&self, service: &Service) -> SharedTags {
         let sibling = self.of_service(&service.id).next();
         sibling.map_or_else(|| service.tags.clone().into(), |check| check.service_tags.clone())

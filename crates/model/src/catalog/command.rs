@@ -24,7 +24,7 @@ pub enum Command {
         /// The id, which never changes.
         cluster_id: ClusterId,
     },
-    /// Creates or changes a node, a service on it, checks on it.
+    /// Creates or updates a node, and optionally a service and checks on that node.
     Register(Box<Registration>),
     /// Removes a check, a service with its checks, or a node with everything on it.
     Deregister(Deregistration),
@@ -53,7 +53,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// Which agents apply the command; the replicas of the other agents skip it.
+    /// The agents that apply the command. The replicas of all other agents skip it.
     pub fn holder(&self) -> Holder {
         match self {
             Self::KvWrite(_) | Self::KvDelete(_) | Self::KvReap { .. } | Self::Txn(_) => Holder::Servers,
@@ -114,7 +114,6 @@ pub struct NodeRegistration {
     pub node: String,
     /// IP address or host name.
     pub address: String,
-    /// Datacenter.
     pub datacenter: String,
     /// See [`super::Node::tagged_addresses`].
     pub tagged_addresses: Option<BTreeMap<String, String>>,
@@ -125,7 +124,6 @@ pub struct NodeRegistration {
 /// `PUT /v1/catalog/register` as a command.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Registration {
-    /// The node.
     pub node: NodeRegistration,
     /// Whether to leave an existing node unchanged.
     pub skip_node_update: bool,

@@ -17,9 +17,7 @@ use crate::acl::{Access, Permissions, Resource};
 /// One key with its value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvEntry {
-    /// The key.
     pub key: String,
-    /// The value.
     pub value: Bytes,
     /// An opaque number for use by clients.
     pub flags: u64,
@@ -56,13 +54,10 @@ impl Condition {
 /// `PUT /v1/kv/KEY` as a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvWrite {
-    /// The key.
     pub key: String,
-    /// The value.
     pub value: Bytes,
     /// An opaque number for use by clients.
     pub flags: u64,
-    /// The condition of the write.
     pub condition: Condition,
 }
 
@@ -121,7 +116,7 @@ impl KvRows {
 /// Rows, and the index that a blocking query waits on. As in Consul, each key and each prefix has its own index.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvAnswer {
-    /// Never 0.
+    /// The blocking query index; never 0.
     pub index: u64,
     /// The matching rows.
     pub rows: KvRows,
@@ -315,8 +310,8 @@ impl Catalog {
         }
     }
 
-    /// The largest index under a prefix, deletes included. If there is none, or for the empty prefix, the table's
-    /// index.
+    /// The highest index of any write or delete under `prefix`. Falls back to the index of the whole KV table
+    /// if there is none, or if the prefix is empty.
     fn kv_prefix_index(&self, prefix: &str) -> u64 {
         let table = self.indexes.kv.max(self.indexes.tombstones).max(1);
         if prefix.is_empty() {

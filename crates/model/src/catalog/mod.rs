@@ -45,7 +45,7 @@ pub use self::visible::{Extent, Visible};
 use crate::names::ClusterId;
 use crate::protocol;
 
-/// Id of the check with a member's gossip state, which the leader writes.
+/// Id of the check that reflects a member's gossip state. The leader maintains it.
 pub const SERF_HEALTH: &str = "serfHealth";
 /// Name of the service that the leader registers for every server.
 pub const CONSUL_SERVICE: &str = "consul";
@@ -73,24 +73,24 @@ pub struct ServiceRow {
     pub name: Arc<str>,
     /// Its instances as (node key, service id). Every list of instances has this order.
     pub instances: OrdMap<(Key, Arc<str>), ()>,
-    /// Raft index of the last change to an instance, to its checks, to its node or to a node-level check there.
+    /// Raft index of the last change to any instance, including its checks, its node and that node's checks.
     pub index: u64,
 }
 
 /// Raft index of the last change to each table.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TableIndexes {
-    /// Nodes added, changed or removed.
+    /// The last addition, change or removal of a node.
     pub nodes: u64,
-    /// Service instances added, changed or removed.
+    /// The last addition, change or removal of a service instance.
     pub services: u64,
-    /// Checks added, changed or removed.
+    /// The last addition, change or removal of a check.
     pub checks: u64,
-    /// The last instance of some service was removed.
+    /// The last time that a service lost its only remaining instance.
     pub service_extinction: u64,
-    /// Keys written.
+    /// The last KV write.
     pub kv: u64,
-    /// Keys deleted.
+    /// The last KV delete.
     pub tombstones: u64,
 }
 

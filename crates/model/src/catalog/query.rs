@@ -12,12 +12,10 @@ use super::{Catalog, NodeRow, ServiceRow, TableIndexes, key_of};
 pub struct Instance<'a> {
     /// The node, with its checks.
     pub row: &'a NodeRow,
-    /// The instance.
     pub service: &'a Arc<Service>,
 }
 
 impl<'a> Instance<'a> {
-    /// The node.
     pub fn node(&self) -> &'a Node {
         &self.row.node
     }
@@ -36,7 +34,7 @@ impl<'a> Instance<'a> {
         own.chain(of_node).max().unwrap_or(Status::Passing)
     }
 
-    /// The address for clients: the service's own, or else the node's.
+    /// The address that clients connect to: the service's address if set, otherwise the node's.
     pub fn address(&self) -> &'a str {
         if self.service.address.is_empty() { &self.row.node.address } else { &self.service.address }
     }

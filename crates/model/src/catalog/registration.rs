@@ -1,7 +1,7 @@
 //! Applies registrations and deregistrations to nodes, services and checks.
 //!
-//! Rules and error messages are Consul's (`PUT /v1/catalog/register` and `…/deregister`, measured on 1.10 and
-//! 1.21).
+//! The rules and error messages are those of Consul's `PUT /v1/catalog/register` and `…/deregister`. They
+//! were checked against a running Consul 1.10.11; Consul 1.21 was only read, not run.
 
 use std::sync::Arc;
 
@@ -32,8 +32,8 @@ impl Catalog {
         if let Some(service) = &registration.service {
             self.put_service(&key, service, changes)?;
         }
-        // Both follow-up steps scan all of the node's services or sessions, so they run once instead of once
-        // per check.
+        // Raising the services' indexes and invalidating sessions each scan all of the node's services or
+        // sessions, so both run once after the loop instead of once per check.
         let (mut node_check_changed, mut critical) = (false, Vec::new());
         let written = registration.checks.iter().try_for_each(|check| {
             if self.put_check(&key, check, changes)? {
@@ -197,7 +197,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Returns whether the check has changed. The caller records the change of a node-level check, and ends sessions.
+    /// Writes a check and returns whether it changed. The caller must record the change of a node-level
+    /// check, and invalidate the sessions that depend on a critical check.
     fn put_check(&mut self, key: &Key, wanted: &Check, changes: &mut Changes) -> Result<bool, CatalogError> {
         let index = self.index;
         let row = Arc::make_mut(self.nodes.get_mut(key).ok_or(CatalogError::MissingNode)?);
@@ -315,7 +316,8 @@ impl Catalog {
         changes.services.insert(service);
     }
 
-    /// A node-level change raises the index of every service on the node, so that waiting load balancers notice it.
+    /// Raises the index of every service on the node, so that blocking queries on those services see a
+    /// node-level change.
     fn touch_services_of(&mut self, key: &Key, changes: &mut Changes) {
         let Some(row) = self.nodes.get(key) else { return };
         let services: Vec<Key> = row.services.values().map(|service| key_of(&service.name)).collect();

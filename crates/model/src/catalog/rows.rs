@@ -48,7 +48,6 @@ pub struct Node {
     pub node: String,
     /// IP address or host name.
     pub address: String,
-    /// Datacenter.
     pub datacenter: String,
     /// `lan`, `wan`, `lan_ipv4`, …; `None` is `null` in JSON.
     pub tagged_addresses: Option<BTreeMap<String, String>>,
@@ -65,7 +64,6 @@ pub struct Node {
 pub struct ServiceAddress {
     /// IP address or host name.
     pub address: String,
-    /// Port.
     pub port: u16,
 }
 
@@ -107,7 +105,7 @@ impl Mesh {
 /// One instance of a service on a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
-    /// Unique on its node.
+    /// The instance's id, unique on its node.
     pub id: String,
     /// The service's name.
     pub name: String,
@@ -127,7 +125,6 @@ pub struct Service {
     pub port: u16,
     /// Path of a Unix socket, used instead of address and port.
     pub socket_path: String,
-    /// DNS weights.
     pub weights: Weights,
     /// Whether tags written to the catalog take precedence over the agent's.
     pub enable_tag_override: bool,
@@ -147,7 +144,7 @@ pub struct Service {
 pub struct Check {
     /// The node's name.
     pub node: String,
-    /// Unique on its node.
+    /// The check's id, unique on its node.
     pub check_id: String,
     /// The check's name.
     pub name: String,
@@ -163,13 +160,13 @@ pub struct Check {
     pub service_name: String,
     /// That service's tags.
     pub service_tags: SharedTags,
-    /// `ttl`, `http`, …; empty when unknown.
+    /// The check type, such as `ttl` or `http`; empty when unknown.
     pub kind: String,
     /// A Go duration string, empty when unknown.
     pub interval: String,
     /// A Go duration string, empty when unknown.
     pub timeout: String,
-    /// Consul's `Definition` object as JSON text, `{}` when there is none.
+    /// Consul's `Definition` object as a JSON string; `{}` when there is none.
     pub definition: String,
     /// Raft index of its creation.
     pub create_index: u64,

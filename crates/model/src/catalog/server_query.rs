@@ -1,5 +1,5 @@
-//! Reads of server-only data. Clients send all of them to a server in the same kind of request, so a new
-//! server-only table needs only a variant here, and no change to the RPC or the agent.
+//! Queries for data that only servers hold. Clients send every [`ServerQuery`] through the same RPC, so a new
+//! server-only table needs only a new variant here, and no change to the RPC layer or the agent.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,8 @@ use super::tables::{Listed as _, TableName};
 use super::txn::{TxnAnswer, TxnOp};
 use crate::acl::{Identity, Permissions, WhoIs};
 
-/// The response to [`ServerQuery::Together`] takes no further results once its values reach this many bytes.
+/// Size limit for the response to [`ServerQuery::Together`]. No more results are added once their values
+/// reach this many bytes.
 const BYTES_TOGETHER_MAX: usize = 4 << 20;
 
 /// A read that only servers can serve.
@@ -80,7 +81,7 @@ pub enum ServerRows {
 /// The rows that a read found, and the index that a blocking query waits on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerAnswer {
-    /// Never 0.
+    /// The blocking query index; never 0.
     pub index: u64,
     pub rows: ServerRows,
 }

@@ -50,7 +50,7 @@ pub struct Nomination {
     pub serial: u64,
     /// The machine's node name.
     pub node: String,
-    /// The incarnation of its disk.
+    /// The machine's incarnation: the UUID of its data directory.
     pub incarnation: String,
     /// The reason for the nomination.
     pub purpose: Purpose,
@@ -113,7 +113,8 @@ pub struct Swap {
     pub at: u64,
 }
 
-/// Consul's autopilot settings. Those that have no effect here are stored only so that clients can read them back.
+/// Consul's autopilot settings. Those marked "stored only" have no effect, and are kept so that clients can
+/// read them back.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Autopilot {
@@ -168,7 +169,7 @@ pub enum ServersCommand {
     Nominate {
         /// Its node name.
         node: String,
-        /// The incarnation of its disk.
+        /// The machine's incarnation: the UUID of its data directory.
         incarnation: String,
         /// The reason for the nomination.
         purpose: Purpose,
@@ -184,10 +185,10 @@ pub enum ServersCommand {
     },
     /// Marks a server for removal and prevents it from being added again.
     Retire {
-        /// Its raft id.
+        /// The server's Raft id.
         id: u64,
     },
-    /// Changes the autopilot settings; their indexes are filled in.
+    /// Changes the autopilot settings. The catalog sets their create and modify indexes.
     Configure {
         autopilot: Autopilot,
         /// If set, the change applies only if the settings have this modify index.
@@ -198,16 +199,13 @@ pub enum ServersCommand {
 /// How a nomination ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Settlement {
-    /// The machine is a voter.
+    /// The machine was promoted to voter.
     Fulfilled {
         /// The time of the promotion, in seconds since 1970.
         at: u64,
     },
     /// The machine did not become a server, or is no longer needed as one.
-    Withdrawn {
-        /// The reason.
-        why: String,
-    },
+    Withdrawn { why: String },
 }
 
 impl fmt::Display for ServersCommand {
@@ -229,11 +227,12 @@ impl Catalog {
         &self.servers
     }
 
-    /// Returns this state as the initial state of a successor: a new cluster that takes over after this one
-    /// has permanently lost its quorum. `voters` is the last number of voters. It becomes the successor's
-    /// server count if quorum was lost before the leader recorded the count at bootstrap. All sessions are
-    /// invalidated, because their holders may have lost their locks in log entries that the successor does
-    /// not have.
+    /// Builds the initial state of a successor: a new cluster that takes over after this one has permanently
+    /// lost quorum.
+    ///
+    /// `voters` is this cluster's last number of voters. It becomes the successor's server count if the count
+    /// at bootstrap was never recorded, or was 1. All sessions are invalidated, because their holders may
+    /// have lost their locks in log entries that the successor does not have.
     #[must_use]
     pub fn succeeded_by(&self, cluster: ClusterId, voters: u32) -> Self {
         let mut table = ServerTable::clone(&self.servers);
@@ -358,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn one_machine_is_nominated_at_a_time_and_only_its_own_serial_settles_it() {
+    fn only_one_nomination_is_open_and_settling_it_requires_its_serial() {
         let mut table = ServerTable::default();
         assert!(table.apply(5, &nominate("a")));
         assert!(!table.apply(6, &nominate("b")), "one at a time");

@@ -14,7 +14,7 @@ use crate::names::ClusterId;
 use crate::protocol;
 
 /// The format version of snapshots for client replicas. It never changes, because clients of earlier releases
-/// also read these snapshots and skip unknown fields.
+/// must be able to read these snapshots. They skip unknown fields.
 const FORMAT_OF_EVERY_AGENT: u32 = 1;
 
 /// Maximum nesting depth. Real snapshots have eight levels; decoding much deeper values could overflow the

@@ -9,7 +9,7 @@ use super::{
     KvRows, KvWrite, NodeRegistration, Outcome, Registration, Reply, Service, Status,
 };
 
-/// A catalog that gives each command the next index, so that tests need no numbers.
+/// A catalog that applies each command at the next index, so that tests need not specify indexes.
 #[derive(Default)]
 struct TestCatalog(Catalog);
 
@@ -200,7 +200,7 @@ fn conditional_writes_and_deletes_follow_consul() {
     let KvRows::Entries(entries) = story.0.kv_query(&KvQuery::Get { key: "k".into() }).rows else { panic!() };
     assert_eq!(entries[0].create_index, created.index);
     assert_eq!(story.apply(delete(entries[0].modify_index)).result, Ok(Reply::Bool(true)));
-    assert_eq!(story.apply(delete(99)).result, Ok(Reply::Bool(true)), "a missing key is deleted already");
+    assert_eq!(story.apply(delete(99)).result, Ok(Reply::Bool(true)), "deleting a missing key succeeds");
 }
 
 #[test]

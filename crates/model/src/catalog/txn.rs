@@ -54,15 +54,15 @@ pub enum KvRead {
 /// The operation on a node, service or check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RowVerb {
-    /// Reads it.
+    /// Reads the row.
     Get,
-    /// Creates or changes it.
+    /// Creates or updates the row.
     Set,
-    /// Like `Set`, if this is its `ModifyIndex`; 0 means that it must not exist.
+    /// Like `Set`, but only if the row has this `ModifyIndex`; 0 means that the row must not exist.
     Cas(u64),
-    /// Removes it.
+    /// Removes the row.
     Delete,
-    /// Like `Delete`, if this is its `ModifyIndex`.
+    /// Like `Delete`, but only if the row has this `ModifyIndex`.
     DeleteCas(u64),
 }
 
@@ -71,18 +71,15 @@ pub enum RowVerb {
 pub enum TxnRow {
     /// A KV entry. The value is included only for read operations.
     Kv(Arc<KvEntry>),
-    /// A node.
     Node(Arc<Node>),
-    /// A service.
     Service(Arc<Service>),
-    /// A check.
     Check(Arc<Check>),
 }
 
 /// Why an operation failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnError {
-    /// Its position in the transaction, from 0.
+    /// The operation's position in the transaction, starting at 0.
     pub op: usize,
     /// Consul's error message.
     pub what: String,
@@ -93,7 +90,8 @@ pub struct TxnError {
 pub struct TxnAnswer {
     /// The rows, in the order of the operations.
     pub rows: Vec<TxnRow>,
-    /// Any error means that nothing was changed, unless [`TxnAnswer::is_too_large`].
+    /// The failed operations. If there are any, the transaction changed nothing, except when
+    /// [`TxnAnswer::is_too_large`] is true.
     pub errors: Vec<TxnError>,
 }
 
@@ -145,8 +143,8 @@ impl TxnOp {
     }
 }
 
-/// The changes that a successful transaction makes to the tables that every agent holds, as a command for
-/// clients, which cannot check the transaction's conditions.
+/// Builds the command that client replicas apply in place of a successful transaction, because they cannot
+/// check its conditions. It contains the changes to the tables that every agent holds.
 pub(super) fn for_every_agent(ops: &[TxnOp]) -> Option<Command> {
     let commands: Vec<Command> = ops.iter().filter_map(TxnOp::as_command).collect();
     if commands.is_empty() { None } else { Some(Command::Batch(commands)) }

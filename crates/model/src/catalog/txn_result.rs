@@ -2,12 +2,12 @@
 
 use super::txn::{TxnAnswer, TxnError, TxnRow};
 
-/// Largest result in bytes. It fits into one message between agents.
+/// Maximum size of a result in bytes, chosen so that the result fits into one message between agents.
 pub const TXN_RESULT_BYTES_MAX: usize = 48 << 20;
 /// The fixed overhead in bytes that is counted for each row.
 const ROW_BYTES: usize = 128;
-/// The only error of a transaction whose operations all succeeded, but whose result is too large. Agents of release 0.2 show
-/// it to their callers.
+/// The error message for a transaction whose operations all succeeded, but whose result is too large. It is
+/// then the only error. Agents of release 0.2 pass it on to their clients.
 const TOO_LARGE: &str = "all operations succeeded, but the result exceeds the size limit and was left out";
 
 /// Collects rows until they exceed the limit.
@@ -22,7 +22,8 @@ impl Rows {
         self.extend([row]);
     }
 
-    /// Takes no more rows from the iterator once the limit is exceeded, which bounds the time too.
+    /// Adds rows, and stops consuming the iterator once the limit is exceeded, which also bounds the running
+    /// time.
     pub(super) fn extend(&mut self, rows: impl IntoIterator<Item = TxnRow>) {
         for row in rows {
             if self.bytes > TXN_RESULT_BYTES_MAX {

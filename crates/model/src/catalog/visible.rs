@@ -43,8 +43,8 @@ impl Visible {
     pub fn new(whole: Arc<Catalog>, may: &Permissions, extent: Extent) -> Self {
         let mut part = Catalog { indexes: whole.indexes, ..Catalog::default() };
         part.follow(&Catalog::default(), &whole, may, extent);
-        // Use the unfiltered indexes: a client may have seen rows on another agent that have since been
-        // deleted.
+        // Start from the unfiltered indexes. Through another agent, a client may already have seen rows that
+        // have since been deleted.
         part.tables.take_indexes(&whole.tables);
         Self { whole, part: Arc::new(part) }
     }

@@ -1,4 +1,4 @@
-//! How often an agent runs anti-entropy: the larger the cluster, the less often.
+//! Computes the interval between an agent's full anti-entropy syncs, which grows with the size of the cluster.
 
 use std::time::Duration;
 

@@ -19,7 +19,7 @@ pub enum Blocked {
     Incoming,
     /// Packets from this machine to other machines' ports.
     Outgoing,
-    /// Both.
+    /// Packets in both directions.
     Both,
 }
 
@@ -66,7 +66,7 @@ pub struct GossipPort {
     /// The blocked direction.
     pub blocked: Blocked,
     pub port: u16,
-    /// The only other machine, if there is just one: its firewall may be the cause as well.
+    /// The name of the other machine, if the cluster has exactly two. Its firewall may be the cause instead.
     pub only_other: Option<String>,
 }
 
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_port_is_reported_once_and_withdrawn_when_packets_pass() {
+    fn blocked_port_is_reported_once_and_the_report_is_removed_when_unblocked() {
         let mut catalog = Catalog::default();
         let node = NodeRegistration { node: "m1".into(), address: "10.0.0.1".into(), ..Default::default() };
         let registration = Registration { node: node.clone(), ..Registration::default() };

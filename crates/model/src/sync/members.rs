@@ -21,11 +21,11 @@ const ALIVE: &str = "Agent alive and reachable";
 const DEAD: &str = "Agent not live or unreachable";
 /// RPC port of a server whose tags do not name one.
 const SERVER_PORT: u16 = 8300;
-/// How long a new leader leaves a node alone that gossip has never reported to it: after a restart of all machines,
-/// gossip needs a moment to find every member.
+/// How long a new leader waits before it marks a node as dead that gossip has never reported to it. After all
+/// machines restart, gossip needs a moment to find every member.
 pub const UNHEARD_GRACE: Duration = Duration::from_secs(10);
-/// How long the leader then keeps such a node as dead before it removes it (Consul's `reconnect_timeout`, as for
-/// failed members).
+/// How long after becoming leader the leader removes a node that gossip has never reported to it. This is
+/// Consul's `reconnect_timeout`, which also applies to failed members.
 const UNHEARD_KEPT: Duration = Duration::from_hours(72);
 
 /// The leader's view of the cluster.
@@ -346,7 +346,7 @@ mod tests {
         assert!(cluster.reconcile());
         assert!(cluster.catalog.node("web").is_none());
         cluster.set("web", MemberStatus::Failed);
-        assert!(!cluster.reconcile(), "a dead member without a node gets none");
+        assert!(!cluster.reconcile(), "no node is created for a failed member");
     }
 
     #[test]
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn forgotten_node_is_removed_and_never_seen_node_turns_critical_first() {
+    fn reaped_member_is_removed_and_unreported_node_turns_critical_first() {
         let mut cluster = cluster();
         cluster.members.truncate(1);
         assert!(cluster.reconcile(), "pruned or reaped");
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_became_a_client_is_no_longer_an_instance_of_consul() {
+    fn server_that_becomes_a_client_loses_the_consul_service() {
         let mut cluster = cluster();
         cluster.members[0].tags.insert("role".to_owned(), "node".to_owned());
         cluster.reconcile();
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_rows_are_corrected() {
+    fn modified_consul_service_and_serf_health_check_are_restored() {
         let mut cluster = cluster();
         let node = super::present(cluster.catalog.node("leader").unwrap());
         let consul =
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_nodes_are_failed_members_by_key() {
+    fn dead_nodes_excludes_own_name_and_live_case_variants() {
         let dead = |members: &[(&str, MemberStatus)]| {
             let members = members.iter().map(|(name, status)| member(name, "node", *status));
             dead_nodes(&members.collect::<super::MemberList>(), "me")

@@ -1,5 +1,5 @@
 //! Plans the commands that keep the catalog in sync: every agent syncs the rows of its own node, and the
-//! leader syncs the members.
+//! leader syncs the catalog with gossip membership.
 
 mod acl;
 mod full_sync_interval;

@@ -44,9 +44,9 @@ pub enum Scope<'a> {
 /// first.
 ///
 /// * Missing and differing rows are registered, and rows that the agent does not own are removed. The
-///   exceptions are the leader's rows (the `consul` service and the `serfHealth` check) and `gossipPort`,
-///   which has its own writer.
-/// * Tags are compared like any other field. Overridable tags must be adopted first; see [`overridden_tags`].
+///   exceptions are the leader's rows (the `consul` service and the `serfHealth` check) and the `gossipPort`
+///   check, which is maintained separately.
+/// * Tags are compared like any other field, so the caller must first adopt the result of [`overridden_tags`].
 /// * A check in `output_waits` is not written if only its output differs.
 /// * If the catalog has a node with this name but another id, only the node is written, because the catalog
 ///   must accept the new id first.
@@ -161,9 +161,10 @@ impl Differences<'_> {
                 checks_to_register.entry(&check.service_id).or_default().push(check.without_tags());
             }
         }
-        // When a check moves, the catalog raises only the new service's index, and that cannot change because
-        // all releases must apply a command identically. Removing the check first raises the old service's
-        // index too, which wakes its watchers and invalidates its cached DNS answers.
+        // When a check moves to another service, the catalog raises only the new service's index. That
+        // behavior cannot be changed, because all releases must apply a command identically. Removing the
+        // check first raises the old service's index too, which wakes its watchers and invalidates its cached
+        // DNS answers.
         for check in checks_to_register.values().flatten().filter(|check| self.has_moved(check)) {
             commands.push(self.deregister(None, Some(&check.check_id)));
         }

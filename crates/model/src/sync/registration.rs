@@ -24,9 +24,8 @@ pub struct ServiceRegistration {
 /// A check to register, already validated.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CheckRegistration {
-    /// Unique on the node.
+    /// The check's id, unique on the node.
     pub check_id: String,
-    /// Its name.
     pub name: String,
     /// Human-readable notes.
     pub notes: String,

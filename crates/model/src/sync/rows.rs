@@ -40,8 +40,8 @@ fn tagged_addresses(address: IpAddr) -> BTreeMap<String, String> {
     names.into_iter().map(|name| (name.to_owned(), address.to_string())).collect()
 }
 
-/// The catalog row of a registered check. It keeps the state of `known`, the row that it replaces. A new check has
-/// the status that was registered, or is critical.
+/// Builds the catalog row of a registered check. If it replaces the row `known`, it keeps that row's status
+/// and output. A new check starts with the status from its registration, or else as critical.
 pub fn check_row(
     registration: &CheckRegistration,
     service: Option<&Service>,

@@ -16,7 +16,7 @@ use crate::duration;
 /// Maximum interval between two polls of the sessions.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A longer gap between two polls means that the process was suspended. Time beyond this limit is not counted.
-const LATE_MAX: Duration = Duration::from_secs(2);
+const POLL_GAP_MAX: Duration = Duration::from_secs(2);
 /// A session expires after this multiple of its TTL, as in Consul, so that one late renewal does no harm.
 const GRACE: u32 = 2;
 /// Maximum number of sessions, and of lock delays, that one log entry expires.
@@ -60,7 +60,8 @@ impl Timekeeper {
         self.number != 0 && table.is_timed_by(self.number)
     }
 
-    /// Discards the time since the last poll, because no session could be renewed during it.
+    /// Excludes the time since the last poll from the timers. Called when no session could be renewed during
+    /// that time.
     pub fn skip(&mut self, now: Duration) {
         #[cfg(any(test, feature = "testing"))]
         if mutants::is(Mutant::AbsenceCounted) {
@@ -148,7 +149,7 @@ impl Timekeeper {
             self.counted += passed;
             return;
         }
-        self.counted += passed.min(LATE_MAX);
+        self.counted += passed.min(POLL_GAP_MAX);
     }
 }
 

@@ -193,7 +193,7 @@ fn output_only_change_can_be_deferred_until_the_status_changes() {
 }
 
 #[test]
-fn the_catalog_keeps_its_tags_when_the_service_allows_it() {
+fn catalog_tags_are_adopted_only_with_enable_tag_override() {
     let tagged = |tag: &str, enable_tag_override| Service {
         tags: vec![tag.to_owned()],
         enable_tag_override,
@@ -206,7 +206,7 @@ fn the_catalog_keeps_its_tags_when_the_service_allows_it() {
         overridden_tags(&ours, catalog.node("m1").unwrap(), &registered)
     };
     assert_eq!(adopted(true, &["other"]), [("web".to_owned(), vec!["theirs".to_owned()])]);
-    assert!(adopted(true, &["web"]).is_empty(), "a new registration is the later writer");
+    assert!(adopted(true, &["web"]).is_empty(), "a new registration overrides the catalog's tags");
     assert!(adopted(false, &[]).is_empty());
 }
 
@@ -235,7 +235,7 @@ fn many_changes_are_written_as_few_log_entries() {
     let commands = plan(&owned(&services, &[]), &node(), None, Scope::All, &BTreeSet::new());
     assert_eq!(commands.len(), 301_usize.div_ceil(BATCH_COMMANDS_MAX));
     assert_eq!(lines(&commands).len(), 301);
-    // An entry stays small, also when all checks belong to the node.
+    // Log entries stay small even if all checks are node-level checks.
     let checks: Vec<Check> =
         (0..300).map(|number| check(&format!("c{number}"), "", Status::Passing)).collect();
     let commands = plan(&owned(&[], &checks), &node(), None, Scope::All, &BTreeSet::new());
@@ -252,7 +252,7 @@ fn checks_in(command: &Command) -> usize {
 }
 
 #[test]
-fn a_check_that_moves_raises_the_index_of_the_service_that_it_leaves() {
+fn moving_a_check_raises_the_index_of_its_previous_service() {
     let services = [service("db"), service("web")];
     // The empty id is the node itself, whose checks affect all its services.
     for (from, to) in [("web", "db"), ("", "db")] {

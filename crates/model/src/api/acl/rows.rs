@@ -9,7 +9,7 @@ use crate::catalog::tables::acl::{Grants, Link, Policy, Role, Token};
 /// Replaces a secret that the client may not see.
 const HIDDEN: &str = "<hidden>";
 
-/// Nanoseconds since 1970, shown as RFC 3339 text.
+/// A time in nanoseconds since 1970, serialized as an RFC 3339 string.
 #[derive(Debug)]
 struct Time(u64);
 

@@ -12,7 +12,8 @@ pub(super) const REGEXES_MAX: usize = 32;
 pub(super) const REGEX_BYTES_MAX: usize = 256 * 1024;
 /// Maximum nesting depth of parentheses and `not`. Each level uses stack space.
 pub(super) const DEPTH_MAX: usize = 64;
-/// Maximum number of steps for one response. A step is a one-byte comparison, which takes about a nanosecond.
+/// Maximum number of evaluation steps for one response. A step is the cost of comparing one byte, about a
+/// nanosecond.
 const STEPS_MAX: u64 = 2_000_000_000;
 /// The cost in steps of visiting one field or list element.
 pub(super) const VISIT_STEPS: u64 = 32;
@@ -37,8 +38,8 @@ pub enum LimitError {
     Regex(#[from] regexp::LimitError),
     /// Applying the filter to all rows takes too many steps.
     #[error(
-        "a filter is limited to {STEPS_MAX} steps for one response (its size times the bytes that it compares); use fewer \
-         comparisons or shorter regular expressions, or put a selective comparison first"
+        "a filter is limited to {STEPS_MAX} steps per response (roughly the filter's size times the bytes it \
+         compares); use fewer comparisons or shorter regular expressions, or put a selective comparison first"
     )]
     Steps,
 }

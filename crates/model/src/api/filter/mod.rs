@@ -1,4 +1,5 @@
-//! `?filter=`: boolean expressions over the JSON fields of a row (the grammar of go-bexpr).
+//! Evaluates the `?filter=` parameter: boolean expressions over the JSON fields of a row, in the grammar of
+//! go-bexpr.
 
 mod limits;
 mod parser;
@@ -76,7 +77,7 @@ pub enum Shape {
     FieldsList(&'static [(&'static str, Shape)]),
 }
 
-type Named = &'static [(&'static str, Shape)];
+type FieldShapes = &'static [(&'static str, Shape)];
 
 /// The boolean spellings that Go accepts.
 const TRUE: [&str; 6] = ["1", "t", "T", "TRUE", "true", "True"];

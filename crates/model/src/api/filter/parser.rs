@@ -1,11 +1,11 @@
 //! Parses a filter, and checks every selector and operator against the fields that the rows can have.
 
 use super::limits::{BYTES_MAX, COMPARISONS_MAX, DEPTH_MAX, REGEX_BYTES_MAX, REGEXES_MAX};
-use super::{Absent, Expression, FALSE, FilterError, LimitError, Named, Shape, TRUE, Test};
+use super::{Absent, Expression, FALSE, FieldShapes, FilterError, LimitError, Shape, TRUE, Test};
 use crate::regexp::Budget;
 
 /// Parses a whole filter for rows with these fields.
-pub(super) fn parse(text: &str, fields: Named) -> Result<Expression, FilterError> {
+pub(super) fn parse(text: &str, fields: FieldShapes) -> Result<Expression, FilterError> {
     if text.len() > BYTES_MAX {
         return Err(LimitError::Bytes.into());
     }
@@ -22,7 +22,7 @@ pub(super) fn parse(text: &str, fields: Named) -> Result<Expression, FilterError
 struct Parser<'a> {
     text: &'a str,
     position: usize,
-    fields: Named,
+    fields: FieldShapes,
     comparisons: usize,
     regexes: usize,
     budget: Budget,
@@ -220,7 +220,7 @@ impl Parser<'_> {
             }
         }
         self.position = self.text.len();
-        Err(self.wrong("the end of the text"))
+        Err(self.wrong("a closing quote"))
     }
 
     fn select(
@@ -265,7 +265,7 @@ impl Parser<'_> {
 }
 
 /// The type of the field at a path, and whether the last step is a key of a map.
-fn shape_at(fields: Named, path: &[String]) -> Option<(Shape, bool)> {
+fn shape_at(fields: FieldShapes, path: &[String]) -> Option<(Shape, bool)> {
     let (name, rest) = path.split_first()?;
     let (_, shape) = fields.iter().find(|(known, _)| known == name)?;
     match (shape, rest) {

@@ -1,11 +1,11 @@
 //! The filterable fields of each row type.
 
-use super::{Named, Shape};
+use super::{FieldShapes, Shape};
 
-const ADDRESS: Named = &[("Address", Shape::Text), ("Port", Shape::Number)];
-const WEIGHTS: Named = &[("Passing", Shape::Number), ("Warning", Shape::Number)];
-const CONNECT: Named = &[("Native", Shape::Boolean)];
-const PROXY: Named = &[
+const ADDRESS: FieldShapes = &[("Address", Shape::Text), ("Port", Shape::Number)];
+const WEIGHTS: FieldShapes = &[("Passing", Shape::Number), ("Warning", Shape::Number)];
+const CONNECT: FieldShapes = &[("Native", Shape::Boolean)];
+const PROXY: FieldShapes = &[
     ("DestinationServiceName", Shape::Text),
     ("DestinationServiceID", Shape::Text),
     ("LocalServiceAddress", Shape::Text),
@@ -14,7 +14,7 @@ const PROXY: Named = &[
 ];
 
 /// Fields of a node.
-pub const NODE: Named = &[
+pub const NODE: FieldShapes = &[
     ("ID", Shape::Text),
     ("Node", Shape::Text),
     ("Address", Shape::Text),
@@ -24,7 +24,7 @@ pub const NODE: Named = &[
 ];
 
 /// Fields of a service, as listed by its node or its agent.
-pub const SERVICE: Named = &[
+pub const SERVICE: FieldShapes = &[
     ("Kind", Shape::Text),
     ("ID", Shape::Text),
     ("Service", Shape::Text),
@@ -41,7 +41,7 @@ pub const SERVICE: Named = &[
 ];
 
 /// Fields of a row of `catalog/service`.
-pub const SERVICE_NODE: Named = &[
+pub const SERVICE_NODE: FieldShapes = &[
     ("ID", Shape::Text),
     ("Node", Shape::Text),
     ("Address", Shape::Text),
@@ -64,7 +64,7 @@ pub const SERVICE_NODE: Named = &[
 ];
 
 /// Fields of a check.
-pub const CHECK: Named = &[
+pub const CHECK: FieldShapes = &[
     ("Node", Shape::Text),
     ("CheckID", Shape::Text),
     ("Name", Shape::Text),
@@ -81,14 +81,14 @@ pub const CHECK: Named = &[
 ];
 
 /// Fields of a row of `health/service`.
-pub const HEALTH: Named = &[
+pub const HEALTH: FieldShapes = &[
     ("Node", Shape::Fields(NODE)),
     ("Service", Shape::Fields(SERVICE)),
     ("Checks", Shape::FieldsList(CHECK)),
 ];
 
 /// Fields of a member.
-pub const MEMBER: Named = &[
+pub const MEMBER: FieldShapes = &[
     ("Name", Shape::Text),
     ("Addr", Shape::Text),
     ("Port", Shape::Number),

@@ -28,7 +28,7 @@ pub struct ConfigEntry {
     pub modify_index: u64,
 }
 
-/// A change to the table. The reply says whether it was applied.
+/// A change to the table. The reply indicates whether it was applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigEntryCommand {
     /// Creates or replaces an entry.
@@ -58,7 +58,7 @@ impl fmt::Display for ConfigEntryCommand {
     }
 }
 
-/// The resource on which a token needs read access to see an entry; `None` if the entry is public.
+/// The resource on which a token needs read access to see an entry; `None` if any token may read the entry.
 pub fn needed_to_read<'a>(kind: &str, name: &'a str) -> Option<Resource<'a>> {
     match kind {
         "proxy-defaults" | "mesh" => None,

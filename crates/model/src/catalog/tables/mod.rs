@@ -52,7 +52,7 @@ pub trait Table: Clone + Default + PartialEq + fmt::Debug + Serialize + Deserial
     /// A change to the table, as stored in the log.
     type Command: Clone + PartialEq + fmt::Debug + fmt::Display + Serialize + DeserializeOwned;
 
-    /// Which agents hold it.
+    /// The agents that hold the table.
     const HOLDER: Holder;
     /// The first protocol version with this table ([`crate::protocol`]).
     const PROTOCOL: u32;
@@ -131,7 +131,7 @@ macro_rules! tables {
         }
 
         impl TableCommand {
-            /// Which agents apply it.
+            /// The agents that apply the command.
             pub fn holder(&self) -> Holder {
                 match *self {
                     $(Self::$table(_) => <$table as Table>::HOLDER,)*

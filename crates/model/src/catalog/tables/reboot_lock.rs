@@ -1,4 +1,4 @@
-//! The reboot lock: which machine may reboot now. There is one lock for the whole cluster.
+//! The cluster-wide reboot lock, which lets only one machine reboot at a time.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -33,7 +33,7 @@ pub struct Grant {
     pub services: BTreeMap<String, usize>,
 }
 
-/// A change to the lock. The reply says whether it was applied.
+/// A change to the lock. The reply indicates whether it was applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RebootLockCommand {
     /// Takes the lock.
@@ -117,14 +117,14 @@ mod tests {
         catalog.apply(1, &Command::Protocol { number: 2 });
         let seen = catalog.table_index::<RebootLock>();
         assert!(apply(&mut catalog, take("a", seen)));
-        assert!(!apply(&mut catalog, take("b", seen)), "a has it");
-        assert!(!apply(&mut catalog, free("b")), "b does not have it");
+        assert!(!apply(&mut catalog, take("b", seen)), "machine a holds the lock");
+        assert!(!apply(&mut catalog, free("b")), "only the holder can release the lock");
         for depth in [Depth::Full, Depth::Discovery] {
             let read = Catalog::from_bytes(&catalog.to_bytes(depth).unwrap()).unwrap();
             assert_eq!(read.table::<RebootLock>(), catalog.table::<RebootLock>(), "{depth:?}");
         }
         assert!(apply(&mut catalog, free("a")));
-        assert!(!apply(&mut catalog, take("b", seen)), "b's approval is stale because a held the lock since");
+        assert!(!apply(&mut catalog, take("b", seen)), "machine a has held the lock since b was approved");
         let seen = catalog.table_index::<RebootLock>();
         assert!(apply(&mut catalog, take("b", seen)));
     }

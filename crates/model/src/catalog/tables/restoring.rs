@@ -24,7 +24,7 @@ pub struct Restoring {
 pub struct RestorePart {
     /// A random number, the same for all parts of one restore.
     pub id: u64,
-    /// Its position, from 0.
+    /// The part's position in the snapshot, starting at 0.
     pub number: usize,
     /// Whether this is the last part.
     pub last: bool,
@@ -66,7 +66,8 @@ impl Table for Restoring {
         }
         let bytes = std::mem::take(&mut self.parts).concat();
         let Ok(saved) = Catalog::from_bytes(&bytes) else { return answer(false) };
-        // A server of an earlier release could not read this snapshot.
+        // Reject a snapshot with a higher protocol version than the cluster's, because a server of an earlier
+        // release could not read it.
         if saved.protocol > catalog.protocol {
             return answer(false);
         }

@@ -12,7 +12,7 @@ use crate::protocol;
 /// How long a client must have been continuously alive, unless `replace_after` is shorter.
 const STABLE_FOR: Duration = Duration::from_secs(10);
 /// How long a client is skipped after its nomination failed.
-const FAILED_REST: Duration = Duration::from_mins(10);
+const FAILED_NOMINATION_BACKOFF: Duration = Duration::from_mins(10);
 /// How many ineligible clients a message lists with their reasons; the rest are only counted.
 const NAMED_MAX: usize = 3;
 
@@ -30,9 +30,9 @@ pub(super) struct Inputs<'a> {
     pub(super) catalog: &'a Catalog,
     pub(super) cluster: &'a ClusterId,
     pub(super) datacenter: Option<&'a str>,
-    /// Since when each incarnation has been continuously alive.
+    /// The time since which each client has been continuously alive, by incarnation.
     pub(super) alive: &'a BTreeMap<String, Duration>,
-    /// When the last nomination of each incarnation failed.
+    /// The time at which each client's last nomination failed, by incarnation.
     pub(super) failed: &'a BTreeMap<String, Duration>,
     pub(super) replace_after: Duration,
 }
@@ -40,14 +40,16 @@ pub(super) struct Inputs<'a> {
 /// The requirements for a candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Requirement {
-    /// The client has been alive for a while and has no recently failed nomination. For changes that can wait.
+    /// The client has been alive for a while and has no recently failed nomination. Used for changes that are
+    /// not urgent.
     Stable,
-    /// The client is alive and healthy. For changes that a leaving server or an operator is waiting for.
+    /// The client is alive and healthy. Used when a leaving server or an operator is waiting for the change.
     Alive,
 }
 
-/// The best candidate, or why there is none. The best is the node that has been in the catalog longest, because a
-/// machine that has run for long is likely to keep running. `only` restricts the choice to one node name.
+/// Returns the best candidate, or the reason why there is none. The node that has been in the catalog longest
+/// is preferred, because a long-running machine is likely to keep running. `only` restricts the choice to one
+/// node name.
 pub(super) fn choose(
     now: Duration,
     facts: &Inputs<'_>,
@@ -92,7 +94,8 @@ fn none(only: Option<&str>, unfit: &[String]) -> String {
     format!("no client can become a server now ({named}{rest})")
 }
 
-/// The log index at which the member's node was created, or why the member cannot become a server.
+/// Checks that the member can become a server. Returns the log index at which its node was created, or the
+/// reason why it is ineligible.
 fn judge(now: Duration, facts: &Inputs<'_>, member: &Member, proof: Requirement) -> Result<u64, String> {
     if member.status != MemberStatus::Alive {
         return Err("it is dead".to_owned());
@@ -130,7 +133,7 @@ fn judge(now: Duration, facts: &Inputs<'_>, member: &Member, proof: Requirement)
     if now.saturating_sub(since) < stable {
         return Err(format!("it has not been seen alive for {}s yet", stable.as_secs()));
     }
-    if facts.failed.get(incarnation).is_some_and(|at| now.saturating_sub(*at) < FAILED_REST) {
+    if facts.failed.get(incarnation).is_some_and(|at| now.saturating_sub(*at) < FAILED_NOMINATION_BACKOFF) {
         return Err("it was nominated recently and failed to become a server".to_owned());
     }
     Ok(row.node.create_index)
@@ -155,7 +158,7 @@ mod tests {
     const NOW: Duration = Duration::from_hours(1);
 
     /// Three clients that can all become servers. They were added to the catalog in the order `b`, `a`, `c`.
-    struct World {
+    struct TestCluster {
         members: Vec<Member>,
         catalog: Catalog,
         configured: Vec<ConfiguredServer>,
@@ -183,7 +186,7 @@ mod tests {
         ClusterId::from_random(1)
     }
 
-    impl World {
+    impl TestCluster {
         fn new() -> Self {
             let members = ["a", "b", "c"].map(member).to_vec();
             let mut world = Self {
@@ -231,7 +234,7 @@ mod tests {
 
     #[test]
     fn prefers_the_client_that_has_been_in_the_catalog_longest() {
-        let mut world = World::new();
+        let mut world = TestCluster::new();
         assert_eq!(world.choose(None, Requirement::Stable).as_deref(), Ok("b"));
         world.members.reverse();
         world.members[1].status = MemberStatus::Failed;
@@ -249,7 +252,7 @@ mod tests {
 
     #[test]
     fn ineligible_client_is_skipped_with_a_reason() {
-        type Shortcoming = fn(&mut World);
+        type Shortcoming = fn(&mut TestCluster);
         let shortcomings: [(Shortcoming, &str); 12] = [
             (
                 |world| {
@@ -303,7 +306,7 @@ mod tests {
             ),
         ];
         for (change, why) in shortcomings {
-            let mut world = World::new();
+            let mut world = TestCluster::new();
             change(&mut world);
             let name = world.members[1].name.clone();
             assert_eq!(world.choose(None, Requirement::Stable).as_deref(), Ok("a"), "{why}");
@@ -314,7 +317,7 @@ mod tests {
 
     #[test]
     fn new_client_is_chosen_only_if_urgent_or_replace_after_is_short() {
-        let mut world = World::new();
+        let mut world = TestCluster::new();
         world.alive.insert("b".to_owned(), NOW.saturating_sub(Duration::from_secs(4)));
         assert_eq!(world.choose(None, Requirement::Alive).as_deref(), Ok("b"));
         assert_eq!(world.choose(None, Requirement::Stable).as_deref(), Ok("a"));
@@ -325,8 +328,8 @@ mod tests {
     }
 
     #[test]
-    fn no_candidate_error_lists_first_reasons_of_remaining_clients() {
-        let mut world = World::new();
+    fn no_candidate_error_ignores_departed_clients_and_lists_three_reasons() {
+        let mut world = TestCluster::new();
         for (node, status) in [(0, MemberStatus::Left), (1, MemberStatus::Leaving)] {
             world.members[node].status = status;
         }

@@ -68,7 +68,7 @@ pub(super) fn next_change(
         if !is_recorded {
             return Some(ServerChange::Update(server.clone()));
         }
-        let uncalled = server.nomination.is_some_and(|serial| !is_present(serial, table));
+        let uncalled = server.nomination.is_some_and(|serial| !is_open_nomination(serial, table));
         if !known.voter && (uncalled || !has_place(server, configured, members, table)) {
             return Some(ServerChange::Remove(known.id));
         }
@@ -76,7 +76,8 @@ pub(super) fn next_change(
             return Some(promotion(known, server, configured, table));
         }
     }
-    // The leader left and came back before it was removed. No other rule would ever remove it.
+    // A leader is retired if it left and came back before it was removed. No other rule removes a leader, so
+    // it must hand over the leadership.
     let retired = configured.iter().find(|known| known.leader && table.retired.contains(&known.id));
     let heir = |known: &ConfiguredServer| known.voter && known.caught_up && is_up(known, members);
     if let Some(leader) = retired
@@ -95,9 +96,9 @@ pub(super) fn next_change(
     if let Some(known) = configured.iter().find(lives_otherwise) {
         return Some(ServerChange::Remove(known.id));
     }
-    // The old entry of a machine that lost its disk and votes again under a new id. It is removed only if
-    // there are more voters than the target. Otherwise it is treated like any dead server and replaced by
-    // another machine.
+    // Remove the old entry of a machine that lost its disk and is a voter again under a new id, but only if
+    // there are more voters than the target. Otherwise the old entry is treated like any dead server and is
+    // replaced by another machine.
     let wanted = table.wanted.unwrap_or(table.born) as usize;
     let too_many = configured.iter().filter(|known| known.voter).count() > wanted;
     configured
@@ -127,7 +128,7 @@ fn may_join(
         return true;
     }
     !table.retired.contains(&server.id)
-        && server.nomination.is_none_or(|serial| is_present(serial, table))
+        && server.nomination.is_none_or(|serial| is_open_nomination(serial, table))
         && has_place(server, configured, members, table)
 }
 
@@ -149,8 +150,8 @@ pub(super) fn has_place(
         return true;
     }
     // A cluster that was bootstrapped with one server (`-bootstrap`) has no target size, so it grows with
-    // each manually started server. It does not grow while one of its servers is down. A machine that was
-    // replaced does not grow it either, because it is only trying to rejoin in its old role.
+    // each manually started server. There are two exceptions: while one of its servers is down, and when the
+    // joining machine is a replaced server that is only trying to rejoin in its old role.
     let grows_by_hand = table.wanted.is_none() && table.born <= 1;
     let replaced = table
         .history
@@ -159,7 +160,7 @@ pub(super) fn has_place(
     grows_by_hand && !replaced && voters().all(|voter| is_up(voter, members))
 }
 
-fn is_present(serial: u64, table: &ServerTable) -> bool {
+fn is_open_nomination(serial: u64, table: &ServerTable) -> bool {
     table.nomination.as_ref().is_some_and(|nomination| nomination.serial == serial)
 }
 
@@ -174,8 +175,9 @@ fn promotion(
     if mutants::is(Mutant::AddedInsteadOfReplaced) {
         return ServerChange::Promote(new);
     }
-    // A leaving leader needs another voter to take over the leadership; after that it is removed as a retired server.
-    match goes_for(known, server, configured, table) {
+    // If the server to replace is the leader, only promote the learner. The leader then hands over the
+    // leadership, and is removed as a retired server.
+    match replaced_voter(known, server, configured, table) {
         Some(old) if !old.leader => replacement(old.id, new),
         _ => ServerChange::Promote(new),
     }
@@ -190,7 +192,7 @@ fn replacement(old: u64, new: u64) -> ServerChange {
 }
 
 /// The voter that a learner replaces.
-fn goes_for<'a>(
+fn replaced_voter<'a>(
     known: &ConfiguredServer,
     server: &ServerMember,
     configured: &'a [ConfiguredServer],

@@ -23,7 +23,7 @@ pub struct Holdings {
     pub age_seconds: Option<u64>,
 }
 
-/// For example `12 keys, 3 services, created 2 days ago, last written 5 minutes ago`.
+/// Formats a summary such as `12 keys, 3 services, created 2 days ago, last written 5 minutes ago`.
 impl fmt::Display for Holdings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}, {}, ", counted(self.keys, "key"), counted(self.services, "service"))?;

@@ -1,5 +1,5 @@
-//! Autopilot: decides which machines are servers. The leader changes the Raft configuration so that it
-//! follows the machines that are alive (invariant I4).
+//! Autopilot, which decides which machines are servers. The leader changes the Raft configuration so that its
+//! servers are machines that are alive (invariant I4).
 //!
 //! Only one change happens at a time. [`Steward`] decides based on the Raft configuration, gossip and the
 //! catalog; the time is passed in as a value. A dead server stays a voter until the client that replaces it
@@ -50,7 +50,8 @@ pub const TAG_EXPECT: &str = "expect";
 pub const TAG_DATACENTER: &str = "dc";
 /// Tag of a client that can become a server, because it keeps its state on disk.
 pub const TAG_SPARE: &str = "spare";
-/// Tag of a server that became one by nomination, not by its flags: the nomination's serial, or 0 after a restart.
+/// Tag of a server that was nominated instead of started with server flags. Its value is the nomination's
+/// serial, or 0 after a restart.
 pub const TAG_NOMINATION: &str = "nom";
 
 /// How the leader handles missing servers.
@@ -106,7 +107,7 @@ pub struct ServerMember {
     pub name: String,
     /// Its RPC address.
     pub address: SocketAddr,
-    /// The incarnation of its disk.
+    /// Its incarnation: the UUID of its data directory.
     pub incarnation: String,
     /// Its gossip status.
     pub status: MemberStatus,
@@ -114,7 +115,7 @@ pub struct ServerMember {
     pub cluster: Option<ClusterId>,
     /// The number of servers that it is configured to expect.
     pub expect: Option<usize>,
-    /// Serial of the nomination that made it a server; `None` if its flags did.
+    /// The serial of the nomination that made it a server; `None` if it was started with server flags.
     pub nomination: Option<u64>,
 }
 
@@ -151,7 +152,7 @@ pub struct ConfiguredServer {
     pub name: String,
     /// Its RPC address in the configuration.
     pub address: String,
-    /// The incarnation of its disk.
+    /// Its incarnation: the UUID of its data directory.
     pub incarnation: String,
     /// Whether it votes.
     pub voter: bool,
@@ -159,7 +160,7 @@ pub struct ConfiguredServer {
     pub caught_up: bool,
     /// Whether it is the leader, on which this code runs.
     pub leader: bool,
-    /// The last log entry that it is known to have.
+    /// The index of the last log entry that it is known to have.
     pub last_index: Option<u64>,
     /// The time since it last responded to the leader.
     pub heard: Option<Duration>,

@@ -1,10 +1,10 @@
 //! Decides when a cluster in a rolling upgrade may use features that servers of earlier releases do not
 //! support.
 //!
-//! The first request that needs a higher protocol version raises it, provided that every server supports that
-//! version. Without such a request, the version is raised after all servers have supported it for
-//! [`ROLL_BACK_WINDOW`], because an upgrade can be rolled back only until then. A new cluster does not wait,
-//! since it has no earlier release to roll back to.
+//! The first request that needs a higher protocol version raises the cluster's version, provided that every
+//! server supports it. Without such a request, the version is raised once all servers have supported it for
+//! [`ROLL_BACK_WINDOW`]. The delay exists because an upgrade cannot be rolled back after the version is
+//! raised. A new cluster does not wait, since it has no earlier release to roll back to.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,14 +117,14 @@ mod tests {
         }
     }
 
-    struct World {
+    struct TestCluster {
         catalog: Catalog,
         cluster: ClusterId,
         configured: Vec<ConfiguredServer>,
         members: Vec<Member>,
     }
 
-    impl World {
+    impl TestCluster {
         /// An established cluster of three servers that support the given protocol versions.
         fn new(speak: [u32; 3]) -> Self {
             let cluster = ClusterId::from_random(1);
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn outdated_servers_include_nominees_and_those_missing_from_gossip() {
-        let mut world = World::new([CURRENT, FIRST, CURRENT]);
+        let mut world = TestCluster::new([CURRENT, FIRST, CURRENT]);
         assert_eq!(world.view().servers_below(CURRENT), ["m2"]);
         assert_eq!(world.view().servers_below(FIRST), [""; 0]);
         world.members.remove(1);
@@ -169,9 +169,9 @@ mod tests {
 
     #[test]
     fn protocol_is_raised_an_hour_after_the_last_server_is_upgraded() {
-        let mut world = World::new([CURRENT, CURRENT, FIRST]);
+        let mut world = TestCluster::new([CURRENT, CURRENT, FIRST]);
         let mut steward = Steward::default();
-        let step = |steward: &mut Steward, world: &World, now| steward.step(now, &world.view());
+        let step = |steward: &mut Steward, world: &TestCluster, now| steward.step(now, &world.view());
         let upgraded = Duration::from_hours(5);
         assert_eq!(step(&mut steward, &world, Duration::ZERO), None);
         assert_eq!(step(&mut steward, &world, upgraded), None, "one server is not upgraded yet");
@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn new_cluster_raises_its_protocol_immediately() {
         for (speak, raised) in [([CURRENT; 3], true), ([CURRENT, FIRST, CURRENT], false)] {
-            let mut world = World::new(speak);
+            let mut world = TestCluster::new(speak);
             world.catalog = Catalog::default();
             world.catalog.apply(1, &Command::ClusterBorn { cluster_id: world.cluster.clone() });
             let mut steward = Steward::default();

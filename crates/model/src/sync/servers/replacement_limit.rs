@@ -62,7 +62,8 @@ impl ReplacementLimit {
         }
     }
 
-    /// The ages, to send to a server that saw the replacements later.
+    /// The replacements with their current ages, for a server that first saw them later and so underestimates
+    /// their ages.
     pub(super) fn tell(&self, now: Duration) -> Vec<Replacement> {
         let told = self.known.iter().map(|known| {
             let age_ms = u64::try_from(known.age(now).as_millis()).unwrap_or(u64::MAX);
@@ -104,7 +105,7 @@ impl ReplacementLimit {
         let recent = self.ages(now).filter(|age| *age < HOUR).count();
         (recent >= REPLACEMENTS_PER_HOUR_MAX).then(|| {
             format!(
-                "{recent} servers were replaced within the last hour, as far as the servers know, which is the limit: \
+                "the hourly limit is reached: {recent} servers count as replaced within the last hour; \
                  find out why they fail, or request the replacement manually"
             )
         })
@@ -182,7 +183,7 @@ mod tests {
         starter.observe(seconds(1), &table);
         assert!(starter.learn(seconds(1), &told));
         assert!(starter.hold(seconds(60)).is_some());
-        assert_eq!(starter.hold(seconds(61)), None, "an hour after the last");
+        assert_eq!(starter.hold(seconds(61)), None, "an hour has passed since the last replacement");
         assert!(starter.learn(seconds(61), &leader.tell(seconds(11))));
         assert_eq!(starter.hold(seconds(61)), None, "a lower reported age is ignored");
     }

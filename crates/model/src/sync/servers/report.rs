@@ -8,7 +8,7 @@ use super::Mode;
 use super::candidate::Requirement;
 use super::holdings::Holdings;
 use super::replacement_limit::Replacement;
-use super::steward::{Need, Steward, View};
+use super::steward::{Steward, View, VoterChange};
 use crate::catalog::{Nomination, ServerTable, Swap};
 use crate::names::ClusterId;
 
@@ -52,7 +52,7 @@ pub struct ServerReport {
     pub id: u64,
     /// Its node name.
     pub name: String,
-    /// The incarnation of its disk.
+    /// Its incarnation: the UUID of its data directory.
     pub incarnation: String,
     /// Its RPC address.
     pub address: String,
@@ -66,7 +66,7 @@ pub struct ServerReport {
     pub dead_for_ms: Option<u64>,
     /// Milliseconds since this leader last saw it go up or down.
     pub stable_for_ms: u64,
-    /// The last log entry that it is known to have.
+    /// The index of the last log entry that it is known to have.
     pub last_index: Option<u64>,
     /// Milliseconds since it last responded to the leader.
     pub heard_ms: Option<u64>,
@@ -135,9 +135,9 @@ impl Steward {
         }
         let Some(need) = self.need(now, view) else { return (None, self.not_yet(now, view)) };
         let (old, ordered) = match &need {
-            Need::Shrink(_) => return (None, None),
-            Need::Replace(_, node) => (Some(node.clone()), false),
-            Need::Grow => (None, table.wanted.is_some()),
+            VoterChange::Shrink(_) => return (None, None),
+            VoterChange::Replace(_, node) => (Some(node.clone()), false),
+            VoterChange::Grow => (None, table.wanted.is_some()),
         };
         let missing = match &old {
             Some(node) => format!("{node} is dead"),

@@ -74,7 +74,7 @@ impl Steward {
     /// it.
     ///
     /// # Errors
-    /// If the server has to wait.
+    /// Returns the reason if the server must wait before it leaves.
     pub fn order_departure(&self, now: Duration, view: &View<'_>, id: u64) -> Result<Option<Action>, NotNow> {
         let Some(server) = view.voters().find(|server| server.id == id) else { return Ok(None) };
         let wanted = view.catalog.servers().wanted.unwrap_or(0) as usize;

@@ -25,7 +25,7 @@ struct Machine {
     server: Option<(u64, Option<u64>)>,
 }
 
-struct World {
+struct SimulatedCluster {
     random: u64,
     now: Duration,
     machines: Vec<Machine>,
@@ -46,7 +46,7 @@ fn name(machine: usize) -> String {
     format!("m{machine:02}")
 }
 
-impl World {
+impl SimulatedCluster {
     fn new(seed: u64, servers: usize, clients: usize, mode: Mode) -> Self {
         let mut world = Self {
             random: seed.wrapping_mul(2).wrapping_add(1),
@@ -193,8 +193,8 @@ impl World {
         }
     }
 
-    /// All running servers read the log, except a leader that stays leader. A server that stops forgets what it has
-    /// observed.
+    /// Lets every running server observe the server table as a follower, except a leader that keeps its
+    /// leadership in this step. A stopped server loses its autopilot state.
     fn follow(&mut self, changes: bool) {
         let all = self.voters.iter().chain(self.learners.keys()).copied();
         let running: BTreeSet<u64> = all.filter(|id| self.is_up(*id)).collect();
@@ -320,13 +320,13 @@ impl World {
 #[test]
 fn cluster_returns_to_the_target_server_count_after_random_failures() {
     for seed in 0..SEEDS {
-        let mut world = World::new(seed, 3, 4, Mode::Auto);
+        let mut world = SimulatedCluster::new(seed, 3, 4, Mode::Auto);
         for _ in 0..600 {
             world.tick(true);
         }
         let lost = world.up_voters() * 2 <= world.voters.len();
         if lost {
-            // A lost quorum returns only with its machines.
+            // Quorum can be regained only by bringing the machines back.
             for machine in &mut world.machines {
                 machine.up = true;
             }
@@ -357,7 +357,7 @@ fn cluster_returns_to_the_target_server_count_after_random_failures() {
 fn no_server_is_replaced_when_replacement_is_only_proposed_or_switched_off() {
     for mode in [Mode::Propose, Mode::Off] {
         for seed in 0..SEEDS / 4 {
-            let mut world = World::new(seed, 3, 4, mode);
+            let mut world = SimulatedCluster::new(seed, 3, 4, mode);
             for _ in 0..600 {
                 world.tick(true);
             }
@@ -368,7 +368,7 @@ fn no_server_is_replaced_when_replacement_is_only_proposed_or_switched_off() {
 
 #[test]
 fn replacements_respect_the_cool_down_and_the_hourly_limit() {
-    let mut world = World::new(7, 5, 20, Mode::Auto);
+    let mut world = SimulatedCluster::new(7, 5, 20, Mode::Auto);
     let mut last = Vec::new();
     for _ in 0..20_000 {
         // Kills one server at a time, in turn the leader and a follower, and only while all the others are up.
@@ -385,7 +385,7 @@ fn replacements_respect_the_cool_down_and_the_hourly_limit() {
             last.push(world.now);
         }
     }
-    assert!(last.len() > 6, "replacement goes on hour after hour: {}", last.len());
+    assert!(last.len() > 6, "replacements must continue after the first hour: {}", last.len());
     for pair in last.windows(2) {
         assert!(pair[1].saturating_sub(pair[0]) >= super::COOL_DOWN);
     }

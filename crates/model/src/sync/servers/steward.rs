@@ -17,9 +17,9 @@ use crate::names::ClusterId;
 
 /// How long a nominated machine may take to appear as a server. It only has to bind a port and open an empty
 /// log.
-const APPEAR_WAIT: Duration = Duration::from_secs(15);
+const APPEAR_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a nominated machine may take to catch up. It may have to fetch gigabytes over a slow network.
-const CATCH_UP_WAIT: Duration = Duration::from_mins(10);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// The inputs to the leader's decisions.
 #[derive(Debug, Clone, Copy)]
@@ -30,7 +30,7 @@ pub struct View<'a> {
     pub joint: bool,
     /// The members that gossip reports.
     pub members: &'a [Member],
-    /// The id of our cluster.
+    /// The id of this cluster.
     pub cluster: &'a ClusterId,
     /// The catalog, which includes the server table.
     pub catalog: &'a Catalog,
@@ -52,7 +52,7 @@ pub enum Action {
 }
 
 /// Why the set of voters has to change.
-pub(super) enum Need {
+pub(super) enum VoterChange {
     Replace(u64, String),
     Grow,
     Shrink(u64),
@@ -117,16 +117,16 @@ impl Steward {
             return None;
         }
         match self.need(now, view)? {
-            Need::Shrink(id) => Some(Action::Write(ServersCommand::Retire { id })),
-            Need::Replace(id, node) if self.may_replace(now, view) => {
+            VoterChange::Shrink(id) => Some(Action::Write(ServersCommand::Retire { id })),
+            VoterChange::Replace(id, node) if self.may_replace(now, view) => {
                 let candidate = self.candidate(now, view, None, Requirement::Stable).ok()?;
                 let purpose = Purpose::Replace { id, node, why: Departure::Dead };
                 Some(nominate(candidate, purpose))
             }
-            Need::Grow if table.wanted.is_some() || view.mode() == Mode::Auto => {
+            VoterChange::Grow if table.wanted.is_some() || view.mode() == Mode::Auto => {
                 Some(nominate(self.candidate(now, view, None, Requirement::Stable).ok()?, Purpose::Grow))
             }
-            Need::Replace(..) | Need::Grow => None,
+            VoterChange::Replace(..) | VoterChange::Grow => None,
         }
     }
 
@@ -168,8 +168,9 @@ impl Steward {
             .as_ref()
             .and_then(|nominee| view.configured.iter().find(|server| server.id == nominee.id));
         if configured.is_some_and(|server| server.voter) {
-            // The machine may have been a voter before this nomination. That is the case if the server that
-            // it should replace is still a voter and not the leader.
+            // The nominee may have been a voter before it was nominated. That is the case if it does not
+            // announce this nomination, and the server that it should replace is still a voter and not the
+            // leader.
             let called = nominee.as_ref().is_some_and(|nominee| nominee.nomination == Some(serial));
             let stays = match &nomination.purpose {
                 Purpose::Replace { why: Departure::Leaving, .. } | Purpose::Grow => false,
@@ -195,8 +196,8 @@ impl Steward {
         Some(ServersCommand::Settle { serial, retire, outcome: Settlement::Withdrawn { why } })
     }
 
-    /// Why a nomination has failed, and whether the nominee is at fault. If it is, it is not nominated again
-    /// for a while.
+    /// Checks whether a nomination has failed. Returns the reason, and whether the nominee is at fault, in
+    /// which case it is not nominated again for a while.
     fn void(
         &self,
         now: Duration,
@@ -232,17 +233,20 @@ impl Steward {
                 return Some(("it left".to_owned(), false));
             }
             Some(_) => true,
-            None => since >= APPEAR_WAIT,
+            None => since >= APPEAR_TIMEOUT,
         };
         if gone {
             return Some(("it became unreachable".to_owned(), true));
         }
-        if nominee.is_none() && since >= APPEAR_WAIT {
-            return Some((format!("it did not start as a server within {}s", APPEAR_WAIT.as_secs()), true));
+        if nominee.is_none() && since >= APPEAR_TIMEOUT {
+            return Some((
+                format!("it did not start as a server within {}s", APPEAR_TIMEOUT.as_secs()),
+                true,
+            ));
         }
         let behind = configured.is_none_or(|server| !server.caught_up);
-        (behind && since >= CATCH_UP_WAIT)
-            .then(|| (format!("it did not catch up within {}s", CATCH_UP_WAIT.as_secs()), true))
+        (behind && since >= CATCH_UP_TIMEOUT)
+            .then(|| (format!("it did not catch up within {}s", CATCH_UP_TIMEOUT.as_secs()), true))
     }
 
     fn is_dead(&self, now: Duration, view: &View<'_>, server: &ConfiguredServer) -> bool {
@@ -253,7 +257,7 @@ impl Steward {
         self.state.get(&id).filter(|(up, _)| !up).map(|(_, since)| now.saturating_sub(*since))
     }
 
-    /// The voter that has been dead longest, if that is at least `replace_after`.
+    /// The voter that has been dead longest, provided that it has been dead for at least `replace_after`.
     fn due<'a>(&self, now: Duration, view: &View<'a>) -> Option<&'a ConfiguredServer> {
         view.voters()
             .filter(|server| !server.leader && self.is_dead(now, view, server))
@@ -264,17 +268,17 @@ impl Steward {
         view.mode() == Mode::Auto && view.has_quorum() && self.replacement_limit.hold(now).is_none()
     }
 
-    pub(super) fn need(&self, now: Duration, view: &View<'_>) -> Option<Need> {
+    pub(super) fn need(&self, now: Duration, view: &View<'_>) -> Option<VoterChange> {
         let voters = view.voters().count();
         if let Some(wanted) = view.catalog.servers().wanted
             && voters > wanted as usize
         {
-            return surplus(view).map(Need::Shrink);
+            return surplus(view).map(VoterChange::Shrink);
         }
         if let Some(dead) = self.due(now, view) {
-            return Some(Need::Replace(dead.id, dead.name.clone()));
+            return Some(VoterChange::Replace(dead.id, dead.name.clone()));
         }
-        (voters < view.wanted()).then_some(Need::Grow)
+        (voters < view.wanted()).then_some(VoterChange::Grow)
     }
 
     pub(super) fn candidate(

@@ -1,4 +1,4 @@
-//! The cluster's ACL policy. Unlike tokens, it is replicated to every agent.
+//! The table that stores the cluster's ACL policy. Unlike tokens, the policy is replicated to every agent.
 
 use serde::{Deserialize, Serialize};
 

@@ -21,7 +21,7 @@ pub struct Link {
     pub name: String,
 }
 
-/// The permissions of a service.
+/// Grants the permissions that a service needs to register itself and discover other services.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceIdentity {
@@ -30,7 +30,7 @@ pub struct ServiceIdentity {
     pub datacenters: Vec<String>,
 }
 
-/// The permissions of the agent on a node.
+/// Grants the permissions that the agent on a node needs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeIdentity {

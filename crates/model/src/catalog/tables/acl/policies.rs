@@ -17,7 +17,6 @@ pub const GLOBAL_MANAGEMENT: &str = "00000000-0000-0000-0000-000000000001";
 /// Id of the policy that allows reading everything.
 pub const GLOBAL_READ_ONLY: &str = "00000000-0000-0000-0000-000000000002";
 
-/// A policy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Policy {

@@ -46,9 +46,7 @@ pub enum AclQuery {
 pub enum AclRow {
     /// A token, with its secret.
     Token(Token),
-    /// A policy.
     Policy(Policy),
-    /// A role.
     Role(Role),
 }
 

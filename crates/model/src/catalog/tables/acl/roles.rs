@@ -11,7 +11,6 @@ use super::{AclError, AclPolicies, AclRow};
 use crate::catalog::tables::{Applied, Holder, Table};
 use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, key_of};
 
-/// A role.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Role {

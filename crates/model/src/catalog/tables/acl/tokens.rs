@@ -15,7 +15,6 @@ use crate::acl::{ANONYMOUS, Secret, SecretHash};
 use crate::catalog::tables::{Applied, Holder, Table};
 use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, key_of};
 
-/// A token.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Token {
@@ -67,7 +66,7 @@ pub enum AclTokenCommand {
     /// Creates the first management token.
     Bootstrap {
         token: Box<Token>,
-        /// The reset index that the operator has confirmed, which allows bootstrapping again.
+        /// The reset index, which an operator supplies to bootstrap ACLs again.
         reset: Option<u64>,
     },
     /// Adds a token from the configuration, unless a token with its accessor id or secret exists.

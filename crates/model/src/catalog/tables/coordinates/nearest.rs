@@ -14,8 +14,8 @@ enum Distance {
 }
 
 impl Coordinates {
-    /// Sorts rows by the distance of their nodes from the node `origin`, whose own rows are first. Rows keep their order
-    /// where distances are equal or unknown.
+    /// Sorts rows by the distance of their nodes from the node `origin`. The rows of `origin` come first, and
+    /// rows with an unknown distance come last. The sort is stable.
     pub fn nearest_first<T>(&self, rows: Vec<T>, origin: &str, node_of: impl Fn(&T) -> &str) -> Vec<T> {
         sort(rows, origin, node_of, |from, to| Some(self.of(from)?.distance(self.of(to)?)))
     }

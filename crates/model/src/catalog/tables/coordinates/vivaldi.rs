@@ -15,11 +15,12 @@ use crate::membership::chance::Chance;
 
 /// Dimensions of the Euclidean part.
 pub const DIMENSIONS: usize = 8;
-/// Highest error. It is also the error of an agent that has measured nothing yet.
+/// Upper bound of the error estimate, and its initial value before the first measurement.
 const ERROR_MAX: f64 = 1.5;
-/// Largest share of the error that one measurement replaces (the paper's `c_e`).
+/// Maximum weight of one measurement in the moving average of the error (the paper's `c_e`).
 const ERROR_SHARE: f64 = 0.25;
-/// Largest share of the deviation by which one measurement moves the coordinate (the paper's `c_c`).
+/// Maximum fraction of the difference between measured and estimated round-trip time by which one measurement
+/// moves the coordinate (the paper's `c_c`).
 const MOVE_SHARE: f64 = 0.25;
 /// Number of measurements over which the adjustment is averaged.
 const ADJUSTMENT_WINDOW: u8 = 20;
@@ -29,9 +30,10 @@ const HEIGHT_MIN: f64 = 10.0e-6;
 const LATENCY_FILTER: usize = 3;
 /// Distance from the origin at which gravity pulls by one second; it grows with the square of the distance.
 const GRAVITY_RHO: f64 = 150.0;
-/// Shorter distances count as zero.
+/// Distances below this value are treated as zero.
 const ZERO_THRESHOLD: f64 = 1.0e-6;
-/// Longest round trip that is used, and the limit for the numbers of a coordinate.
+/// Longest round-trip time that is accepted as a measurement. It also bounds each component of a valid
+/// coordinate.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(10);
 
 /// The position of an agent. The fields have the names of Consul's API.
@@ -40,7 +42,7 @@ const ROUND_TRIP_MAX: Duration = Duration::from_secs(10);
 pub struct Coordinate {
     /// The Euclidean part.
     pub vec: [f64; DIMENSIONS],
-    /// Expected relative error of distances from here; 0 is exact.
+    /// The expected relative error of distances estimated from this coordinate; 0 means exact.
     pub error: f64,
     /// Added to every distance.
     pub adjustment: f64,
@@ -315,7 +317,7 @@ mod tests {
         let (middle, most) = (errors[errors.len() / 2], errors[errors.len() * 9 / 10]);
         assert!(
             middle < 0.1 && most < 0.3,
-            "half of the estimates are within {middle}, nine tenths within {most}"
+            "relative error of the estimates: median {middle}, 90th percentile {most}"
         );
         assert!(clients.iter().all(|client| client.coordinate().error < 0.3));
     }

@@ -22,7 +22,7 @@ pub struct PreparedQuery {
     pub session: String,
     /// The ACL token that the query runs with; empty to use the caller's token.
     pub token: String,
-    /// Set if this is a template.
+    /// The template settings; empty unless the query is a template.
     pub template: Template,
     /// The service lookup.
     pub service: ServiceQuery,
@@ -109,9 +109,9 @@ pub struct Failover {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct FailoverTarget {
-    /// Another cluster.
+    /// The name of a peered cluster.
     pub peer: String,
-    /// A datacenter of this cluster.
+    /// The name of a datacenter.
     pub datacenter: String,
 }
 

@@ -71,7 +71,7 @@ impl ServiceQuery {
     }
 }
 
-/// Whether metadata has all wanted pairs.
+/// Whether `meta` contains every key/value pair in `wanted`.
 fn has_pairs(meta: Option<&BTreeMap<String, String>>, wanted: Option<&BTreeMap<String, String>>) -> bool {
     wanted.into_iter().flatten().all(|(key, value)| meta.and_then(|meta| meta.get(key)) == Some(value))
 }

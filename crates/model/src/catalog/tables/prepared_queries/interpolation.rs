@@ -118,7 +118,8 @@ impl<'a> Parser<'a> {
                 match value.into_text() {
                     Ok(value) if text.len() + value.len() <= TEXT_BYTES_MAX => text.push_str(&value),
                     Ok(_) => {
-                        failed = failed.or_else(|| Some(format!("longer than {TEXT_BYTES_MAX} bytes")));
+                        failed = failed
+                            .or_else(|| Some(format!("the result is longer than {TEXT_BYTES_MAX} bytes")));
                     }
                     Err(reason) => failed = failed.or(Some(reason)),
                 }

@@ -1,11 +1,13 @@
 //! Limits on new and changed prepared queries. Every agent stores every query, and any client may execute one.
 //!
-//! The agent checks them before it proposes a command. Stored queries are never checked, so they keep working.
+//! The agent checks the limits before it proposes a command. Queries that are already stored are never
+//! checked, so they keep working even if they exceed a limit.
 
 use super::{PreparedQueries, PreparedQuery};
 use crate::regexp::{self, Budget};
 
-/// Largest definition in bytes, as JSON. A template is interpolated for every execution.
+/// Maximum size of a definition in bytes of JSON. It bounds the cost of a template, which is interpolated on
+/// every execution.
 const DEFINITION_BYTES_MAX: usize = 16 * 1024;
 /// Longest name of a query, and longest name for which a template is interpolated. A DNS name has at most 255 bytes.
 pub(super) const NAME_BYTES_MAX: usize = 1024;
@@ -27,7 +29,7 @@ pub enum LimitError {
     /// The name is too long.
     #[error("Name is limited to {NAME_BYTES_MAX} bytes; shorten it")]
     Name,
-    /// This list is too long.
+    /// The list in the named field is too long.
     #[error("Service.{0} is limited to {LIST_ENTRIES_MAX} entries; remove some")]
     List(&'static str),
     /// The regular expression is too expensive.

@@ -43,8 +43,8 @@ pub struct PreparedQueries {
 #[derive(Debug, Clone)]
 struct Row {
     query: PreparedQuery,
-    /// The regular expression of a template. It is compiled on first use and shared with the copies that tokens see, so
-    /// that neither loading the table nor filtering it for a token compiles anything.
+    /// A template's regular expression, compiled on first use. ACL-filtered copies of the table share it, so
+    /// neither loading the table nor filtering it for a token compiles anything.
     regexp: Arc<OnceLock<Result<Option<regex::Regex>, TemplateError>>>,
 }
 

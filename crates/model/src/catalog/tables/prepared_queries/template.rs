@@ -43,7 +43,7 @@ pub enum TemplateError {
     /// The rendered query is too large.
     #[error("The template renders to more than {TEXTS_BYTES_MAX} bytes for this name")]
     TooLong,
-    /// The name alone is too long.
+    /// The requested name is too long.
     #[error(
         "The name for a prepared query template is limited to {NAME_BYTES_MAX} bytes; use a shorter name"
     )]

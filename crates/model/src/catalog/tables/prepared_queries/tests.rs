@@ -40,7 +40,7 @@ fn service_of(catalog: &Catalog, name: &str) -> Option<String> {
 }
 
 #[test]
-fn a_query_is_found_by_its_id_its_name_or_the_longest_template() {
+fn query_resolves_by_id_then_name_then_longest_template_prefix() {
     let mut catalog = start();
     for query in [
         query(1, "Shop", "", "web"),

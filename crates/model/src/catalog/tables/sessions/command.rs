@@ -13,11 +13,11 @@ pub enum SessionCommand {
     Create(Box<Session>),
     /// Destroys the session with this id, if it exists.
     Destroy {
-        /// In lower case.
+        /// The session id, in lower case.
         id: String,
     },
-    /// A leader restarts the timers of all sessions and lock delays. From then on, only this leader may
-    /// expire them, because a former leader does not know which sessions have been renewed since.
+    /// Written by a leader when it restarts the timers of all sessions and lock delays. From then on, only
+    /// this leader may expire them, because a former leader has not seen the renewals that came later.
     Count {
         /// A random number that identifies this leader's timers.
         timekeeper: u64,
@@ -29,7 +29,7 @@ pub enum SessionCommand {
         timekeeper: u64,
         /// Ids of sessions.
         sessions: Vec<String>,
-        /// Keys with the index at which their delay began.
+        /// The lock delays, each as its key and the Raft index at which it began.
         delays: Vec<(String, u64)>,
     },
 }

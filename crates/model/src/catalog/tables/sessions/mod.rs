@@ -50,7 +50,8 @@ pub struct Session {
     pub name: String,
     /// The node that it belongs to.
     pub node: String,
-    /// How long its keys cannot be locked after it is invalidated while holding them, in nanoseconds.
+    /// The lock delay in nanoseconds: how long the keys that the session holds cannot be locked again after
+    /// it is invalidated.
     pub lock_delay: u64,
     /// The action taken on its locked keys when it is invalidated.
     pub behavior: Behavior,
@@ -79,7 +80,7 @@ impl Session {
 pub struct LockDelay {
     /// The Raft index at which the session that held the lock was invalidated.
     pub since: u64,
-    /// In nanoseconds.
+    /// The length of the delay in nanoseconds.
     pub length: u64,
 }
 
@@ -95,7 +96,7 @@ pub struct Sessions {
     /// (session id, key) of every lock that is held.
     #[serde(with = "pairs")]
     locks: OrdMap<(Arc<str>, Arc<str>), ()>,
-    /// By key.
+    /// The active lock delays, by KV key.
     #[serde(with = "pairs")]
     delays: OrdMap<Arc<str>, LockDelay>,
     timekeeper: u64,
@@ -122,7 +123,7 @@ impl Sessions {
         self.rows.values()
     }
 
-    /// The session with this id, in lower case.
+    /// Looks up a session by its id, which must be in lower case.
     pub fn get(&self, id: &str) -> Option<&Arc<Session>> {
         self.rows.get(id)
     }
@@ -142,7 +143,7 @@ impl Sessions {
         self.locks.keys().map(|(_, key)| key)
     }
 
-    /// The keys that cannot be locked yet.
+    /// The active lock delays, with their keys.
     pub fn delays(&self) -> impl Iterator<Item = (&Arc<str>, &LockDelay)> {
         self.delays.iter()
     }
@@ -156,12 +157,13 @@ impl Sessions {
         timekeeper == self.timekeeper
     }
 
-    /// Restarts every session's TTL. After a snapshot restore, no leader's timers match the sessions.
+    /// Clears the owner of the timers, so that the leader restarts every session's TTL. Needed after a
+    /// snapshot restore, when the leader's timers do not match the restored sessions.
     pub(super) fn count_anew(&mut self) {
         self.timekeeper = 0;
     }
 
-    /// Whether a key cannot be locked yet.
+    /// Whether a lock delay is active for this key.
     pub(in crate::catalog) fn is_delayed(&self, key: &str) -> bool {
         self.delays.contains_key(key)
     }
@@ -331,7 +333,8 @@ impl Catalog {
         });
     }
 
-    /// Invalidates all sessions, because their holders may have moved on without this cluster.
+    /// Invalidates all sessions. Used for cluster recovery, when their holders may have lost their locks in
+    /// log entries that this catalog does not have.
     pub(in crate::catalog) fn end_all_sessions(&mut self) {
         self.end_sessions(&mut Changes::default(), Sessions::end_all);
     }

@@ -14,9 +14,9 @@ const ONE: &str = "aaaaaaaa-1111-4111-8111-111111111111";
 const TWO: &str = "bbbbbbbb-1111-4111-8111-111111111111";
 
 /// A catalog with the node `n`, its check `alive`, and the service `web` with the check `web-up`.
-struct World(Catalog);
+struct SessionFixture(Catalog);
 
-impl World {
+impl SessionFixture {
     fn new() -> Self {
         let mut world = Self(Catalog::default());
         world.apply(&Command::Protocol { number: 2 });
@@ -79,7 +79,7 @@ const NOT_DONE: Result<Reply, CatalogError> = Ok(Reply::Bool(false));
 
 #[test]
 fn lock_is_exclusive_and_lock_index_counts_acquisitions() {
-    let mut world = World::new();
+    let mut world = SessionFixture::new();
     world.create(with_id(ONE)).unwrap();
     world.create(with_id(TWO)).unwrap();
     assert_eq!(world.acquire("k", ONE), DONE);
@@ -98,7 +98,7 @@ fn lock_is_exclusive_and_lock_index_counts_acquisitions() {
     assert_eq!(error, "failed session lookup: index error: UUID must be 36 characters");
 }
 
-type Change = Box<dyn Fn(&mut World)>;
+type Change = Box<dyn Fn(&mut SessionFixture)>;
 
 #[test]
 fn session_is_invalidated_with_its_node_or_any_of_its_checks() {
@@ -106,9 +106,9 @@ fn session_is_invalidated_with_its_node_or_any_of_its_checks() {
         let (service_id, check_id) = (service.map(str::to_owned), check.map(str::to_owned));
         Command::Deregister(Deregistration { node: "n".into(), service_id, check_id })
     };
-    let critical = |world: &mut World| world.check("alive", "", Status::Critical);
-    let warning = |world: &mut World| world.check("alive", "", Status::Warning);
-    let apply = |command: Command| move |world: &mut World| drop(world.apply(&command));
+    let critical = |world: &mut SessionFixture| world.check("alive", "", Status::Critical);
+    let warning = |world: &mut SessionFixture| world.check("alive", "", Status::Warning);
+    let apply = |command: Command| move |world: &mut SessionFixture| drop(world.apply(&command));
     let cases: Vec<(&str, Change, bool)> = vec![
         ("a warning", Box::new(warning), false),
         ("a critical check", Box::new(critical), true),
@@ -118,7 +118,7 @@ fn session_is_invalidated_with_its_node_or_any_of_its_checks() {
         ("a removed node", Box::new(apply(gone(None, None))), true),
     ];
     for (what, change, ends) in cases {
-        let mut world = World::new();
+        let mut world = SessionFixture::new();
         let node_checks = vec!["alive".to_owned()];
         let service_checks = vec!["web-up".to_owned()];
         world.create(Session { node_checks, service_checks, ..with_id(ONE) }).unwrap();
@@ -131,7 +131,7 @@ fn session_is_invalidated_with_its_node_or_any_of_its_checks() {
 
 #[test]
 fn session_creation_rejects_missing_nodes_and_missing_or_critical_checks() {
-    let mut world = World::new();
+    let mut world = SessionFixture::new();
     world.check("bad", "", Status::Critical);
     let with = |check: &str| Session { checks: vec![check.into()], ..with_id(ONE) };
     assert_eq!(world.create(with("none")), Err(CatalogError::NoCheck("none".into())));
@@ -145,7 +145,7 @@ fn session_creation_rejects_missing_nodes_and_missing_or_critical_checks() {
 #[test]
 fn invalidation_releases_or_deletes_keys_and_starts_the_lock_delay() {
     for (behavior, lock_delay) in [(Behavior::Release, 5), (Behavior::Delete, 5), (Behavior::Release, 0)] {
-        let mut world = World::new();
+        let mut world = SessionFixture::new();
         world.create(Session { lock_delay, behavior, ..with_id(ONE) }).unwrap();
         world.create(with_id(TWO)).unwrap();
         for key in ["a", "released", "deleted"] {
@@ -176,7 +176,7 @@ fn invalidation_releases_or_deletes_keys_and_starts_the_lock_delay() {
 
 #[test]
 fn no_op_commands_raise_no_index() {
-    let mut world = World::new();
+    let mut world = SessionFixture::new();
     world.create(with_id(ONE)).unwrap();
     world.acquire("k", ONE).unwrap();
     let (keys, sessions) = (world.0.table_indexes(), world.0.table_index::<Sessions>());
@@ -189,7 +189,7 @@ fn no_op_commands_raise_no_index() {
 
 #[test]
 fn sessions_survive_snapshots_but_not_cluster_recovery() {
-    let mut world = World::new();
+    let mut world = SessionFixture::new();
     world.create(Session { lock_delay: 1, ..with_id(ONE) }).unwrap();
     world.create(with_id(TWO)).unwrap();
     world.acquire("k", ONE).unwrap();
@@ -197,10 +197,10 @@ fn sessions_survive_snapshots_but_not_cluster_recovery() {
     assert_eq!(read(Depth::Full), world.0);
     let client = read(Depth::Discovery);
     assert!(client.table::<Sessions>().iter().eq(world.0.table::<Sessions>().iter()));
-    let mut client = World(client);
+    let mut client = SessionFixture(client);
     let ended = client.session(SessionCommand::Destroy { id: ONE.into() });
     assert!(ended.changes.keys.is_empty(), "a client has no keys");
-    let successor = World(world.0.succeeded_by(ClusterId::from_random(1), 1));
+    let successor = SessionFixture(world.0.succeeded_by(ClusterId::from_random(1), 1));
     assert_eq!(successor.0.table::<Sessions>().iter().count(), 0);
     assert_eq!(successor.lock("k").0, None);
     assert_eq!(successor.0.table::<Sessions>().delays().count(), 1);
