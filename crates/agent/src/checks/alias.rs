@@ -6,7 +6,7 @@ use std::sync::Arc;
 use corediscover_model::catalog::{Catalog, key_of};
 use corediscover_model::health::alias_result;
 
-use super::Finding;
+use super::CheckResult;
 use crate::handle::{Replica, Topic};
 
 /// Reports the health of a service (or of the node, if `service` is empty), and then every change to it.
@@ -14,7 +14,7 @@ pub(super) async fn follow(
     replica: &Arc<Replica>,
     node: &str,
     service: &str,
-    tell: impl Fn(Finding),
+    tell: impl Fn(CheckResult),
 ) -> Infallible {
     let mut checks = replica.watch(Topic::Checks);
     let mut services = replica.watch(Topic::Node(key_of(node)));
@@ -31,7 +31,7 @@ pub(super) async fn follow(
 }
 
 /// Returns `None` while the replica of a new agent is still empty.
-fn find(catalog: &Catalog, node: &str, service: &str) -> Option<Finding> {
+fn find(catalog: &Catalog, node: &str, service: &str) -> Option<CheckResult> {
     if catalog.index() == 0 {
         return None;
     }

@@ -20,7 +20,7 @@ use super::{AgentTls, system_text};
 /// The ALPN protocol ID used by gRPC and `H2PING` checks.
 const HTTP2: &[u8] = b"h2";
 
-/// An open connection.
+/// An open connection, with or without TLS.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
@@ -128,7 +128,7 @@ async fn connect(address: &str) -> Result<TcpStream, String> {
     })
 }
 
-/// Classifies an OS error.
+/// Converts an OS error from `connect` to a `Failure`.
 pub(super) fn failure(error: &std::io::Error) -> Failure {
     match error.kind() {
         ErrorKind::ConnectionRefused => Failure::Refused,

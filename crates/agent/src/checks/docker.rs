@@ -11,7 +11,7 @@ use corediscover_model::health::{Tail, exit_status, timed_out};
 use futures_util::StreamExt as _;
 use tokio::sync::OnceCell;
 
-use super::Finding;
+use super::CheckResult;
 
 const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
 const REQUEST_TIMEOUT_SECONDS: u64 = 120;
@@ -25,8 +25,8 @@ pub(super) struct Engine {
 }
 
 impl Engine {
-    /// Runs a command in a container. `left` holds the exec ID of the previous run if that is still running.
-    /// Docker cannot kill an exec, so the next one starts only after it exits.
+    /// Runs a command in a container. `left` holds the exec ID of the previous run if that run has not exited
+    /// yet. Docker cannot kill an exec, so the next run starts only after the previous one exits.
     pub(super) async fn ask(
         &self,
         container: &str,
@@ -34,7 +34,7 @@ impl Engine {
         timeout: Duration,
         output_max: usize,
         left: &mut Option<String>,
-    ) -> Finding {
+    ) -> CheckResult {
         match tokio::time::timeout(timeout, self.run(container, args, output_max, left)).await {
             Ok(Ok((code, output))) => (exit_status(code), output.into_captured()),
             Ok(Err(text)) => (Status::Critical, text),

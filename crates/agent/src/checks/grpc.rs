@@ -12,7 +12,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Request, Status as RpcStatus};
 use tonic_prost::ProstCodec;
 
-use super::Finding;
+use super::CheckResult;
 use super::dial::{Dialer, Protocol, Stream, with_host};
 
 /// The path of the health check method.
@@ -34,7 +34,12 @@ struct HealthCheckResponse {
 }
 
 /// Checks `host:port` or `host:port/service`.
-pub(super) async fn ask(dialer: &Dialer, target: &str, tls: Option<&ProbeTls>, timeout: Duration) -> Finding {
+pub(super) async fn ask(
+    dialer: &Dialer,
+    target: &str,
+    tls: Option<&ProbeTls>,
+    timeout: Duration,
+) -> CheckResult {
     let (address, service) = target.split_once('/').unwrap_or((target, ""));
     let connection = match dialer.connect(address, tls, Protocol::Http2, timeout).await {
         Ok(connection) => connection,

@@ -7,7 +7,7 @@ use corediscover_model::catalog::Status;
 use corediscover_model::health::ProbeTls;
 use h2::{Ping, client};
 
-use super::Finding;
+use super::CheckResult;
 use super::dial::{Dialer, Protocol, Stream};
 
 /// Pings `host:port`.
@@ -16,7 +16,7 @@ pub(super) async fn ask(
     address: &str,
     tls: Option<&ProbeTls>,
     timeout: Duration,
-) -> Finding {
+) -> CheckResult {
     let connection = match dialer.connect(address, tls, Protocol::Http2, timeout).await {
         Ok(connection) => connection,
         Err(text) => return (Status::Critical, format!("Failed to dial to {address}: {text}")),

@@ -21,7 +21,7 @@ use reqwest::redirect::Policy;
 use reqwest::{Client, ClientBuilder, Method, Url};
 use tokio::time::{Instant, timeout_at};
 
-use super::Finding;
+use super::CheckResult;
 use super::dial::{Dialer, resolve, tls_failure};
 
 /// Maximum number of redirects (Go's limit).
@@ -48,7 +48,7 @@ impl HttpProbes {
     }
 
     /// Returns the client for a request. If `server_name` is set, it replaces the host in the URL, and a
-    /// dedicated client resolves it to the addresses of the original host.
+    /// dedicated client resolves `server_name` to the addresses of the original host.
     async fn client(
         &self,
         server_name: &str,
@@ -73,7 +73,7 @@ impl HttpProbes {
     }
 
     /// Sends one request. Returns critical if `kind` is not an HTTP check.
-    pub(super) async fn ask(&self, kind: &CheckKind, timeout: Duration, output_max: usize) -> Finding {
+    pub(super) async fn ask(&self, kind: &CheckKind, timeout: Duration, output_max: usize) -> CheckResult {
         let CheckKind::Http {
             url,
             method,
@@ -122,7 +122,7 @@ impl HttpProbes {
                 Ok(Some(part)) => tail.push(&part),
                 Ok(None) => break,
                 Err(error) => {
-                    // As in Consul, the status code decides even if the body is incomplete.
+                    // As in Consul, the status code determines the result even if the body is incomplete.
                     tracing::debug!("the response body from {address} is incomplete: {error}");
                     break;
                 }

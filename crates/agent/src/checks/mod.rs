@@ -49,12 +49,12 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Minimum interval. Registration already rejects intervals below 1 s; this guards against a busy loop caused
 /// by a bug.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
-/// Checks that existed before the agent started first run within this time, because their saved status is
-/// stale.
+/// Checks that were registered before the agent started get their first run within this time, because their
+/// saved status is stale.
 const SOON: Duration = Duration::from_secs(1);
 
-/// The result of one run, and its output.
-type Finding = (Status, String);
+/// The status and output of one run of a check.
+type CheckResult = (Status, String);
 
 /// Formats an OS error the way Go does: `network is unreachable`.
 fn system_text(error: &std::io::Error) -> String {
@@ -62,7 +62,7 @@ fn system_text(error: &std::io::Error) -> String {
     text.split(" (os error").next().unwrap_or_default().to_lowercase()
 }
 
-/// The agent's TLS material, if the configuration lets checks use it.
+/// The agent's certificate and CAs, if the configuration lets checks use them.
 #[derive(Default)]
 pub struct AgentTls {
     /// The client certificate, for servers that require one.
@@ -78,7 +78,7 @@ pub struct Connectors {
 }
 
 impl Connectors {
-    /// Creates the connectors.
+    /// Creates the HTTP clients and the dialer.
     ///
     /// # Errors
     /// Fails if the TLS configuration cannot be built.
@@ -88,8 +88,8 @@ impl Connectors {
     }
 }
 
-/// Starts the check runner. `open_files_max` is the process's open file limit. `connectors` is loaded anew
-/// for each run.
+/// Starts the check runner. `open_files_max` is the process's open file limit. Each run loads the current
+/// value of `connectors`, so a reload takes effect on the next run.
 pub fn start(
     board: Arc<dyn ProbeBoard>,
     replica: Arc<Replica>,
@@ -186,7 +186,7 @@ impl Probe {
         self.repeat().await
     }
 
-    fn report(&self, (status, output): Finding) {
+    fn report(&self, (status, output): CheckResult) {
         self.board.report(&self.id, self.order.generation, status, &output);
     }
 
@@ -204,7 +204,7 @@ impl Probe {
         loop {
             // Boxed to keep the task small: thousands of checks are sleeping while only a few run.
             let (result, output) = Box::pin(self.once(&mut left)).await;
-            // Below its threshold the check keeps its status.
+            // The check keeps its status until enough consecutive results reach the threshold.
             if let Some(status) = thresholds.judge(result) {
                 self.report((status, output));
             }
@@ -213,7 +213,7 @@ impl Probe {
         }
     }
 
-    async fn once(&self, left: &mut Option<String>) -> Finding {
+    async fn once(&self, left: &mut Option<String>) -> CheckResult {
         let tools = &*self.tools;
         let definition = &self.order.definition;
         let runs_command =

@@ -5,13 +5,13 @@ use std::time::Duration;
 use corediscover_model::catalog::Status;
 use corediscover_model::health::timed_out;
 
-use super::{Finding, script};
+use super::{CheckResult, script};
 
-/// Longer than any unit state name.
+/// Output limit in bytes; longer than any unit state name.
 const OUTPUT_MAX: usize = 200;
 
 /// Queries systemd for the state of a unit.
-pub(super) async fn ask(name: &str, timeout: Duration) -> Finding {
+pub(super) async fn ask(name: &str, timeout: Duration) -> CheckResult {
     let args = ["systemctl", "is-active", "--", name].map(str::to_owned);
     match script::run(&args, timeout, OUTPUT_MAX).await {
         Ok((Some(_), state)) => judge(name, state.into_text().trim()),
@@ -21,7 +21,7 @@ pub(super) async fn ask(name: &str, timeout: Duration) -> Finding {
 }
 
 /// Maps a systemd unit state to a result, using Consul's messages for Windows services.
-fn judge(name: &str, state: &str) -> Finding {
+fn judge(name: &str, state: &str) -> CheckResult {
     match state {
         "active" | "reloading" | "refreshing" => (Status::Passing, format!("Service \"{name}\" is healthy")),
         "activating" | "deactivating" | "maintenance" => {

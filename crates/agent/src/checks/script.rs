@@ -13,15 +13,15 @@ use rustix::process::Signal;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe::Receiver;
 
-use super::{Finding, system_text};
+use super::{CheckResult, system_text};
 
 /// Size of the output read buffer.
 const PART_BYTES: usize = 4096;
-/// Number of reads that drain a full pipe.
+/// Number of reads needed to drain a full pipe.
 const PARTS_MAX: usize = 16;
 
 /// Runs a script check. `args` includes the program.
-pub(super) async fn ask(args: &[String], timeout: Duration, output_max: usize) -> Finding {
+pub(super) async fn ask(args: &[String], timeout: Duration, output_max: usize) -> CheckResult {
     match run(args, timeout, output_max).await {
         Ok((Some(status), output)) => (exit_status(status.code().map(i64::from)), output.into_captured()),
         Ok((None, output)) => (Status::Critical, timed_out(timeout, &output.into_captured())),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use corediscover_model::catalog::Status;
 use corediscover_model::health::{ProbeTls, connected};
 
-use super::Finding;
+use super::CheckResult;
 use super::dial::{Dialer, Protocol};
 
 /// Connects to `host:port`.
@@ -14,7 +14,7 @@ pub(super) async fn ask(
     address: &str,
     tls: Option<&ProbeTls>,
     timeout: Duration,
-) -> Finding {
+) -> CheckResult {
     match dialer.connect(address, tls, Protocol::Any, timeout).await {
         Ok(_connection) => {
             (Status::Passing, connected(if tls.is_some() { "TCP+TLS" } else { "TCP" }, address))

@@ -19,11 +19,11 @@ use tokio_rustls::TlsAcceptor;
 
 use super::dial::Dialer;
 use super::http::HttpProbes;
-use super::{AgentTls, Connectors, Finding, script, tcp, udp};
+use super::{AgentTls, CheckResult, Connectors, script, tcp, udp};
 use crate::handle::{ProbeBoard, ProbeOrder, ProbeOrders, Replica};
 use crate::testing::poll;
 
-/// Checks to run, set by the test, and the results received.
+/// A `ProbeBoard` on which the test sets the checks to run and reads their results.
 struct Board {
     orders: watch::Sender<ProbeOrders>,
     results: Mutex<Vec<(String, Status, String)>>,
@@ -93,7 +93,7 @@ fn http(url: &str) -> CheckKind {
     }
 }
 
-/// A server that sends `answer` to every request and records the requests.
+/// Starts a server that responds to every request with `answer` and records the requests.
 async fn server(spawner: &Spawner, answer: String) -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -130,7 +130,7 @@ fn probes_with(own: AgentTls) -> HttpProbes {
     HttpProbes::new(&Arc::new(Dialer::new(own).unwrap())).unwrap()
 }
 
-async fn ask(kind: &CheckKind) -> Finding {
+async fn ask(kind: &CheckKind) -> CheckResult {
     probes().ask(kind, Duration::from_mins(1), 8).await
 }
 
@@ -339,7 +339,7 @@ fn https_check_timeout_includes_dns_lookup() {
     });
 }
 
-async fn run(args: &[&str], timeout: Duration, output_max: usize) -> Finding {
+async fn run(args: &[&str], timeout: Duration, output_max: usize) -> CheckResult {
     script::ask(&words(args), timeout, output_max).await
 }
 
@@ -387,7 +387,7 @@ async fn script_timeout_kills_the_whole_process_group() {
     let found = tokio::time::timeout(Duration::from_mins(1), started).await.expect("the shell starts");
     let text = "Timed out (300ms) running check\n\nbegun\n".to_owned();
     assert_eq!(found, (Status::Critical, text));
-    // The link cannot be read for a zombie either.
+    // Reading the link also fails for a zombie process, which counts as killed.
     let link = format!("/proc/{}/exe", read_pid().trim());
     until("the background job is killed", || std::fs::read_link(&link).is_err()).await;
 }

@@ -9,20 +9,20 @@ use corediscover_model::health::{Failure, connected, dial_failure};
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout_at};
 
-use super::Finding;
+use super::CheckResult;
 use super::dial::{failure, resolve};
 
 /// Sends a datagram to `host:port` and waits for a reply.
-pub(super) async fn ask(address: &str, timeout: Duration) -> Finding {
+pub(super) async fn ask(address: &str, timeout: Duration) -> CheckResult {
     ask_found(address, resolve("udp", address), timeout).await
 }
 
-/// Like `ask`, with `lookup` resolving the address. The timeout includes the lookup.
+/// Like `ask`, but resolves the address with `lookup`. The timeout includes the lookup.
 async fn ask_found(
     address: &str,
     lookup: impl Future<Output = Result<Vec<SocketAddr>, String>>,
     timeout: Duration,
-) -> Finding {
+) -> CheckResult {
     let end = Instant::now() + timeout;
     let sent = timeout_at(end, async { send(address, &lookup.await?).await }).await;
     match sent.unwrap_or_else(|_| Err(dial_failure("udp", address, &Failure::TimedOut))) {

@@ -37,7 +37,8 @@ pub struct Acl {
     pub settings: acl::Settings,
     /// Whether agent tokens set through the API are saved in the data directory.
     pub persists_tokens: bool,
-    /// Whether the configuration enables or disables ACLs explicitly. Only then can a server change the cluster's policy.
+    /// Whether the configuration enables or disables ACLs explicitly. Only a server with an explicit setting
+    /// can change the cluster's policy.
     pub(super) is_configured: bool,
 }
 
@@ -89,7 +90,7 @@ impl AclFragment {
         Ok(true)
     }
 
-    /// Merges `later` into `self`; the later value wins.
+    /// Merges `later` into `self`; values in `later` take precedence.
     #[must_use]
     pub(super) fn merge(self, later: Self) -> Self {
         let (old, new) = (self.tokens, later.tokens);
@@ -141,7 +142,7 @@ fn choice<T: Copy>(text: Option<String>, choices: &[(&str, T)]) -> Converted<Opt
     let found = choices.iter().find(|(name, _)| *name == text);
     found.map(|(_, value)| Some(*value)).ok_or_else(|| {
         let names: Vec<String> = choices.iter().map(|(name, _)| format!("{name:?}")).collect();
-        format!("{} is expected, not {text:?}", names.join(" or "))
+        format!("expected {}, got {text:?}", names.join(" or "))
     })
 }
 
@@ -232,9 +233,9 @@ mod tests {
         for (text, words) in [
             (
                 r#"{"acl": {"default_policy": "none"}}"#,
-                r#"acl.default_policy: "allow" or "deny" is expected, not "none""#,
+                r#"acl.default_policy: expected "allow" or "deny", got "none""#,
             ),
-            (r#"{"acl": {"down_policy": "x"}}"#, "is expected, not \"x\""),
+            (r#"{"acl": {"down_policy": "x"}}"#, "\"deny\", got \"x\""),
             (r#"{"acl": {"tokens": {"rot": "x"}}}"#, "invalid config key acl.tokens.rot"),
         ] {
             let message = acl(Dialect::Json, text).unwrap_err();

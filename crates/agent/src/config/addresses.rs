@@ -70,7 +70,7 @@ impl Addresses {
     }
 }
 
-/// Network facts of this machine, read when a setting first needs them.
+/// This machine's interfaces and routes, read when a setting first needs them.
 #[derive(Default)]
 struct Machine(OnceCell<Facts>);
 
@@ -162,8 +162,8 @@ impl Machine {
         let entry = facts.interface_of(address)?;
         is_container_interface(&entry.interface, facts).then(|| {
             format!(
-                "the advertised address {address} belongs to the local container network {}, which other machines \
-                cannot reach because they have their own",
+                "the advertised address {address} belongs to the container network {}, which is local to this \
+                machine and unreachable from other machines",
                 entry.interface
             )
         })
@@ -192,8 +192,8 @@ impl Machine {
         self.words(key, text)?.iter().map(address).collect()
     }
 
-    /// Parses the addresses for DNS or HTTPS. Only HTTP can use a unix socket, so loopback is used in its
-    /// place.
+    /// Parses the addresses for DNS or HTTPS. Only HTTP can listen on a unix socket, so a socket path is
+    /// replaced by the loopback address.
     fn ip_only(&self, key: &str, text: &str) -> anyhow::Result<Vec<IpAddr>> {
         let address = |word: &String| {
             if word.starts_with("unix:") { Ok(Ipv4Addr::LOCALHOST.into()) } else { ip(key, word) }

@@ -41,7 +41,7 @@ impl AutopilotFragment {
         Ok(true)
     }
 
-    /// Merges `later` into `self`; the later value wins.
+    /// Merges `later` into `self`; values in `later` take precedence.
     #[must_use]
     pub(super) fn merge(self, later: Self) -> Self {
         Self {

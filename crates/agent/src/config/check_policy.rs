@@ -9,11 +9,11 @@ use super::fragment::Fragment;
 /// Agent-wide check settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckPolicy {
-    /// Clients may register checks that run commands on this machine (`enable_script_checks`).
+    /// Whether HTTP API clients may register checks that run commands on this machine (`enable_script_checks`).
     pub remote_commands: bool,
     /// Maximum output size in bytes, unless the check sets a lower limit (`check_output_max_size`).
     pub output_max: usize,
-    /// Check output is discarded (`discard_check_output`).
+    /// Whether check output is discarded (`discard_check_output`).
     pub discards_output: bool,
 }
 

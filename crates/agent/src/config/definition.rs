@@ -17,7 +17,6 @@ use serde_json::{Map, Value};
 
 use super::item::{Converted, Item};
 
-/// Whether a definition is a service or a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Service,
@@ -26,7 +25,7 @@ pub(super) enum Kind {
 
 /// Errors and warnings collected while reading definitions.
 #[derive(Debug, Default)]
-pub(super) struct Notes {
+pub(super) struct Diagnostics {
     /// Error messages with their line numbers.
     pub(super) errors: Vec<(usize, String)>,
     pub(super) warnings: Vec<String>,
@@ -47,7 +46,13 @@ pub struct Definition {
 
 impl Definition {
     /// Reads the definition under `key`. If it is invalid, adds the errors to `notes` and returns `None`.
-    pub(super) fn read(file: &str, kind: Kind, key: &str, item: Item<'_>, notes: &mut Notes) -> Option<Self> {
+    pub(super) fn read(
+        file: &str,
+        kind: Kind,
+        key: &str,
+        item: Item<'_>,
+        notes: &mut Diagnostics,
+    ) -> Option<Self> {
         let errors = notes.errors.len();
         let table = if kind == Kind::Service { &SERVICE } else { &CHECK };
         let label = label(kind, item);
@@ -129,7 +134,7 @@ fn label(kind: Kind, item: Item<'_>) -> String {
 struct Reader<'a> {
     file: &'a str,
     label: &'a str,
-    notes: &'a mut Notes,
+    notes: &'a mut Diagnostics,
 }
 
 impl Reader<'_> {

@@ -50,7 +50,7 @@ impl Dialect {
             json::parse(text, repeated).with_context(|| format!("failed to parse {name}")).hint(
                 "use a JSON object with Consul's configuration keys, or name the file *.hcl if it is HCL",
             )?;
-        let Value::Object(object) = value else { bail!("failed to parse {name}: a JSON object is expected") };
+        let Value::Object(object) = value else { bail!("failed to parse {name}: expected a JSON object") };
         Ok((object, lines))
     }
 }

@@ -83,7 +83,7 @@ impl EncryptFragment {
         }
     }
 
-    /// Merges `later` into `self`; the later value wins.
+    /// Merges `later` into `self`; values in `later` take precedence.
     #[must_use]
     pub(super) fn merge(self, later: Self) -> Self {
         Self {

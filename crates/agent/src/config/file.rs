@@ -124,7 +124,7 @@ impl Reader<'_> {
     }
 
     fn definitions(&mut self, kind: definition::Kind, key: &str, item: Item<'_>) -> Vec<Definition> {
-        let mut notes = definition::Notes::default();
+        let mut notes = definition::Diagnostics::default();
         let elements = item.elements().into_iter().filter(|item| !item.value.is_null());
         let found =
             elements.filter_map(|item| Definition::read(self.file, kind, key, item, &mut notes)).collect();
@@ -239,7 +239,7 @@ impl Reader<'_> {
             "ui" | "ui_config.enabled" => take!(ui, boolean),
             // `ui_dir` points to the files of Consul's legacy UI, so setting it implies that the UI is wanted.
             "ui_dir" => self.fragment.ui = self.fragment.ui.or(Some(true)),
-            // `every_key_that_works_is_read` fails if a supported key is missing from this match.
+            // `every_supported_key_is_parsed` fails if a supported key is missing from this match.
             _ => self.error(item, &format!("invalid config key {name}")),
         }
     }

@@ -32,7 +32,8 @@ pub struct Fragment {
     pub alt_domain: Option<String>,
     pub data_dir: Option<PathBuf>,
     pub server: Option<bool>,
-    /// Addresses of the servers. If the list is not empty, it decides whether this machine is a server.
+    /// Addresses of the servers (`-server-at`). If the list is not empty, this machine is a server exactly if
+    /// it is listed.
     pub server_at: Vec<String>,
     pub dev: Option<bool>,
     pub bootstrap: Option<bool>,

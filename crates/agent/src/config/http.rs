@@ -35,7 +35,7 @@ pub struct HttpRules {
     pub blocked: Vec<String>,
     /// Networks from which write requests are allowed; empty allows all.
     pub writers: Vec<Network>,
-    /// Host names, besides `localhost`, under which browsers may use a loopback listener.
+    /// Host names, besides `localhost`, that browsers may use to reach a loopback listener.
     pub allowed_hosts: Vec<String>,
     /// Owner and permissions of unix sockets.
     pub sockets: Rights,

@@ -1,5 +1,6 @@
-//! The directories and variables of Consul's official container image, which our image supports too. That image has an
-//! entrypoint script that turns them into flags; ours has no shell.
+//! Support for the directories and environment variables of Consul's official container image. Consul's image
+//! turns them into flags in an entrypoint script; the corediscover image has no shell, so the agent reads
+//! them itself.
 
 use std::env::{self, VarError};
 use std::path::{Path, PathBuf};
@@ -13,14 +14,14 @@ use super::file::parse_file;
 use super::fragment::Fragment;
 use super::paths::{files_of, read_entry, read_paths};
 
-/// Our image sets this variable. Elsewhere the variables below have no effect, as with Consul's binary.
+/// Set by the corediscover image. Without it the variables below have no effect, as with Consul's binary.
 const IN_IMAGE: &str = "COREDISCOVER_IN_IMAGE";
 const LOCAL_CONFIG: &str = "CONSUL_LOCAL_CONFIG";
 /// Consul's image writes `CONSUL_LOCAL_CONFIG` to this file, so the name decides its precedence among the files.
 const LOCAL_CONFIG_FILE: &str = "local.json";
 const OWN_CONFIG: &str = "/config";
 const OWN_DATA: &str = "/data";
-/// An agent has run in a data directory that has one of these entries.
+/// A data directory that contains any of these entries has been used by an agent.
 const STATE: [&str; 4] = ["agent.lock", "peers.json", "raft", "replica"];
 
 /// Settings passed to the container using the conventions of Consul's image.
@@ -31,7 +32,7 @@ pub struct ConsulImage {
 }
 
 impl ConsulImage {
-    /// Returns `None` outside of our image.
+    /// Reads the variables and directories. Returns `None` outside the corediscover image.
     pub fn detect() -> anyhow::Result<Option<Self>> {
         if variable(IN_IMAGE)?.is_none() {
             return Ok(None);
@@ -43,8 +44,9 @@ impl ConsulImage {
         }))
     }
 
-    /// Reads the configuration. Later sources override earlier ones: `/config`, Consul's directory, the other `paths`, `hcl`,
-    /// and then what Consul's entrypoint passes as flags. `has_data_flag` is true if `-data-dir` was given.
+    /// Reads the configuration. Later sources override earlier ones: `/config`, Consul's configuration
+    /// directory, the remaining `paths`, `hcl`, and finally the settings that Consul's entrypoint passes as
+    /// flags. `has_data_flag` is true if `-data-dir` was given.
     pub fn read(
         &self,
         paths: &[PathBuf],
@@ -91,8 +93,9 @@ impl ConsulImage {
         Ok(merged.merge(local.transpose()?.unwrap_or_default()).merge(read_paths(after, dialect)?))
     }
 
-    /// `previous` is the data directory without Consul's sources. If it holds state, it stays in use: a server that moved to
-    /// an empty directory would lose its data.
+    /// Sets the data directory. `previous` is the directory that would be used without Consul's conventions.
+    /// If it holds state, it stays in use, because a server that moved to an empty directory would lose its
+    /// data.
     fn choose_data_dir(&self, previous: PathBuf, merged: &mut Fragment) -> anyhow::Result<()> {
         let wanted = self.data_dir.clone().or(merged.data_dir.take()).unwrap_or_else(|| previous.clone());
         let keeps_previous = wanted != previous && has_state(&previous)?;
@@ -117,7 +120,8 @@ fn has_state(directory: &Path) -> anyhow::Result<bool> {
     Ok(false)
 }
 
-/// A path that cannot be examined is an error: treating it as absent could start an agent without its ACLs or its data.
+/// Whether `path` exists. Errors other than "not found" are returned, because treating the path as absent
+/// could start an agent without its ACLs or its data.
 fn exists(path: &Path) -> anyhow::Result<bool> {
     match path.symlink_metadata() {
         Ok(_) => Ok(true),
@@ -126,8 +130,8 @@ fn exists(path: &Path) -> anyhow::Result<bool> {
     }
 }
 
-/// Returns the directory that the variable names, or else `default` if it exists. Our image has no `/consul`, so it only
-/// exists where a user has mounted or copied something.
+/// Returns the directory in the environment variable `name`, or else `default` if it exists. The corediscover
+/// image has no `/consul`, so `default` exists only if a user has mounted or copied it there.
 fn directory(name: &str, default: &str) -> anyhow::Result<Option<PathBuf>> {
     match variable(name)? {
         Some(path) => Ok(Some(path.into())),
@@ -135,7 +139,8 @@ fn directory(name: &str, default: &str) -> anyhow::Result<Option<PathBuf>> {
     }
 }
 
-/// An empty variable counts as unset. Errors do not show the value, which may contain tokens.
+/// Reads an environment variable, treating an empty one as unset. Errors omit the value, which may contain
+/// tokens.
 fn variable(name: &str) -> anyhow::Result<Option<String>> {
     match env::var(name) {
         Ok(value) => Ok(Some(value).filter(|value| !value.is_empty())),
@@ -144,7 +149,7 @@ fn variable(name: &str) -> anyhow::Result<Option<String>> {
     }
 }
 
-/// Returns the first IPv4 address of the interface that the variable names.
+/// Returns the first IPv4 address of the interface named in the environment variable `name`.
 fn interface_address(name: &str) -> anyhow::Result<Option<String>> {
     let Some(interface) = variable(name)? else { return Ok(None) };
     let Some((address, _)) = interfaces::network(&interface)? else {

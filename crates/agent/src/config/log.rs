@@ -8,7 +8,7 @@ use corediscover_host::log::{Facility, FileSettings, Outputs};
 
 use super::item::{Converted, Item};
 
-/// Consul's `log_rotate_duration`.
+/// Consul's default for `log_rotate_duration`.
 const AGE_MAX: Duration = Duration::from_hours(24);
 
 /// The logging keys from one configuration source.
@@ -40,7 +40,7 @@ impl LogFragment {
         Ok(true)
     }
 
-    /// Merges `later` into `self`; the later value wins.
+    /// Merges `later` into `self`; values in `later` take precedence.
     #[must_use]
     pub(super) fn merge(self, later: Self) -> Self {
         Self {

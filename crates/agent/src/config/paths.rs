@@ -61,8 +61,8 @@ fn is_hidden(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
 }
 
-/// Whether `path` is the directory that `corediscover-template.service` reads, which is next to the agent's
-/// files.
+/// Whether `path` is the templates directory of `corediscover-template.service`, which lies inside the
+/// agent's configuration directory.
 fn is_of_templates(path: &Path) -> bool {
     path.is_dir() && path.file_name() == Path::new(TEMPLATES_FOLDER).file_name()
 }

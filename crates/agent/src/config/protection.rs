@@ -29,7 +29,7 @@ const IGNORED: &str = "ignored\n";
 /// Returns the keys in `asked` that enable an unsupported security feature.
 ///
 /// # Errors
-/// Fails if there are any and the data directory is not from release 0.1.
+/// Fails if there are such keys, unless the data directory is from release 0.1.
 pub(super) fn ignored(
     asked: &BTreeMap<&'static str, Protection>,
     data_dir: Option<&Path>,
@@ -58,7 +58,7 @@ pub(super) fn ignored(
 fn ran_without(data_dir: &Path) -> bool {
     match std::fs::read_to_string(data_dir.join(PROTECTION_FILE)) {
         Ok(remembered) => remembered == IGNORED,
-        // Every later release writes the file before any cluster state.
+        // Releases after 0.1 write this file before any cluster state, so state without the file is from 0.1.
         Err(error) => {
             error.kind() == ErrorKind::NotFound
                 && data_dir.join(INCARNATION_FILE).is_file()

@@ -15,8 +15,8 @@ macro_rules! differing {
 }
 
 impl Settings {
-    /// Applies the services, checks, watches, log level and certificates of `new`. Returns the keys of other settings that differ: those
-    /// take effect at the next start.
+    /// Applies the services, checks, watches, log level and certificates of `new`. Returns the keys of any
+    /// other changed settings, which take effect at the next start.
     #[must_use]
     pub fn take_reloadable(&mut self, new: Self) -> Vec<&'static str> {
         let others = self.keys_that_differ(&new);

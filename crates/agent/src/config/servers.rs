@@ -13,7 +13,7 @@ use super::Settings;
 
 /// How long a server must be dead before it is replaced; long enough for a reboot.
 const REPLACE_AFTER: Duration = Duration::from_secs(30);
-/// A shorter time would replace servers that are only restarting.
+/// Minimum of `replace_after`. A shorter time would replace servers that are only restarting.
 const REPLACE_AFTER_MIN: Duration = Duration::from_secs(1);
 
 impl Settings {
@@ -27,11 +27,13 @@ impl Settings {
     }
 }
 
-/// Whether one of `named` is this machine: its advertised address, any other of its addresses, or its host name.
+/// Whether an entry of `named` (`-server-at`) is one of this machine's addresses or its host name.
 ///
 /// # Errors
-/// Fails if a name cannot be resolved on a machine that has never been in a cluster (`is_new`). The name might be
-/// its own, and by starting as a client it would wait forever for a cluster that needs it as a server.
+///
+/// Fails if a name cannot be resolved and this machine has never been in a cluster (`is_new`). The name might
+/// refer to this machine, which would then start as a client and wait forever for a cluster that needs it as
+/// a server.
 pub(super) fn is_named(
     named: &[String],
     server: Option<bool>,
@@ -43,7 +45,7 @@ pub(super) fn is_named(
     if server.is_some() {
         return Err(fault(
             "-server and -server-at cannot be used together",
-            "use only one; -server-at lets all machines share the same flags",
+            "remove one of the two flags; with -server-at, all machines can use the same flags",
         ));
     }
     let own: Vec<IpAddr> = interfaces::addresses()?.into_iter().map(|(_, address)| address).collect();

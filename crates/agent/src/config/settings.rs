@@ -27,20 +27,21 @@ const PORT_DNS: u16 = 8600;
 const PORT_HTTP: u16 = 8500;
 const PORT_SERVER: u16 = 8300;
 const PORT_SERF_LAN: u16 = 8301;
-/// Consul's `http_max_conns_per_client`.
+/// Consul's default for `http_max_conns_per_client`.
 const HTTP_CONNECTIONS_PER_CLIENT: usize = 200;
-/// Consul's `kv_max_value_size`.
+/// Consul's default for `kv_max_value_size`.
 const KV_VALUE_BYTES: usize = 512 * 1024;
 /// Upper limit of `kv_max_value_size`: each value must fit in one Raft log entry and one RPC message.
 const KV_VALUE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Interval between join attempts. Consul's `retry_interval` is 30 s, which is too long to wait for a peer
 /// that boots a second later.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Consul's `check_update_interval`: how long syncing may be deferred when only a check's output has changed.
+/// Consul's default for `check_update_interval`: how long syncing may be deferred when only a check's output
+/// has changed.
 const CHECK_UPDATE_INTERVAL: Duration = Duration::from_mins(5);
-/// Consul's `recursor_timeout`.
+/// Consul's default for `recursor_timeout`.
 const RECURSOR_TIMEOUT: Duration = Duration::from_secs(2);
-/// Consul's `udp_answer_limit`: answers in a UDP response without EDNS.
+/// Consul's default for `udp_answer_limit`, the maximum number of answers in a UDP response without EDNS.
 const UDP_ANSWER_LIMIT: u16 = 3;
 /// Maximum number of node metadata pairs (Consul's limit).
 const NODE_META_PAIRS_MAX: usize = 64;
@@ -48,9 +49,8 @@ const NODE_META_PAIRS_MAX: usize = 64;
 /// Ports of the agent; `None` disables a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ports {
-    /// DNS, UDP and TCP.
+    /// DNS, over UDP and TCP.
     pub dns: Option<u16>,
-    /// HTTP.
     pub http: Option<u16>,
     /// HTTPS; off unless configured.
     pub https: Option<u16>,
@@ -101,9 +101,9 @@ pub enum HttpAddress {
 /// TTLs of DNS answers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DnsTtl {
-    /// For node names.
+    /// TTL of node lookups.
     pub node: Duration,
-    /// By service name; `*` at the end matches any suffix.
+    /// TTLs of service lookups, by service name. A trailing `*` matches any suffix.
     pub service: BTreeMap<String, Duration>,
 }
 
@@ -120,11 +120,10 @@ pub struct Soa {
 /// The validated configuration of an agent.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Settings {
-    /// Name in the catalog.
+    /// The node's name in the catalog.
     pub node_name: String,
-    /// UUID from the configuration; otherwise the one in the data directory is used.
+    /// The configured node ID (a UUID). If `None`, the ID in the data directory is used.
     pub node_id: Option<String>,
-    /// Metadata of the node.
     pub node_meta: BTreeMap<String, String>,
     /// Additional addresses of the node, by name.
     pub tagged_addresses: BTreeMap<String, String>,
@@ -157,7 +156,6 @@ pub struct Settings {
     pub tls: Tls,
     /// The cluster key.
     pub encrypt: Encrypt,
-    /// Access control settings.
     pub acl: Acl,
     /// Addresses that DNS listens on.
     pub dns: Vec<IpAddr>,
@@ -176,7 +174,6 @@ pub struct Settings {
     pub only_passing: bool,
     /// Set the TC bit in truncated answers.
     pub enable_truncate: bool,
-    /// TTLs of DNS answers.
     pub dns_ttl: DnsTtl,
     /// Maximum number of answers in a UDP response without EDNS.
     pub udp_answer_limit: u16,

@@ -1,4 +1,4 @@
-//! Reloads an agent's settings at runtime.
+//! Holds an agent's current settings and reloads them at runtime.
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -8,7 +8,8 @@ use super::Settings;
 type Read = Box<dyn Fn() -> anyhow::Result<Settings> + Send + Sync>;
 type OnReload = Box<dyn Fn(&Settings) + Send + Sync>;
 
-/// The sources of the settings, and the settings in use. Survives a restart of the agent within the same process.
+/// The current settings and the function that rereads them. Survives a restart of the agent within the same
+/// process.
 pub struct Source {
     read: Read,
     taken: OnReload,
@@ -32,12 +33,13 @@ impl Source {
         }
     }
 
-    /// The settings in use.
+    /// Returns a copy of the current settings.
     pub fn settings(&self) -> Settings {
         self.in_force.lock().clone()
     }
 
-    /// Requests a reload, on SIGHUP. If no agent is running, the next one to start performs it.
+    /// Requests a reload; called on SIGHUP. If no agent is running, the next agent to start performs the
+    /// reload.
     pub fn ask(&self) {
         self.asked.notify_one();
     }

@@ -1,4 +1,4 @@
-//! Parsing, merging and validating configurations.
+//! Tests for parsing, merging and validating configurations.
 
 use std::path::PathBuf;
 

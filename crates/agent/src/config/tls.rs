@@ -82,7 +82,8 @@ pub struct TlsFragment {
     defaults: Keys,
     https: Keys,
     internal_rpc: Keys,
-    /// These legacy keys can enable verification when `verify_incoming` is off, but cannot disable it.
+    /// The legacy keys `verify_incoming_https` and `verify_incoming_rpc` can enable verification when
+    /// `verify_incoming` is off, but cannot disable it.
     verify_incoming_https: Option<bool>,
     verify_incoming_rpc: Option<bool>,
     /// `enable_agent_tls_for_checks`.
@@ -199,7 +200,7 @@ impl TlsFragment {
         Ok(true)
     }
 
-    /// Merges `later` into `self`; the later value wins.
+    /// Merges `later` into `self`; values in `later` take precedence.
     #[must_use]
     pub(super) fn merge(self, later: Self) -> Self {
         Self {

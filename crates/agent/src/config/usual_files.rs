@@ -215,7 +215,7 @@ fn data_directory_from_0_1_tolerates_unsupported_security_keys_until_removed() {
 }
 
 #[test]
-fn every_key_that_works_is_read() {
+fn every_supported_key_is_parsed() {
     for (key, support) in KEYS.iter().filter(|(_, support)| *support == Support::Works) {
         let whole =
             key.rsplit('.').fold(serde_json::json!("10s"), |inner, name| serde_json::json!({ name: inner }));
@@ -262,15 +262,15 @@ fn service_files_are_parsed_leniently_or_rejected_with_line_and_key() {
         ),
         (
             "{\"service\":{\"name\":\"web\",\n\"port\":\"x\"}}",
-            "line 2: service \"web\": service.port: a whole number is expected, not \"x\"",
+            "line 2: service \"web\": service.port: expected a whole number, got \"x\"",
         ),
         (
             "{\"check\":{\"name\":\"up\",\"http\":\"http://h/\",\n\"interval\":10}}",
-            "line 2: check \"up\": check.interval: 10 is no duration: write \"10s\"",
+            "line 2: check \"up\": check.interval: 10 is not a duration: write \"10s\"",
         ),
         (
             "{\"service\":{\"name\":\"web\",\n\"check\":{\"ttl\":30}}}",
-            "service.check.ttl: 30 is no duration: write \"30s\"",
+            "service.check.ttl: 30 is not a duration: write \"30s\"",
         ),
         (r#"{"service":{"name":"web","port":70000}}"#, "line 1: service \"web\": Invalid service port 70000"),
         (

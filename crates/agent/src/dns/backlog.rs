@@ -4,8 +4,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 
-/// Queue capacity: the number of queries that can be answered in 25 ms. When the queue is full, the client
-/// with the most queued queries loses one.
+/// Queue capacity: the number of queries that can be answered in 25 ms. When the queue is full, a query of
+/// the client with the longest backlog is dropped.
 const WAITING_MAX: usize = 4096;
 
 /// Queued queries by client.
@@ -27,8 +27,8 @@ impl<Question> Backlog<Question> {
         self.count == 0
     }
 
-    /// Queues a query. If the queue is full, drops a query of the client that has the most, which may be this
-    /// query. Returns `false` if one was dropped.
+    /// Queues a query. If the queue is full, drops a query of the client with the longest backlog, possibly
+    /// this query. Returns `false` if a query was dropped.
     pub(super) fn push(&mut self, client: IpAddr, question: Question) -> bool {
         let full = self.count >= WAITING_MAX;
         if full {

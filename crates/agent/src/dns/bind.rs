@@ -19,7 +19,7 @@ const FREE_PORT_ATTEMPTS_MAX: usize = 16;
 const IN_USE: &str =
     "another DNS server may be using the port (see `ss -lnptu`); ports below 1024 need CAP_NET_BIND_SERVICE";
 
-/// Sockets that are bound but not served yet.
+/// Sockets that are bound but not yet serving queries.
 #[derive(Debug)]
 pub struct Bound {
     sockets: Vec<(SocketAddr, Vec<UdpSocket>, TcpListener)>,
@@ -37,8 +37,8 @@ impl Bound {
     }
 }
 
-/// Binds UDP and TCP on `port` of each address. With port 0, all sockets share one free port. As for HTTP,
-/// `::` also covers IPv4 unless an IPv4 address is listed.
+/// Binds UDP and TCP on `port` of each address. With port 0, all sockets share one free port. As with the
+/// HTTP listener, `::` also covers IPv4 unless an IPv4 address is listed.
 ///
 /// # Errors
 /// Fails if an address is not local or is in use, or if the process may not bind the port.
@@ -80,7 +80,7 @@ fn bind_all(addresses: &[IpAddr], mut port: u16) -> anyhow::Result<Bound> {
                 .map_err(|error| not_bound(address.ip(), error, IN_USE))
                 .with_context(|| format!("cannot listen for DNS on {address}"))
         };
-        // TCP first: its port is exclusive, while UDP sockets of one user can share a port.
+        // Bind TCP first to detect a port that is in use: UDP sockets of the same user can share a port.
         let tcp_address = SocketAddr::new(*address, port);
         let tcp: TcpListener = advised(tcp_address, tcp_socket(tcp_address))?.into();
         let address = tcp.local_addr().context("cannot get the local address of the DNS listener")?;

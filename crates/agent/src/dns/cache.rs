@@ -8,16 +8,16 @@ use std::sync::Arc;
 use corediscover_model::dns::wire::{HEADER_BYTES, Query};
 use corediscover_model::dns::{Outside, Target, Transport};
 
-use super::responder::{Basis, Responder};
+use super::responder::{Dependency, Responder};
 
 /// Number of cached variants per answer, each with its records in a different order.
 const VARIANTS_MAX: usize = 4;
-/// How often one variant of a small answer is sent before the next is prepared. Most clients use the first address,
-/// so the order has to vary.
+/// Number of times a variant of a small answer is sent before it is replaced. Most clients use the first
+/// address, so the order has to vary.
 const USES_MIN: u32 = 16;
-/// How often one variant of the largest answers is sent before the next is prepared.
+/// Number of times a variant of the largest answers is sent before it is replaced.
 const USES_MAX: u32 = 128;
-/// A variant gets one use per this many bytes, because the cost of encoding it grows with its size.
+/// A variant is sent once for every this many bytes of its size, because larger answers cost more to encode.
 const BYTES_PER_USE: usize = 16;
 /// Maximum number of answers in one cache generation; two generations are kept.
 const ANSWERS_MAX: usize = 16_384;
@@ -26,8 +26,8 @@ const BYTES_MAX: usize = 4 << 20;
 /// Estimated memory overhead per cached answer.
 const ANSWER_OVERHEAD_BYTES: usize = 256;
 
-/// Outcome of a question.
-pub(super) enum Served {
+/// The result of looking up a query in the cache.
+pub(super) enum CacheOutcome {
     /// The answer was appended to the output.
     Answered,
     /// The query must be handed to the slow path.
@@ -48,7 +48,7 @@ impl Variant {
 
 struct Entry {
     version: u64,
-    basis: Basis,
+    basis: Dependency,
     hidden: Arc<BTreeSet<Arc<str>>>,
     /// See [`Responder::sight_number`].
     sight: u64,
@@ -71,9 +71,9 @@ impl Cache {
     }
 
     /// Appends the answer to a UDP question to `output`.
-    pub(super) fn serve(&mut self, query: &Query<'_>, output: &mut Vec<u8>) -> Served {
+    pub(super) fn serve(&mut self, query: &Query<'_>, output: &mut Vec<u8>) -> CacheOutcome {
         self.make_key(query);
-        // Read before the catalog, so that a change in between invalidates the answer.
+        // Read the version before the catalog, so that a change in between invalidates the answer.
         let version = self.responder.replica.version();
         if !self.young.contains_key(self.key.as_slice())
             && let Some((key, entry)) = self.old.remove_entry(self.key.as_slice())
@@ -89,31 +89,31 @@ impl Cache {
             {
                 order.uses_left -= 1;
                 patch(query, &order.bytes, output);
-                return Served::Answered;
+                return CacheOutcome::Answered;
             }
         }
         self.prepare(query, version, output)
     }
 
-    fn prepare(&mut self, query: &Query<'_>, version: u64, output: &mut Vec<u8>) -> Served {
+    fn prepare(&mut self, query: &Query<'_>, version: u64, output: &mut Vec<u8>) -> CacheOutcome {
         let question = self.responder.question(&query.to_name(), query.kind);
         let is_ours = question.target != Target::Outside;
         // Reverse lookups search the whole catalog, which would block the worker.
         if matches!(question.target, Target::Reverse(_)) || !is_ours && self.responder.recursion {
-            return Served::Unusual;
+            return CacheOutcome::Unusual;
         }
         if self.responder.depends_on_client(&question) {
-            return Served::Unusual;
+            return CacheOutcome::Unusual;
         }
         let (hidden, sight) = (self.responder.dead_nodes.load_full(), self.responder.sight_number());
         let head = query.head(self.responder.recursion);
         let response = self.responder.respond(&question, head, Transport::Udp, None, rand::random());
         if response.outside != Outside::Nothing {
-            return Served::Unusual;
+            return CacheOutcome::Unusual;
         }
         output.extend_from_slice(&response.bytes);
         if !is_ours {
-            return Served::Answered;
+            return CacheOutcome::Answered;
         }
         let size = response.bytes.len();
         let order = Variant::new(response.bytes);
@@ -133,7 +133,7 @@ impl Cache {
                 self.insert(self.key.as_slice().into(), entry);
             }
         }
-        Served::Answered
+        CacheOutcome::Answered
     }
 
     fn insert(&mut self, key: Box<[u8]>, entry: Entry) {
@@ -159,12 +159,12 @@ impl Cache {
     }
 }
 
-/// Whether a cached answer is still valid. If only unrelated data changed, the answer gets the new version.
+/// Whether a cached answer is still valid. If only unrelated data has changed, updates the entry's version.
 fn is_current(entry: &mut Entry, version: u64, responder: &Responder) -> bool {
     if entry.version == version {
         return true;
     }
-    let Basis::Service { name, index } = &entry.basis else { return false };
+    let Dependency::Service { name, index } = &entry.basis else { return false };
     let is_same = responder.service_index(name) == *index
         && responder.sight_number() == entry.sight
         && Arc::ptr_eq(&entry.hidden, &responder.dead_nodes.load());
@@ -174,7 +174,7 @@ fn is_current(entry: &mut Entry, version: u64, responder: &Responder) -> bool {
     is_same
 }
 
-/// Copies a cached answer and inserts the question's id, RD flag and spelling of the name.
+/// Copies a cached answer and patches in the query's ID, RD flag and letter case of the name.
 fn patch(query: &Query<'_>, kept: &[u8], output: &mut Vec<u8>) {
     let start = output.len();
     output.extend_from_slice(kept);

@@ -51,7 +51,7 @@ impl Forwarder {
 async fn ask_one(recursor: SocketAddr, question: &[u8], transport: Transport) -> anyhow::Result<Vec<u8>> {
     let mut sent = question.to_vec();
     let end = question_end(&sent).context("the question is malformed")?;
-    // A random id, so that an attacker who cannot see the question cannot forge an answer.
+    // Use a random ID, so that an attacker who cannot see the query cannot forge a response.
     sent[..2].copy_from_slice(&rand::random::<u16>().to_be_bytes());
     let mut answer = match transport {
         Transport::Udp => over_udp(recursor, &sent, end).await?,
@@ -68,7 +68,7 @@ async fn ask_one(recursor: SocketAddr, question: &[u8], transport: Transport) ->
     Ok(answer)
 }
 
-/// Whether the answer has our id and question.
+/// Whether `answer` is a response with the same ID and question as `sent`.
 fn is_answer(sent: &[u8], end: usize, answer: &[u8]) -> bool {
     answer.len() >= end
         && answer[..2] == sent[..2]

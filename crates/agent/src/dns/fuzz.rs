@@ -10,7 +10,7 @@ use corediscover_model::dns::{
 };
 use hickory_proto::op::Message;
 
-use super::unusual::{Reading, error_reply, read, with_records_of};
+use super::unusual::{DecodedRequest, error_reply, read, with_records_of};
 
 /// A few nodes with one service each, with all kinds of addresses.
 static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
@@ -44,9 +44,9 @@ pub fn message(bytes: &[u8]) {
             reply(query.head(false), transport);
         }
         match read(bytes, peer, transport, true) {
-            Reading::Question(head) => reply(head, transport),
-            Reading::Error(bytes) => check(&bytes),
-            Reading::Noise => {}
+            DecodedRequest::Question(head) => reply(head, transport),
+            DecodedRequest::Error(bytes) => check(&bytes),
+            DecodedRequest::NotARequest => {}
         }
     }
     if let Some(reply) = error_reply(bytes, Rcode::ServFail) {

@@ -1,8 +1,8 @@
 //! The DNS server, over UDP and TCP. Dedicated threads answer common queries; async tasks answer all others.
 //!
-//! A query for the agent's own zone never waits for the network (invariant I5), except to resolve a CNAME to
-//! an external name. `model::dns` computes the answers; this module provides the sockets, caches, limits and
-//! recursion.
+//! A query for the agent's own zone never waits for the network (invariant I5 in `ARCHITECTURE.md`), except
+//! to resolve a CNAME to an external name. `model::dns` computes the answers; this module provides the
+//! sockets, caches, limits and recursion.
 
 mod backlog;
 mod bind;
@@ -33,10 +33,9 @@ use tokio::sync::mpsc;
 pub use self::bind::{Bound, bind};
 pub use self::forward::Strategy;
 use self::responder::Responder;
-use self::slow::{Slow, UNUSUAL_WAITING_MAX};
+use self::slow::{SlowPath, UNUSUAL_WAITING_MAX};
 use crate::handle::AgentHandle;
 
-/// Settings of the DNS server.
 #[derive(Debug, Clone)]
 pub struct DnsSettings {
     /// The zone, usually `consul`.
@@ -142,7 +141,7 @@ pub fn start(
         agent: agent.identity.node_name.clone(),
         sight: agent.acl.dns(),
     });
-    let slow = Arc::new(Slow::new(responder.clone(), forwarder, counters.clone()));
+    let slow = Arc::new(SlowPath::new(responder.clone(), forwarder, counters.clone()));
     let (unusual, waiting) = mpsc::channel(UNUSUAL_WAITING_MAX);
     let (udp, tcp) = bound.into_sockets();
     udp::start(udp, &responder, &unusual, &counters, spawner).context("cannot start DNS over UDP")?;

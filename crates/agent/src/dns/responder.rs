@@ -32,7 +32,7 @@ pub(super) struct Responder {
 
 /// The data that an answer depends on, which determines when a cached answer expires.
 #[derive(Debug, Clone)]
-pub(super) enum Basis {
+pub(super) enum Dependency {
     /// The whole catalog.
     Catalog,
     /// One service.
@@ -49,7 +49,7 @@ pub(super) struct Response {
     pub(super) bytes: Vec<u8>,
     /// The part that a recursor has to add; always [`Outside::Nothing`] without recursors.
     pub(super) outside: Outside,
-    pub(super) basis: Basis,
+    pub(super) basis: Dependency,
 }
 
 impl Responder {
@@ -71,7 +71,7 @@ impl Responder {
         self.sight.as_ref()?.restricted()
     }
 
-    /// Returns the index of a service, for comparison with [`Basis::Service`].
+    /// Returns the index of a service, for comparison with [`Dependency::Service`].
     pub(super) fn service_index(&self, name: &str) -> u64 {
         match self.restricted() {
             Some(seen) => seen.visible.part.service_index(name),
@@ -114,11 +114,11 @@ impl Responder {
         // An SOA answer also lists the zone's name servers, so it depends on more than one service.
         let has_servers = question.kind == RecordType::SOA;
         let basis = match &question.target {
-            _ if found.rcode == Rcode::ServFail => Basis::Catalog,
+            _ if found.rcode == Rcode::ServFail => Dependency::Catalog,
             Target::Service { name, .. } if !has_servers && has_addresses_only(catalog, name) => {
-                Basis::Service { name: Arc::from(name.as_str()), index: catalog.service_index(name) }
+                Dependency::Service { name: Arc::from(name.as_str()), index: catalog.service_index(name) }
             }
-            _ => Basis::Catalog,
+            _ => Dependency::Catalog,
         };
         let outside = std::mem::replace(&mut found.outside, Outside::Nothing);
         let outside = if self.recursion { outside } else { Outside::Nothing };

@@ -1,4 +1,4 @@
-//! Limits how much of a resource each client uses at a time.
+//! Per-client limits on a shared resource, such as queue slots or concurrent recursions.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

@@ -14,13 +14,13 @@ use super::forward::Forwarder;
 use super::responder::Responder;
 use super::shares::{Share, Shares};
 use super::udp::ReplyTo;
-use super::unusual::{Reading, error_reply, read, with_records_of};
+use super::unusual::{DecodedRequest, error_reply, read, with_records_of};
 use crate::telemetry::{DNS_DOMAIN_QUERY, DNS_PTR_QUERY};
 
 /// Capacity of the slow path's UDP queue. Further queries get SERVFAIL immediately.
 pub(super) const UNUSUAL_WAITING_MAX: usize = 1024;
-/// Maximum number of queued slow-path queries per client. They take a few milliseconds, so other clients
-/// never wait long.
+/// Maximum number of queued slow-path queries per client. Answering this many takes a few milliseconds, so
+/// other clients never wait long.
 pub(super) const UNUSUAL_WAITING_PER_CLIENT_MAX: usize = 128;
 /// Maximum number of concurrent recursions; further queries get SERVFAIL immediately. Each recursion holds a
 /// socket until the recursors respond.
@@ -38,7 +38,7 @@ pub(super) struct UnusualQuestion {
 }
 
 /// The slow path, which can answer any query.
-pub(super) struct Slow {
+pub(super) struct SlowPath {
     responder: Arc<Responder>,
     forwarder: Forwarder,
     recursions: Arc<Semaphore>,
@@ -47,23 +47,23 @@ pub(super) struct Slow {
 }
 
 /// The outcome of handling a query without using the network.
-enum Local {
+enum LocalOutcome {
     /// The complete answer.
     Answer(Vec<u8>),
     /// Not a DNS request.
-    Noise,
+    NotARequest,
     /// The query needs a recursor.
     Recursion(Recursion),
 }
 
-/// A question for recursors, with the slots that it occupies.
+/// A query for the recursors, together with its slots in the global and per-client recursion limits.
 struct Recursion {
     room: (OwnedSemaphorePermit, Share),
-    part: Part,
+    part: RecursionTarget,
     transport: Transport,
 }
 
-enum Part {
+enum RecursionTarget {
     /// The whole question, as it arrived.
     Question(Vec<u8>),
     /// The external name that our answer's CNAME chain ends in.
@@ -73,7 +73,7 @@ enum Part {
 /// Starts answering the queries that the workers hand over. A single task handles the local work sequentially
 /// and spawns recursions separately. Local queries thus never wait for recursors (invariant I5), and full
 /// catalog scans use at most one core.
-pub(super) fn start(mut waiting: mpsc::Receiver<UnusualQuestion>, slow: &Arc<Slow>, spawner: &Spawner) {
+pub(super) fn start(mut waiting: mpsc::Receiver<UnusualQuestion>, slow: &Arc<SlowPath>, spawner: &Spawner) {
     let (slow, helpers, stop) = (slow.clone(), spawner.clone(), spawner.stop_token());
     spawner.start("dns unusual", async move {
         loop {
@@ -86,9 +86,9 @@ pub(super) fn start(mut waiting: mpsc::Receiver<UnusualQuestion>, slow: &Arc<Slo
             drop(share);
             let Some(peer) = reply_to.peer() else { continue };
             match slow.local(&bytes, peer, Transport::Udp) {
-                Local::Answer(answer) => reply_to.send(&answer),
-                Local::Noise => {}
-                Local::Recursion(recursion) => {
+                LocalOutcome::Answer(answer) => reply_to.send(&answer),
+                LocalOutcome::NotARequest => {}
+                LocalOutcome::Recursion(recursion) => {
                     let slow = slow.clone();
                     helpers.start_short("dns recursion", async move {
                         if let Some(answer) = slow.recurse(recursion).await {
@@ -101,13 +101,13 @@ pub(super) fn start(mut waiting: mpsc::Receiver<UnusualQuestion>, slow: &Arc<Slo
     });
 }
 
-impl Slow {
+impl SlowPath {
     pub(super) fn new(responder: Arc<Responder>, forwarder: Forwarder, counters: Arc<Counters>) -> Self {
         let recursions = Arc::new(Semaphore::new(RECURSIONS_MAX));
         Self { responder, forwarder, recursions, recursions_of: Shares::default(), counters }
     }
 
-    /// The answer to a request; `None` if the bytes are not a request.
+    /// Answers a request. Returns `None` if the bytes are not a DNS request.
     pub(super) async fn answer(
         &self,
         bytes: &[u8],
@@ -115,32 +115,32 @@ impl Slow {
         transport: Transport,
     ) -> Option<Vec<u8>> {
         match self.local(bytes, peer, transport) {
-            Local::Answer(answer) => Some(answer),
-            Local::Noise => None,
-            Local::Recursion(recursion) => self.recurse(recursion).await,
+            LocalOutcome::Answer(answer) => Some(answer),
+            LocalOutcome::NotARequest => None,
+            LocalOutcome::Recursion(recursion) => self.recurse(recursion).await,
         }
     }
 
     /// Does the part of a query that needs no network, and records its duration.
-    fn local(&self, bytes: &[u8], peer: SocketAddr, transport: Transport) -> Local {
+    fn local(&self, bytes: &[u8], peer: SocketAddr, transport: Transport) -> LocalOutcome {
         let begin = Instant::now();
         let local = self.look_up(bytes, peer, transport);
         let is_reverse = parse_query(bytes).is_some_and(|query| query.kind == RecordType::PTR);
         let timer = if is_reverse { &DNS_PTR_QUERY } else { &DNS_DOMAIN_QUERY };
-        if !matches!(local, Local::Noise) {
+        if !matches!(local, LocalOutcome::NotARequest) {
             timer.record(begin.elapsed());
         }
         local
     }
 
-    fn look_up(&self, bytes: &[u8], peer: SocketAddr, transport: Transport) -> Local {
+    fn look_up(&self, bytes: &[u8], peer: SocketAddr, transport: Transport) -> LocalOutcome {
         let responder = &self.responder;
         let head = match parse_query(bytes) {
             Some(query) => query.head(responder.recursion),
             None => match read(bytes, peer, transport, responder.recursion) {
-                Reading::Question(head) => head,
-                Reading::Error(reply) => return Local::Answer(reply),
-                Reading::Noise => return Local::Noise,
+                DecodedRequest::Question(head) => head,
+                DecodedRequest::Error(reply) => return LocalOutcome::Answer(reply),
+                DecodedRequest::NotARequest => return LocalOutcome::NotARequest,
             },
         };
         let edns = head.edns.as_ref().map(|edns| edns.size);
@@ -148,20 +148,22 @@ impl Slow {
         let response =
             responder.respond(&question, head, transport, Some(peer.ip().to_canonical()), rand::random());
         if response.outside == Outside::Nothing {
-            return Local::Answer(response.bytes);
+            return LocalOutcome::Answer(response.bytes);
         }
         let room = self.may_recurse(peer.ip()).then(|| {
             let share = self.recursions_of.take(peer.ip(), RECURSIONS_PER_CLIENT_MAX)?;
             Some((self.recursions.clone().try_acquire_owned().ok()?, share))
         });
-        let error = |rcode| error_reply(bytes, rcode).map_or(Local::Noise, Local::Answer);
+        let error = |rcode| error_reply(bytes, rcode).map_or(LocalOutcome::NotARequest, LocalOutcome::Answer);
         match (response.outside, room) {
-            (Outside::Question, Some(Some(room))) => {
-                Local::Recursion(Recursion { room, part: Part::Question(bytes.to_vec()), transport })
-            }
+            (Outside::Question, Some(Some(room))) => LocalOutcome::Recursion(Recursion {
+                room,
+                part: RecursionTarget::Question(bytes.to_vec()),
+                transport,
+            }),
             (Outside::Name(name), Some(Some(room))) => {
-                let part = Part::Name { answer: response.bytes, name, kind: question.kind, edns };
-                Local::Recursion(Recursion { room, part, transport })
+                let part = RecursionTarget::Name { answer: response.bytes, name, kind: question.kind, edns };
+                LocalOutcome::Recursion(Recursion { room, part, transport })
             }
             (Outside::Question, Some(None)) => {
                 self.counters.overflow();
@@ -169,14 +171,14 @@ impl Slow {
             }
             (Outside::Question, None) => error(Rcode::Refused),
             // Our own part of the answer is correct even without the recursor's part.
-            (Outside::Nothing | Outside::Name(_), _) => Local::Answer(response.bytes),
+            (Outside::Nothing | Outside::Name(_), _) => LocalOutcome::Answer(response.bytes),
         }
     }
 
     async fn recurse(&self, recursion: Recursion) -> Option<Vec<u8>> {
         let transport = recursion.transport;
         let answer = match recursion.part {
-            Part::Question(bytes) => {
+            RecursionTarget::Question(bytes) => {
                 let answer = self.forwarder.ask(&bytes, transport).await;
                 answer.or_else(|| {
                     let mut reply = error_reply(&bytes, Rcode::ServFail)?;
@@ -185,7 +187,7 @@ impl Slow {
                     Some(reply)
                 })
             }
-            Part::Name { answer, name, kind, edns } => {
+            RecursionTarget::Name { answer, name, kind, edns } => {
                 let added = self.forwarder.ask(&encode_query(&name, kind), transport).await;
                 let merged = added.and_then(|added| {
                     with_records_of(&answer, &added, edns.is_some(), bytes_max(transport, edns))
@@ -197,8 +199,8 @@ impl Slow {
         answer
     }
 
-    /// Only this machine, private networks and nodes of the catalog may use recursion. An open resolver can be abused
-    /// for attacks (RFC 5358).
+    /// Whether `client` may use recursion. Only this machine, private networks and catalog nodes may, because
+    /// an open resolver can be abused for attacks (RFC 5358).
     fn may_recurse(&self, client: IpAddr) -> bool {
         let client = client.to_canonical();
         is_private(client)

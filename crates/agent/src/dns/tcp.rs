@@ -1,8 +1,8 @@
 //! DNS over TCP (RFC 7766).
 //!
-//! Each connection uses the same parts as hickory-server's own listener: its `TcpStream` frames, reads and writes the
-//! messages, and its `TimeoutStream` closes connections that make no progress. The comments on [`start`] and [`serve`]
-//! explain why the rest is ours; their paths refer to the source of hickory 0.26.3.
+//! Connections use two parts of hickory-server's listener: `TcpStream` frames, reads and writes the messages,
+//! and `TimeoutStream` closes connections that make no progress. The comments on [`start`] and [`serve`]
+//! explain why the rest is implemented here; the paths in them refer to the source of hickory 0.26.3.
 
 use std::collections::HashMap;
 use std::io;
@@ -23,11 +23,12 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 
 use super::Counters;
-use super::slow::Slow;
+use super::slow::SlowPath;
 
 /// Maximum number of concurrent connections per listener.
 const CONNECTIONS_MAX: usize = 1024;
-/// Maximum number of concurrent connections per client address, which all containers behind a bridge may share.
+/// Maximum number of concurrent connections per client address. All containers behind a bridge may share one
+/// address.
 const CONNECTIONS_PER_CLIENT_MAX: usize = 128;
 /// Time within which the client must read an answer and send its next complete query (RFC 7766 §6.2.3: "in
 /// the order of seconds").
@@ -82,7 +83,7 @@ impl Drop for ConnectionSlot {
 /// process has no free file descriptor.
 pub(super) fn start(
     listener: TcpListener,
-    slow: &Arc<Slow>,
+    slow: &Arc<SlowPath>,
     counters: &Arc<Counters>,
     spawner: &Spawner,
 ) -> anyhow::Result<()> {
@@ -120,7 +121,7 @@ pub(super) fn start(
     Ok(())
 }
 
-async fn serve_socket(socket: tokio::net::TcpStream, peer: SocketAddr, slow: &Slow) -> io::Result<()> {
+async fn serve_socket(socket: tokio::net::TcpStream, peer: SocketAddr, slow: &SlowPath) -> io::Result<()> {
     socket.set_nodelay(true)?;
     serve(socket, peer, move |question| async move { slow.answer(&question, peer, Transport::Tcp).await })
         .await
@@ -152,8 +153,9 @@ where
             Some(Err(error)) if error.kind() != io::ErrorKind::TimedOut => return Err(error),
             Some(Err(_)) | None => return Ok(()),
         };
-        // Bytes that are not a request end the connection: the next length cannot be trusted.
-        // The stream itself rejects an empty message, at the next byte or at the timeout.
+        // Close the connection on a message that is not a request, because the next length prefix cannot be
+        // trusted. The stream itself rejects an empty message when the next byte arrives or the timeout
+        // expires.
         let Some(answer) = respond(question).await else { return Ok(()) };
         // The stream would silently truncate the length to 16 bits (hickory-net, `src/tcp/tcp_stream.rs`).
         u16::try_from(answer.len()).map_err(io::Error::other)?;

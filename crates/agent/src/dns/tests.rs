@@ -37,7 +37,7 @@ use crate::handle::{
     Members, NoLeader, NoSuchMember, ProposeError, ReadError, ReadMode, Replica, ServerRead,
 };
 
-/// Only reached if a test hangs.
+/// Timeout that expires only if a test hangs.
 const DEADLINE: Duration = Duration::from_mins(1);
 
 struct Stub;
@@ -619,7 +619,7 @@ async fn when_all_recursors_fail_the_answer_is_servfail() {
     assert_eq!(
         server.dig("+short web.service.consul").await,
         "10.0.0.1\n",
-        "I5: names in our zone do not wait"
+        "queries for our own zone must not wait for recursors"
     );
 }
 
@@ -631,7 +631,8 @@ async fn hanging_recursors_do_not_delay_other_questions() {
     server.web(1);
     let socket = client_socket(server.address);
     let question = query("www.example.com", RecordType::A);
-    // The questions are sent one at a time, so that they fill the client's share of the recursions and not its queue.
+    // Send the queries one at a time, so that they exhaust the client's recursion limit rather than its queue
+    // limit.
     for _ in 0..128 {
         socket.send(&question).unwrap();
         tokio::time::timeout(DEADLINE, received.notified()).await.unwrap();
@@ -732,7 +733,7 @@ async fn ipv6_wildcard_also_serves_ipv4() {
     assert_eq!(bind(&[Ipv6Addr::UNSPECIFIED.into()], port).unwrap().addresses().len(), 1);
 }
 
-// The clock stands still while the blocking task runs, so no connection reaches the idle timeout.
+// The paused clock does not advance while the blocking task runs, so no connection reaches the idle timeout.
 #[tokio::test(start_paused = true)]
 async fn one_client_cannot_use_all_connections() {
     let server = Server::start(settings());
@@ -768,7 +769,7 @@ async fn workers_exit_on_shutdown() {
     let tasks = server.tasks.take().unwrap();
     tokio::time::timeout(DEADLINE, tasks.spawner().end()).await.unwrap();
     tasks.run_until(std::future::ready(())).await.unwrap();
-    // A process that another test is starting holds copies of all sockets until its exec.
+    // A child process that another test has forked holds copies of all sockets until it calls exec.
     let is_free = || bind(&addresses, server.address.port()).is_ok();
     crate::testing::poll(DEADLINE, "the sockets are free again", is_free).await;
 }

@@ -23,14 +23,14 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Counters;
 use super::backlog::Backlog;
-use super::cache::{Cache, Served};
+use super::cache::{Cache, CacheOutcome};
 use super::responder::Responder;
 use super::shares::Shares;
 use super::slow::{UNUSUAL_WAITING_PER_CLIENT_MAX, UnusualQuestion};
 use super::unusual::error_reply;
 use crate::telemetry::DNS_DOMAIN_QUERY;
 
-/// Questions received with one system call.
+/// Maximum number of queries received with one system call.
 const BATCH_MAX: usize = 32;
 /// Maximum number of consecutive batches that are queued without answering any. Draining the kernel's buffer
 /// has priority, because a full buffer drops the queries of all clients, not only those of the flooding one.
@@ -210,13 +210,13 @@ struct Worker {
     unusual: mpsc::Sender<UnusualQuestion>,
     unusual_of: Shares,
     counters: Arc<Counters>,
-    backlog: Backlog<Waiting>,
+    backlog: Backlog<QueuedQuery>,
     /// Number of queries in the current batch that the cache answered.
     served: u32,
 }
 
-/// A question in the backlog.
-struct Waiting {
+/// A query in the backlog.
+struct QueuedQuery {
     bytes: Vec<u8>,
     peer: SockaddrStorage,
     asked_at: LocalAddress,
@@ -326,7 +326,7 @@ impl Worker {
         let mut lost = 0;
         for (bytes, Datagram { peer, asked_at, .. }) in questions {
             let client = socket_address(peer).map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |peer| peer.ip());
-            let waiting = Waiting { bytes: bytes.to_vec(), peer: *peer, asked_at: *asked_at };
+            let waiting = QueuedQuery { bytes: bytes.to_vec(), peer: *peer, asked_at: *asked_at };
             lost += u64::from(!self.backlog.push(client, waiting));
         }
         if lost > 0 {
@@ -362,7 +362,7 @@ impl Worker {
         answer: &mut Vec<u8>,
     ) {
         if let Some(query) = parse_query(question)
-            && let Served::Answered = self.cache.serve(&query, answer)
+            && let CacheOutcome::Answered = self.cache.serve(&query, answer)
         {
             self.served += 1;
             return;

@@ -1,7 +1,7 @@
 //! Decodes requests that the UDP workers do not understand: valid ones become questions, others get an error reply.
 //!
-//! hickory-server decodes these requests and encodes the refusals. The `tcp` module explains why its `Server` is not
-//! used.
+//! hickory-server decodes these requests and encodes the error replies. The `tcp` module explains why its
+//! `Server` is not used.
 
 use std::net::SocketAddr;
 
@@ -17,18 +17,18 @@ use hickory_server::zone_handler::MessageResponseBuilder;
 
 /// Maximum number of records from a recursor that are added for a client without EDNS (Consul's limit).
 const ADDED_RECORDS_MAX: usize = 5;
-/// Our UDP message size, reported to clients with another version of EDNS.
+/// The UDP payload size advertised in error replies, such as the reply to an unsupported EDNS version.
 const UDP_BYTES: u16 = 1232;
 
 /// A decoded request.
 #[derive(Debug)]
-pub(super) enum Reading {
+pub(super) enum DecodedRequest {
     /// A question that can be answered.
     Question(Head),
     /// An error reply.
     Error(Vec<u8>),
-    /// Not a request. It gets no reply, or two servers could reply to each other endlessly.
-    Noise,
+    /// Not a request. It gets no reply, because two servers could otherwise reply to each other endlessly.
+    NotARequest,
 }
 
 /// Decodes a request.
@@ -37,17 +37,17 @@ pub(super) fn read(
     peer: SocketAddr,
     transport: Transport,
     recursion_available: bool,
-) -> Reading {
+) -> DecodedRequest {
     let is_response = bytes.get(2).is_none_or(|flags| flags & 0x80 != 0);
     if bytes.len() < HEADER_BYTES || is_response {
-        return Reading::Noise;
+        return DecodedRequest::NotARequest;
     }
     let protocol = match transport {
         Transport::Udp => Protocol::Udp,
         Transport::Tcp => Protocol::Tcp,
     };
     let Ok(request) = Request::from_bytes(bytes.to_vec(), peer, protocol) else {
-        return error_reply(bytes, Rcode::FormErr).map_or(Reading::Noise, Reading::Error);
+        return error_reply(bytes, Rcode::FormErr).map_or(DecodedRequest::NotARequest, DecodedRequest::Error);
     };
     if request.metadata.op_code != OpCode::Query {
         return refuse(&request, ResponseCode::NotImp);
@@ -66,7 +66,7 @@ pub(super) fn read(
     let Some(name) = Name::from_labels(query.name().iter()) else {
         return refuse(&request, ResponseCode::FormErr);
     };
-    Reading::Question(Head {
+    DecodedRequest::Question(Head {
         id: request.metadata.id,
         recursion_desired: request.metadata.recursion_desired,
         recursion_available,
@@ -90,11 +90,11 @@ fn client_subnet(edns: &HickoryEdns) -> Option<Vec<u8>> {
     Some(option)
 }
 
-fn refuse(request: &Request, code: ResponseCode) -> Reading {
+fn refuse(request: &Request, code: ResponseCode) -> DecodedRequest {
     // hickory copies the question's bytes. A compressed name could point into the header, which differs in the reply.
     let bytes = request.as_slice();
     if bytes.get(4..6) != Some(&[0, 1]) || question_end(bytes).is_none() {
-        return error_reply(bytes, Rcode::FormErr).map_or(Reading::Noise, Reading::Error);
+        return error_reply(bytes, Rcode::FormErr).map_or(DecodedRequest::NotARequest, DecodedRequest::Error);
     }
     let edns = request.edns.as_ref().map(|_| {
         let mut edns = HickoryEdns::new();
@@ -106,12 +106,14 @@ fn refuse(request: &Request, code: ResponseCode) -> Reading {
     let mut bytes = Vec::new();
     let written = response.destructive_emit(&mut BinEncoder::new(&mut bytes));
     if written.is_ok() {
-        return Reading::Error(bytes);
+        return DecodedRequest::Error(bytes);
     }
-    error_reply(request.as_slice(), Rcode::ServFail).map_or(Reading::Noise, Reading::Error)
+    error_reply(request.as_slice(), Rcode::ServFail)
+        .map_or(DecodedRequest::NotARequest, DecodedRequest::Error)
 }
 
-/// An error reply to bytes that may be malformed: the header and, if it can be copied, the question.
+/// Builds an error reply to a possibly malformed request. The reply has a header and, if it can be copied,
+/// the question.
 pub(super) fn error_reply(request: &[u8], rcode: Rcode) -> Option<Vec<u8>> {
     let header = request.get(..HEADER_BYTES).filter(|header| header[2] & 0x80 == 0)?;
     let question = question_end(request)
@@ -134,7 +136,8 @@ pub(super) fn with_records_of(
     let mut message = Message::from_vec(ours).ok()?;
     let added = Message::from_vec(theirs).ok()?;
     let records_max = if has_edns { usize::MAX } else { ADDED_RECORDS_MAX };
-    // If the recursor truncated its response, so is ours; the client gets the missing records over TCP.
+    // If the recursor's response is truncated, set TC too, so that the client fetches the missing records
+    // over TCP.
     message.metadata.truncation |= added.metadata.truncation;
     let own = message.answers.len();
     message.answers.extend(added.answers.into_iter().take(records_max));
@@ -150,8 +153,8 @@ pub(super) fn with_records_of(
     })
 }
 
-/// Encodes the message with the largest number of records below `too_many` that fits into `bytes_max`, or with none.
-/// This is a binary search, because encoding is slow for names with thousands of records.
+/// Returns the encoding with the most records (fewer than `too_many`) that fits into `bytes_max`, or the
+/// encoding without records if none fits. Uses binary search, because encoding thousands of records is slow.
 fn largest_fitting(
     mut too_many: usize,
     bytes_max: usize,
