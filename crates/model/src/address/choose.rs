@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::variables::{Kind, meaning};
 use super::{AddressSource, Facts, InterfaceAddress, Objection, is_container_interface, objection, template};
 
-/// Outcome for one candidate.
+/// The outcome for one candidate address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// This address is advertised.
@@ -22,7 +22,7 @@ pub enum Verdict {
 pub struct Considered {
     /// The address, or the invalid text where one was expected.
     pub address: String,
-    /// The interface, or the variable and its file.
+    /// Where the address was found: an interface, or a variable and its file.
     pub origin: String,
     pub verdict: Verdict,
 }
@@ -45,7 +45,7 @@ pub struct Choice {
     pub address: IpAddr,
     /// A description of where it was found: `COREOS_PRIVATE_IPV4 in /etc/environment`.
     pub reason: String,
-    /// Something that the operator should check although an address was found.
+    /// A warning for the operator about the chosen address.
     pub warning: Option<String>,
     /// All candidates.
     pub considered: Vec<Considered>,
@@ -90,16 +90,18 @@ pub fn choose(source: &AddressSource, facts: &Facts) -> Result<Choice, Refusal> 
     };
     search.rest();
     match found {
-        Ok(Found { address, reason, warning }) => {
+        Ok(SelectedAddress { address, reason, warning }) => {
             Ok(Choice { address, reason, warning, considered: search.considered })
         }
-        Err(Missing { reason, advice }) => Err(Refusal { reason, advice, considered: search.considered }),
+        Err(SearchFailure { reason, advice }) => {
+            Err(Refusal { reason, advice, considered: search.considered })
+        }
     }
 }
 
 /// Chooses the machine's only private IPv4 address, which is Consul's default. If there are several, Consul
-/// fails; this function picks that of the default route, because it is the only one that machines in other
-/// networks can reach.
+/// fails. This function instead picks the default route's address, which is the only one that machines in
+/// other networks can reach.
 fn choose_private(facts: &Facts) -> Result<Choice, Refusal> {
     let wanted = |address: &IpAddr| matches!(address, IpAddr::V4(v4) if v4.is_private());
     only(
@@ -182,18 +184,18 @@ fn only(
     }
 }
 
-struct Found {
+struct SelectedAddress {
     address: IpAddr,
     reason: String,
     warning: Option<String>,
 }
 
-struct Missing {
+struct SearchFailure {
     reason: String,
     advice: String,
 }
 
-impl Missing {
+impl SearchFailure {
     fn new(reason: impl Into<String>, advice: impl Into<String>) -> Self {
         Self { reason: reason.into(), advice: advice.into() }
     }
@@ -220,18 +222,18 @@ impl Search<'_> {
     }
 
     /// Chooses `address` unless there is an objection to it, and records the verdict.
-    fn usable(&mut self, address: IpAddr, reason: String) -> Option<Found> {
+    fn usable(&mut self, address: IpAddr, reason: String) -> Option<SelectedAddress> {
         if let Some(objection) = objection(address, self.facts) {
             self.note(address, self.origin_of(address), Verdict::Refused(objection));
             return None;
         }
         self.settle(address);
-        Some(Found { address, reason, warning: None })
+        Some(SelectedAddress { address, reason, warning: None })
     }
 
     /// Chooses an address from the environment files. If `here` is set, it must be assigned to a local
     /// interface.
-    fn written(&mut self, kind: Kind, here: bool) -> Result<Found, Missing> {
+    fn written(&mut self, kind: Kind, here: bool) -> Result<SelectedAddress, SearchFailure> {
         let mut written: Vec<(usize, usize, String, &str)> = Vec::new();
         for (position, (path, variables)) in self.facts.files.iter().enumerate() {
             for variable in variables.iter().flatten() {
@@ -257,7 +259,7 @@ impl Search<'_> {
                     let warning = (kind == Kind::Private && !is_here).then(|| {
                         format!("{origin} is {address}, but no interface of this machine has that address")
                     });
-                    found = Some(Found { address, reason: origin.clone(), warning });
+                    found = Some(SelectedAddress { address, reason: origin.clone(), warning });
                     Verdict::Chosen
                 }
                 _ => Verdict::PassedOver,
@@ -275,7 +277,7 @@ impl Search<'_> {
                 None => format!("{path} (missing)"),
             });
             let files = files.collect::<Vec<_>>().join(", ");
-            Missing::new(
+            SearchFailure::new(
                 format!("no usable {word} address is set in {files}"),
                 format!(
                     "add {name}=ADDRESS to /etc/environment, start coreos-metadata.service or afterburn.service on \
@@ -285,7 +287,7 @@ impl Search<'_> {
         })
     }
 
-    fn automatic(&mut self) -> Result<Found, Missing> {
+    fn automatic(&mut self) -> Result<SelectedAddress, SearchFailure> {
         if let Ok(found) = self.written(Kind::Private, true) {
             return Ok(found);
         }
@@ -308,7 +310,7 @@ impl Search<'_> {
                 return self.usable(address, reason.to_owned()).ok_or_else(Self::no_default_route);
             }
             if !usable.is_empty() {
-                return Err(Missing::new(
+                return Err(SearchFailure::new(
                     "there is no default route, and several addresses are usable",
                     "specify an interface (`interface:NAME`) or an IP address",
                 ));
@@ -317,21 +319,21 @@ impl Search<'_> {
         Err(Self::no_default_route())
     }
 
-    fn no_default_route() -> Missing {
-        Missing::new(
+    fn no_default_route() -> SearchFailure {
+        SearchFailure::new(
             "this machine has no address that other machines can use",
             "wait for the network (network-online.target), or specify an IP address",
         )
     }
 
-    fn interface(&mut self, name: &str) -> Result<Found, Missing> {
+    fn interface(&mut self, name: &str) -> Result<SelectedAddress, SearchFailure> {
         let mut own: Vec<&InterfaceAddress> =
             self.facts.addresses.iter().filter(|entry| entry.interface == name).collect();
         if own.is_empty() {
             let mut names: Vec<&str> =
                 self.facts.addresses.iter().map(|entry| entry.interface.as_str()).collect();
             names.dedup();
-            return Err(Missing::new(
+            return Err(SearchFailure::new(
                 format!("there is no interface {name} with an address"),
                 format!("interfaces with addresses are: {}", names.join(", ")),
             ));
@@ -343,16 +345,17 @@ impl Search<'_> {
                 return Ok(found);
             }
         }
-        Err(Missing::new(
+        Err(SearchFailure::new(
             format!("no address of {name} can be used by other machines"),
             "specify another interface, or an IP address to skip these checks",
         ))
     }
 
-    fn template(&mut self, text: &str) -> Result<Found, Missing> {
+    fn template(&mut self, text: &str) -> Result<SelectedAddress, SearchFailure> {
         let advice = "`corediscover address '{{ … }}'` shows the output of a template";
-        let result = template::expand(text, self.facts)
-            .map_err(|error| Missing::new(format!("cannot evaluate the template {text}: {error}"), advice))?;
+        let result = template::expand(text, self.facts).map_err(|error| {
+            SearchFailure::new(format!("cannot evaluate the template {text}: {error}"), advice)
+        })?;
         let words: Vec<&str> = result.split_whitespace().collect();
         let [word] = words[..] else {
             let what = if words.is_empty() {
@@ -360,16 +363,19 @@ impl Search<'_> {
             } else {
                 format!("several addresses: {result}")
             };
-            return Err(Missing::new(
+            return Err(SearchFailure::new(
                 format!("the template {text} yields {what}"),
                 "append `| limit 1` or `| attr \"address\"` to use only the first address",
             ));
         };
         let address = word.parse::<IpAddr>().map_err(|_| {
-            Missing::new(format!("the template {text} yields `{word}`, which is not an address"), advice)
+            SearchFailure::new(
+                format!("the template {text} yields `{word}`, which is not an address"),
+                advice,
+            )
         })?;
         self.usable(address, format!("the template {text}")).ok_or_else(|| {
-            Missing::new(
+            SearchFailure::new(
                 format!("the template {text} yields an address that other machines cannot use"),
                 "specify an IP address to skip these checks",
             )
@@ -385,7 +391,7 @@ impl Search<'_> {
             }
             let is_inner = is_container_interface(&entry.interface, self.facts);
             let verdict = match objection(entry.address, self.facts) {
-                // Every running container adds such an interface: leave them out.
+                // Every running container adds an interface with a link-local address; omit those.
                 Some(Objection::LinkLocal) if is_inner => continue,
                 Some(objection) => Verdict::Refused(objection),
                 None => Verdict::PassedOver,

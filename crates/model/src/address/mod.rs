@@ -48,7 +48,7 @@ pub struct InterfaceAddress {
     pub flags: Flags,
 }
 
-/// Everything that the choice depends on.
+/// The machine's network configuration and address files, from which an address is chosen.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Facts {
     /// Addresses of all interfaces, in the kernel's order.

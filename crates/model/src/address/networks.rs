@@ -74,7 +74,7 @@ const RFCS: [(u32, &[&str]); 12] = [
     (6666, &["100::/64"]),
     (6890, SPECIAL),
 ];
-/// The blocks of RFC 6890. `2001::/16` is as wide as in go-sockaddr.
+/// The blocks of RFC 6890. `2001::/16` is wider than in the RFC, to match go-sockaddr.
 const SPECIAL: &[&str] = &[
     "0.0.0.0/8",
     "10.0.0.0/8",
@@ -122,7 +122,7 @@ fn is_in(address: IpAddr, blocks: &[&str]) -> bool {
     blocks.iter().filter_map(|block| block.parse::<Network>().ok()).any(|block| block.contains(address))
 }
 
-/// Whether this address is in a block of that RFC; `None` for an RFC that is not in the table.
+/// Whether `address` is in a block reserved by RFC `number`. Returns `None` if the RFC is not in the table.
 pub fn is_of_rfc(number: u32, address: IpAddr) -> Option<bool> {
     let (_, blocks) = RFCS.iter().find(|(rfc, _)| *rfc == number)?;
     Some(is_in(address, blocks))
@@ -143,7 +143,6 @@ pub fn is_forwarded(address: IpAddr) -> bool {
     !is_in(address, NOT_FORWARDED)
 }
 
-/// Whether an address is link-local.
 pub fn is_link_local(address: IpAddr) -> bool {
     is_in(address, &["169.254.0.0/16", "fe80::/10"])
 }

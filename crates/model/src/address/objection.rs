@@ -9,7 +9,7 @@ use super::networks::is_link_local;
 /// Why other machines cannot use an address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Objection {
-    /// Not an address at all.
+    /// The value is not an IP address.
     NoAddress,
     /// `0.0.0.0` or `::`.
     Wildcard,
@@ -76,8 +76,8 @@ pub fn objection(address: IpAddr, facts: &Facts) -> Option<Objection> {
 }
 
 /// Whether an interface belongs to a local container network: it has a name that Docker, Podman, CNI, LXC or
-/// libvirt uses, or it is a bridge without an external port. The interface of the default route never counts,
-/// whatever its name, because inside a container a tunnel may be called `docker0`.
+/// libvirt uses, or it is a bridge without an external port. The interface of the default route is always
+/// excluded, whatever its name, because inside a container a tunnel may be called `docker0`.
 pub fn is_container_interface(name: &str, facts: &Facts) -> bool {
     if facts.default_interface.as_deref() == Some(name) {
         return false;

@@ -1,4 +1,4 @@
-//! Where a machine gets its advertised address from.
+//! Parses the address source, the setting that selects how a machine finds its advertise address.
 
 use std::fmt;
 use std::str::FromStr;
@@ -32,7 +32,7 @@ pub enum AddressSourceError {
     Template(#[from] template::TemplateError),
 }
 
-/// Where a machine gets its advertised address from.
+/// The method by which a machine finds its advertise address.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum AddressSource {
     /// The private address that coreos-cloudinit, coreos-metadata or Afterburn wrote to a file.
@@ -57,7 +57,8 @@ impl AddressSource {
         }
     }
 
-    /// The placeholder that coreos-cloudinit replaces with the address. It supports only these two.
+    /// The placeholder that coreos-cloudinit replaces with the address. coreos-cloudinit supports only
+    /// `$public_ipv4` and `$private_ipv4`.
     pub fn substitution(&self) -> &'static str {
         match self {
             Self::Public => "$public_ipv4",
@@ -102,7 +103,7 @@ impl FromStr for AddressSource {
     }
 }
 
-/// Validates an interface name. Its characters need no quoting in systemd units and shells.
+/// Validates an interface name. Only characters that need no quoting in systemd units and shells are allowed.
 ///
 /// # Errors
 /// Fails if the name is invalid.

@@ -1,4 +1,4 @@
-//! Machines with different interfaces and files, and the address that each advertises.
+//! Tests of address selection on machines with different interfaces and address files.
 
 use std::net::IpAddr;
 
@@ -8,7 +8,7 @@ use super::{
     AddressSource, Choice, Facts, Flags, InterfaceAddress, Refusal, choose, choose_default, choose_public_v6,
 };
 
-/// `eth0 10.0.0.1/24`, optionally followed by `loopback` or `down`.
+/// Parses `eth0 10.0.0.1/24`, optionally followed by `loopback` or `down`.
 pub(super) fn entry(text: &str) -> InterfaceAddress {
     let words: Vec<&str> = text.split(' ').collect();
     let (address, prefix) = words[1].split_once('/').unwrap();
@@ -64,7 +64,7 @@ fn chosen(source: &str, facts: &Facts, address: &str, reason: &str) -> Choice {
 
 #[track_caller]
 fn refused(source: &str, facts: &Facts, parts: &[&str]) -> Refusal {
-    let refusal = choose(&source.parse().unwrap(), facts).expect_err("nothing can be chosen");
+    let refusal = choose(&source.parse().unwrap(), facts).expect_err("address selection should fail");
     let text = format!("{refusal}\n{}", refusal.advice);
     for part in parts {
         assert!(text.contains(part), "`{part}` is not in: {text}");

@@ -1,11 +1,12 @@
 //! Address variables in files: `/etc/environment` of old CoreOS, and the files of coreos-metadata and Afterburn.
 //!
-//! Each cloud has its own variable names (Afterburn, `docs/usage/attributes.md` and `legacy-attributes.md`).
+//! Each cloud has its own variable names; see `docs/usage/attributes.md` and `legacy-attributes.md` in
+//! Afterburn's repository.
 
 /// Size limit for these files. Typical ones have a dozen short lines.
 pub const FILE_BYTES_MAX: usize = 64 << 10;
 
-/// One assignment.
+/// One `NAME=value` assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Variable {
     pub name: String,
@@ -32,7 +33,7 @@ const CLOUDINIT: [(&str, Kind); 4] = [
 /// Variable name prefixes: `COREOS_` for coreos-metadata and for Afterburn on Flatcar, `AFTERBURN_` for
 /// Afterburn elsewhere.
 const PREFIXES: [&str; 2] = ["COREOS_", "AFTERBURN_"];
-/// The names after the prefix, by rank: IPv4 before IPv6, which is Consul's preference.
+/// Variable names without their prefix, in order of preference. As in Consul, IPv4 comes before IPv6.
 const CLOUDS: [(&str, Kind); 36] = [
     ("ALIYUN_IPV4_PRIVATE", Kind::Private),
     ("AWS_IPV4_LOCAL", Kind::Private),
@@ -85,8 +86,8 @@ pub fn meaning(name: &str) -> Option<(Kind, usize)> {
     })
 }
 
-/// The assignments of a file, as systemd's `EnvironmentFile=` reads them: `NAME=value`, quoted or not, `#` comments.
-/// The last assignment to a name wins. Other lines are ignored.
+/// Parses a file as systemd's `EnvironmentFile=` does: `NAME=value` lines, quoted or not, and `#` comments. A
+/// later assignment overrides an earlier one. Other lines are ignored.
 pub fn parse(text: &str) -> Vec<Variable> {
     let mut found: Vec<Variable> = Vec::new();
     for line in text.lines() {

@@ -17,7 +17,7 @@ pub struct Item<'a> {
     pub lines: &'a Lines,
 }
 
-/// The result of a type conversion. The error is a message such as "a whole number is expected, not \"x\"".
+/// The result of a type conversion. The error is a message such as `expected a whole number, got "x"`.
 pub type Converted<T> = Result<T, String>;
 
 impl<'a> Item<'a> {
@@ -126,7 +126,7 @@ impl<'a> Item<'a> {
             Value::Array(_) => "a list".to_owned(),
             scalar => scalar.to_string(),
         };
-        format!("{wanted} is expected, not {found}")
+        format!("expected {wanted}, got {found}")
     }
 }
 
@@ -165,9 +165,9 @@ mod tests {
         assert_eq!((item("\"True\"").boolean(), item("0").boolean()), (Ok(true), Ok(false)));
         assert_eq!(item("\"10s\"").duration(), Ok(Duration::from_secs(10)));
         assert_eq!(item("0").duration(), Ok(Duration::ZERO));
-        assert_eq!(item("10").duration().unwrap_err(), "10 is no duration: write \"10s\"");
-        assert_eq!(item("\"30\"").duration().unwrap_err(), "30 is no duration: write \"30s\"");
-        assert_eq!(item("\"x\"").number().unwrap_err(), "a whole number is expected, not \"x\"");
+        assert_eq!(item("10").duration().unwrap_err(), "10 is not a duration: write \"10s\"");
+        assert_eq!(item("\"30\"").duration().unwrap_err(), "30 is not a duration: write \"30s\"");
+        assert_eq!(item("\"x\"").number().unwrap_err(), "expected a whole number, got \"x\"");
         let nothing = json!([null, false, "", [], {}, 0, -1, "false", {"enabled": false, "keys": [""]}]);
         assert!(!Item { value: &nothing, lines: &lines }.asks_for_something());
         assert!(item(r#"{"a": [0, {"b": "x"}]}"#).asks_for_something());

@@ -1,8 +1,8 @@
-//! A JSON parser that tracks line numbers and detects duplicate keys, of which `serde_json` silently keeps
-//! the last.
+//! A JSON parser that tracks line numbers and detects duplicate keys (`serde_json` silently keeps the last
+//! one).
 //!
-//! Comments are skipped although JSON has none: users write them, and skipping them changes the meaning of no
-//! valid file.
+//! Comments are accepted even though JSON does not define them, because users write them and accepting them
+//! does not change the meaning of any valid file.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -209,7 +209,7 @@ fn line_length(text: &str) -> usize {
     text.find('\n').unwrap_or(text.len())
 }
 
-/// The length of the string at the beginning of the text, with its quotes.
+/// Returns the length of the JSON string at the start of `text`, including its quotes.
 fn string_length(text: &str) -> usize {
     let mut is_escaped = false;
     for (position, byte) in text.bytes().enumerate().skip(1) {

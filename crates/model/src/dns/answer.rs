@@ -26,11 +26,10 @@ pub struct View<'a> {
     pub catalog: &'a Catalog,
     /// The zones that we serve.
     pub zones: &'a Zones,
-    /// The DNS settings.
     pub policy: &'a Policy,
-    /// Catalog keys of nodes that gossip considers dead, although their checks are not critical yet.
+    /// Catalog keys of nodes that gossip has marked as failed, although their checks are not critical yet.
     pub hidden: &'a BTreeSet<Arc<str>>,
-    /// The node of this agent.
+    /// The name of this agent's node.
     pub agent: &'a str,
     /// The client's address, if it is known. Only some prepared queries need it ([`super::depends_on_client`]).
     pub client: Option<IpAddr>,
@@ -42,8 +41,8 @@ pub struct View<'a> {
     pub queries: Option<Queries<'a>>,
 }
 
-/// Prepared queries under ACLs. Executing one needs no permission, but it finds only what its own token may
-/// read.
+/// Prepared queries when ACLs are enabled. Executing a query needs no permission, but it returns only the
+/// instances that the query's own token may read.
 #[derive(Debug, Clone, Copy)]
 pub struct Queries<'a> {
     /// All prepared queries.
@@ -109,15 +108,12 @@ pub enum Outside {
 /// An answer, before it gets its message ID and is truncated to size.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// The response code.
     pub rcode: Rcode,
     /// Whether we are authoritative for the name.
     pub authoritative: bool,
     /// The TC flag: records were omitted, and the client should retry over TCP.
     pub truncated: bool,
-    /// The answer section.
     pub answers: Vec<Record>,
-    /// The authority section.
     pub authority: Vec<Record>,
     /// The additional section, such as the addresses of names in the answer.
     pub additional: Vec<Record>,
@@ -176,8 +172,8 @@ fn not_ours() -> Answer {
     Answer { authoritative: false, outside: Outside::Question, ..Answer::empty(Rcode::Refused) }
 }
 
-/// Builds a negative answer: NODATA if the name or one below it `exists`, otherwise NXDOMAIN. Resolvers may
-/// take NXDOMAIN to cover all names below it too (RFC 8020).
+/// Builds a negative answer: NODATA if `exists` (the name or a name below it exists), otherwise NXDOMAIN. The
+/// distinction matters because resolvers may apply NXDOMAIN to all names below it too (RFC 8020).
 pub(super) fn nothing(view: &View<'_>, question: &Question, exists: bool) -> Answer {
     let rcode = if exists { Rcode::NoError } else { Rcode::NxDomain };
     with_soa(view, question, Answer::empty(rcode))
@@ -205,7 +201,7 @@ fn soa(view: &View<'_>, question: &Question) -> Record {
 }
 
 /// Returns NS and glue records for up to three healthy servers, in random order. Other name servers reject
-/// invalid host names such as `core_1`, so such nodes get an `addr` name instead.
+/// invalid host names such as `core_1`, so such nodes get a `<hex>.addr` name instead.
 fn name_servers(view: &View<'_>, question: &Question) -> (Vec<Record>, Vec<Record>) {
     let ttl = seconds(view.policy.node_ttl);
     let zone = &question.zone;
@@ -307,7 +303,7 @@ fn service(view: &View<'_>, question: &Question, name: &str, tag: Option<&str>, 
     of_instances(view, question, &instances, view.policy.ttl_of_service(name), depth)
 }
 
-/// The records of these instances, in their order.
+/// Builds the answer for these instances, preserving their order.
 pub(super) fn of_instances(
     view: &View<'_>,
     question: &Question,
@@ -326,8 +322,8 @@ pub(super) fn of_instances(
     if answer.answers.is_empty() { with_soa(view, question, answer) } else { answer }
 }
 
-/// Whether a name below this one resolves to a service: `_web._tcp` is below `_tcp`, and the tag `v1.2` is
-/// below `2`.
+/// Whether a name below this one resolves to a service. For example, `_web._tcp` is below `_tcp`, and
+/// `v1.2.web` (tag `v1.2`) is below `2.web`.
 fn has_names_below(view: &View<'_>, name: &str, tag: Option<&str>) -> bool {
     let Some(tag) = tag else { return name.starts_with('_') };
     let is_below = |own: &String| {

@@ -20,16 +20,14 @@ const TCP_ANSWERS_MAX: usize = 4096;
 /// Maximum number of SRV records that fit in a TCP answer.
 const TCP_SRV_ANSWERS_MAX: usize = 1024;
 
-/// The client's transport. Its announced UDP size is in the [`Head`].
+/// The transport over which a query arrived. The client's announced UDP size is in [`Head`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transport {
-    /// UDP.
     Udp,
-    /// TCP.
     Tcp,
 }
 
-/// Largest answer for this transport and the size that the client announced with EDNS.
+/// Returns the maximum answer size for a transport, given the UDP size that the client announced with EDNS.
 pub fn bytes_max(transport: Transport, edns: Option<u16>) -> usize {
     match transport {
         Transport::Udp => edns.map_or(UDP_BYTES, |size| usize::from(size).clamp(UDP_BYTES, UDP_BYTES_MAX)),
@@ -51,9 +49,9 @@ pub fn fit(answer: &mut Answer, head: &Head, transport: Transport, policy: &Poli
         Transport::Tcp if head.kind == RecordType::SRV => (TCP_SRV_ANSWERS_MAX, TCP_BYTES_MAX),
         Transport::Tcp => (TCP_ANSWERS_MAX, TCP_BYTES_MAX),
     };
-    // Without EDNS, an old forwarder may pass the answer on without name compression, so the uncompressed
-    // size applies. It applies only if records are dropped anyway; otherwise a client could lose an instance
-    // of a small service.
+    // For a client without EDNS, an old forwarder may pass the answer on without name compression, so measure
+    // the uncompressed size. Do so only if records are dropped anyway; otherwise a small service could lose
+    // an instance.
     let is_full_size = is_small && before > count_max;
     let measure_compressed = !is_full_size && !policy.disable_compression;
     let measure = |answer: &Answer| encode(answer, head, measure_compressed).len();

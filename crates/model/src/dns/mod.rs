@@ -1,6 +1,6 @@
-//! DNS without the network: turns questions and the catalog into records, and records into bytes.
+//! DNS logic without I/O: computes the records that answer a question from the catalog, and encodes them.
 //!
-//! Sockets, recursors and caches are in `agent::dns`. The names and answers are those of Consul.
+//! Sockets, recursors and caches are in `agent::dns`. Names and answers are compatible with Consul.
 
 mod answer;
 mod limit;

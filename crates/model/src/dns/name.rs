@@ -10,7 +10,7 @@ pub(super) const NAME_BYTES_MAX: usize = 255;
 
 /// The error for a string that is not a valid domain name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not a domain name: labels have 1 to 63 bytes, a name at most 255")]
+#[error("`{0}` is not a domain name: each label must be 1 to 63 bytes long, and the whole name at most 255")]
 pub struct NameError(pub String);
 
 /// A domain name: `\x03web\x07service\x06consul\x00`. Equality is case-sensitive; see [`Name::is_same`].

@@ -11,9 +11,9 @@ pub(super) const UDP_ANSWERS_MAX: usize = 8;
 pub struct SoaPolicy {
     /// Interval at which secondary servers check for changes.
     pub refresh: Duration,
-    /// Interval at which they retry after a failure.
+    /// Interval at which secondary servers retry after a failed refresh.
     pub retry: Duration,
-    /// Time without contact after which they stop answering.
+    /// Time without contact after which secondary servers stop answering for the zone.
     pub expire: Duration,
     /// How long a negative answer may be cached. Also the TTL of the SOA record.
     pub min_ttl: Duration,
@@ -40,7 +40,7 @@ pub struct Policy {
     pub service_ttl: BTreeMap<String, Duration>,
     /// The zone's SOA.
     pub soa: SoaPolicy,
-    /// Leave out instances with a warning.
+    /// Omit instances whose status is warning.
     pub only_passing: bool,
     /// Set the TC flag if answers were left out.
     pub enable_truncate: bool,

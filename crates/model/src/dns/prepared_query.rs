@@ -17,7 +17,7 @@ pub fn depends_on_client(catalog: &Catalog, question: &Question) -> bool {
 /// Answers a question for a prepared query by its name or id.
 pub(super) fn prepared_query(view: &View<'_>, question: &Question, name: &str, depth: usize) -> Answer {
     let queries = view.prepared_queries();
-    // `_web._tcp` is below `_tcp`.
+    // A name such as `_tcp` has names like `_web._tcp` below it.
     let has_names_below = || name.starts_with('_') || queries.has_name_below(name);
     let query = match queries.resolve(name) {
         Ok(Some(query)) => query,

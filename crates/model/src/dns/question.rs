@@ -8,16 +8,16 @@ use super::record::RecordType;
 /// The zones that we serve.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Zones {
-    /// The main zone (`consul.`). Names in reverse answers are in it too.
+    /// The primary zone (`consul.`). PTR records also point to names in this zone.
     pub primary: Name,
     /// A second name for the same zone.
     pub alternative: Option<Name>,
-    /// Our datacenter's name.
+    /// The name of the local datacenter.
     pub datacenter: String,
 }
 
 impl Zones {
-    /// The zone of this name. If one zone is within the other, the longer one.
+    /// Returns the zone that contains `name`. If both zones do, returns the more specific one.
     pub fn of(&self, name: &Name) -> Option<&Name> {
         let zones = std::iter::once(&self.primary).chain(&self.alternative);
         zones.filter(|zone| name.is_in(zone)).max_by_key(|zone| zone.label_count())
@@ -42,7 +42,7 @@ pub enum Target {
     Query(String),
     /// An address that is encoded in the name.
     Address(IpAddr),
-    /// A name in `in-addr.arpa` or `ip6.arpa`; `None` if it stands for no address.
+    /// A name in `in-addr.arpa` or `ip6.arpa`; `None` if it does not encode a valid address or prefix.
     Reverse(Option<Network>),
     /// An empty non-terminal: a name without records but with names below it, such as `service.consul`.
     /// Resolvers that use QNAME minimisation (RFC 9156) query these names too, and stop at NXDOMAIN.
@@ -96,7 +96,6 @@ pub struct Question {
 }
 
 impl Question {
-    /// Parses a question.
     pub fn parse(name: &Name, kind: RecordType, zones: &Zones) -> Self {
         let (zone, target) = match zones.of(name) {
             Some(zone) => (zone, in_zone(name, kind, zone, &zones.datacenter)),
@@ -136,7 +135,7 @@ fn has_names_below(labels: &[String], datacenter: &str) -> bool {
         [] => true,
         [word] if word == "dc" => !has_datacenter,
         [word] if matches!(word.as_str(), "service" | "node" | "query" | "addr") => true,
-        // `_web._tcp.consul` has records of type SRV only.
+        // `_web._tcp.consul` exists, but has only SRV records.
         [names @ .., protocol] => {
             names.len() <= 1 && protocol.starts_with('_') && names.iter().all(|name| name.starts_with('_'))
         }
@@ -185,7 +184,8 @@ fn service(first: &[String], last: &str) -> Target {
     Target::Service { name: last.to_owned(), tag }
 }
 
-/// As in RFC 2782, `_name._tcp` is the query `name`; other dots belong to the name.
+/// Returns the name of a prepared query. The RFC 2782 form `_name._tcp` refers to the query `name`; in any
+/// other form the dots are part of the name.
 fn query(parts: &[String]) -> String {
     match parts {
         [name, protocol] if protocol.starts_with('_') => {

@@ -16,9 +16,9 @@ impl RecordType {
     pub const NS: Self = Self(2);
     /// Alias of another name.
     pub const CNAME: Self = Self(5);
-    /// Start of a zone.
+    /// Start of authority.
     pub const SOA: Self = Self(6);
-    /// Name of an address.
+    /// Pointer from an address to a name, for reverse lookups.
     pub const PTR: Self = Self(12);
     /// Text.
     pub const TXT: Self = Self(16);
@@ -79,9 +79,9 @@ pub struct Soa {
     pub serial: u32,
     /// Interval at which secondary servers check for changes.
     pub refresh: u32,
-    /// Interval at which they retry after a failure.
+    /// Interval at which secondary servers retry after a failed refresh.
     pub retry: u32,
-    /// Time without contact after which they stop answering.
+    /// Time without contact after which secondary servers stop answering for the zone.
     pub expire: u32,
     /// How long a negative answer may be cached.
     pub minimum: u32,
@@ -100,7 +100,6 @@ pub enum RecordData {
         priority: u16,
         /// Share of clients, among hosts with the same priority.
         weight: u16,
-        /// Port.
         port: u16,
         /// Host name.
         target: Name,
@@ -113,7 +112,7 @@ pub enum RecordData {
     Ns(Name),
     /// Start of authority.
     Soa(Box<Soa>),
-    /// Name of an address.
+    /// Pointer from an address to a name, for reverse lookups.
     Ptr(Name),
 }
 
@@ -152,7 +151,7 @@ impl RecordData {
 pub struct Record {
     /// The owner name.
     pub name: Name,
-    /// How long it may be cached, in seconds.
+    /// How long the record may be cached, in seconds.
     pub ttl: u32,
     pub data: RecordData,
 }

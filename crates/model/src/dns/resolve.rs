@@ -22,7 +22,7 @@ pub(super) fn node_name(view: &View<'_>, zone: &Name, node: &str) -> Option<Name
     zone.under(&format!("{node}.node.{}", view.zones.datacenter))
 }
 
-/// `<hexadecimal digits>.addr.<datacenter>.<zone>`: a name that every address has.
+/// Returns `<hex digits>.addr.<datacenter>.<zone>`, the synthetic name of an IP address.
 pub(super) fn address_name(view: &View<'_>, zone: &Name, address: IpAddr) -> Option<Name> {
     let digits = match address {
         IpAddr::V4(address) => format!("{:08x}", address.to_bits()),
@@ -97,7 +97,7 @@ pub(super) fn host_records(
     found
 }
 
-/// The address records of a name: from our own zone, or left to a recursor.
+/// Looks up the address records of a name in our zones. Any other name is left to a recursor.
 pub(super) fn follow(view: &View<'_>, target: &Name, kind: RecordType, depth: usize) -> Resolved {
     let nothing = |outside| Resolved { records: Vec::new(), outside };
     if depth >= NAMES_FOLLOWED_MAX {

@@ -224,7 +224,7 @@ fn head_of(name: &Name, kind: RecordType, edns: Option<u16>) -> Head {
     }
 }
 
-/// Runs a scenario. Its blocks are set-up lines and one `dig`, then `----`, the answer and an empty line.
+/// Runs a scenario. Each block has set-up lines, one `dig` line, `----`, the expected answer and an empty line.
 fn replay(text: &str) -> String {
     let mut world = World::new();
     let mut output = String::new();

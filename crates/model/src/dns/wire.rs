@@ -11,7 +11,7 @@ use super::record::{Record, RecordData, RecordType};
 
 /// Size of the message header (RFC 1035 §4.1.1).
 pub const HEADER_BYTES: usize = 12;
-/// Largest message over TCP. The length has 16 bits.
+/// Maximum message size over TCP, where the length prefix has 16 bits.
 pub const MESSAGE_BYTES_MAX: usize = 65_535;
 /// Maximum length of one string in a TXT record (RFC 1035 §3.3).
 const TEXT_BYTES_MAX: usize = 255;
@@ -40,7 +40,6 @@ pub struct Query<'a> {
 }
 
 impl Query<'_> {
-    /// The name.
     pub fn to_name(&self) -> Name {
         Name::from_checked_wire(self.name)
     }
@@ -161,7 +160,7 @@ fn parse_opt(bytes: &[u8]) -> Option<u16> {
     Some(u16::from_be_bytes([*high, *low]))
 }
 
-/// The end of the first question; `None` if its name is invalid or compressed.
+/// Returns the offset just past the first question, or `None` if its name is invalid or compressed.
 pub fn question_end(message: &[u8]) -> Option<usize> {
     let mut at = HEADER_BYTES;
     loop {
@@ -188,7 +187,7 @@ pub fn encode_query(name: &Name, kind: RecordType) -> Vec<u8> {
     bytes
 }
 
-/// Encodes an answer.
+/// Encodes an answer in wire format.
 pub fn encode(answer: &Answer, head: &Head, compress: bool) -> Vec<u8> {
     let mut writer = Writer { bytes: Vec::with_capacity(512), names: HashMap::new(), compress };
     writer.u16(head.id);
@@ -238,7 +237,7 @@ impl<'a> Writer<'a> {
         self.bytes.extend_from_slice(&value.to_be_bytes());
     }
 
-    /// Writes a name. If `short`, a pointer to an earlier name may be used.
+    /// Writes a name. If `short` is set, the name may be compressed with a pointer to an earlier one.
     fn name(&mut self, name: &'a Name, short: bool) {
         let mut rest = name.as_wire();
         while let Some(&length) = rest.first().filter(|length| **length > 0) {

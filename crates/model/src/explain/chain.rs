@@ -1,4 +1,4 @@
-//! Builds the chain of one instance or node from the agent's data.
+//! Builds the chain of steps, from container to DNS, that explains one service instance or node.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ use crate::names::is_dns_label;
 use crate::registration::address::is_loopback;
 use crate::url::escape;
 
-/// The kind of DNS lookup, which determines the instances in the answer.
+/// The kind of DNS lookup, which determines which instances are in the answer.
 pub(super) enum LookupKind<'a> {
     /// A service lookup, optionally filtered by a tag.
     Service(Option<&'a str>),
@@ -178,7 +178,7 @@ fn catalog(facts: &Facts<'_>, is_listed: bool) -> Link {
     } else {
         (
             "there is no leader, so the catalog cannot accept changes",
-            "run `corediscover doctor` to see what needs to be started",
+            "run `corediscover doctor` to see which servers need to be started",
         )
     };
     Link::missing(Step::Catalog, text, remedy)
@@ -194,7 +194,7 @@ fn replica(facts: &Facts<'_>) -> Link {
         format!("this agent last had contact with a leader {} ago", roughly(facts.last_contact))
     };
     let text = format!("there is no leader: {age}, so later changes are missing");
-    Link::doubtful(Step::Replica, text, "run `corediscover doctor` to see what needs to be started")
+    Link::doubtful(Step::Replica, text, "run `corediscover doctor` to see which servers need to be started")
 }
 
 /// Returns the reason why DNS omits an instance from its service's answer, or `None` if it is included.
@@ -217,7 +217,7 @@ fn in_service(service: &Service, tag: Option<&str>, is_found: bool) -> Option<Li
         .then(|| Link::missing(Step::Dns, "omitted from DNS answers until the problem above is fixed", ""))
 }
 
-/// Builds the DNS link for an address that clients receive. `row` is the instance's node.
+/// Builds the DNS step of a chain for the address that clients receive. `row` is the instance's node.
 fn reachable(address: &str, row: Option<&NodeRow>) -> Link {
     if address.parse::<IpAddr>().is_ok() {
         let machine = row.map_or("", |row| &row.node.address);

@@ -1,4 +1,4 @@
-//! Builds the check link of a chain: the check that keeps an instance out of DNS, and how to fix it.
+//! Builds the check step of a chain, which names the check that keeps an instance out of DNS and how to fix it.
 
 use std::sync::Arc;
 

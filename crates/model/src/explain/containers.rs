@@ -1,5 +1,5 @@
-//! Adds the relevant Docker containers of one machine to an explanation. The agent only has data on
-//! registered ones.
+//! Adds one machine's Docker containers to an explanation. This needs data from Docker, because the agent has
+//! no record of unregistered containers.
 
 use super::instances::is_id;
 use super::report::{Chain, Explanation, Kind, Link, Step};
@@ -57,8 +57,8 @@ fn is_named(explanation: &Explanation, facts: &Facts) -> bool {
     facts.name == explanation.name || is_id(&facts.id, &explanation.name)
 }
 
-/// Whether the requested name refers to this container, or to a service that it provides or is meant to
-/// provide.
+/// Whether the requested name refers to this container, or to a service that the container would provide if
+/// it were registered.
 fn is_meant(explanation: &Explanation, facts: &Facts) -> bool {
     let subject = &explanation.subject;
     let is_subject = |name: &str| !subject.is_empty() && name.eq_ignore_ascii_case(subject);

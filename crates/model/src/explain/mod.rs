@@ -1,8 +1,9 @@
 //! Explains why a name does or does not resolve. Each instance gets a *chain* of steps (container →
-//! registration → check → catalog → replica → DNS), with a hint for the *link* that fails.
+//! registration → check → catalog → replica → DNS). The outcome of each step is a *link*, and a failed link
+//! has a hint on how to fix it.
 //!
-//! [`explain`] uses the agent's own data. Unregistered containers are visible only to Docker;
-//! [`containers::add`] adds those of one machine.
+//! [`explain`] uses only the agent's own data. [`containers::add`] then adds one machine's unregistered
+//! containers, which are visible only to Docker.
 
 mod chain;
 mod check;
@@ -21,7 +22,7 @@ use std::time::Duration;
 use self::chain::LookupKind;
 use self::instances::FoundInstance;
 pub use self::report::{Chain, Explanation, Kind, Link, Lookup, State, Step, Suggestion};
-use self::subject::{Meaning, Subject};
+use self::subject::{Subject, SubjectReport};
 use crate::catalog::{Catalog, Check, Service};
 use crate::count::counted;
 use crate::dns::{Name, Question, RecordType, Target, View, answer};
@@ -39,9 +40,9 @@ pub struct Facts<'a> {
     pub view: View<'a>,
     /// The part of the catalog that DNS may read, if ACLs restrict it.
     pub dns: Option<&'a Catalog>,
-    /// The services that are registered at this agent, by id.
+    /// The services that are registered with this agent, by ID.
     pub services: &'a BTreeMap<String, Arc<Service>>,
-    /// The checks that are registered at this agent, by ID.
+    /// The checks that are registered with this agent, by ID.
     pub checks: &'a BTreeMap<String, Arc<Check>>,
     /// The members of the cluster.
     pub members: &'a MemberList,
@@ -62,11 +63,11 @@ pub fn explain(facts: &Facts<'_>, asked: &str, kind: Option<RecordType>) -> Expl
     if asked.is_empty() {
         return everything(facts);
     }
-    // Some RFC 2782 names have only SRV records.
+    // Default to SRV for RFC 2782 names, because some of them have no other records.
     let usual = if asked.starts_with('_') { RecordType::SRV } else { RecordType::ANY };
     let record = kind.unwrap_or(usual);
     let (subject, name) = Subject::find(facts, asked, record);
-    let Meaning { kind, subject: named, summary, mut chains } = subject.meaning(facts);
+    let SubjectReport { kind, subject: named, summary, mut chains } = subject.meaning(facts);
     let suggestions = match &subject {
         Subject::Target(target @ Target::Service { tag: Some(_), .. }) => {
             wrong_name::suggest(facts, asked, target)

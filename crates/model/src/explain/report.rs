@@ -44,7 +44,7 @@ pub struct Explanation {
     pub chains: Vec<Chain>,
     /// The number of further chains that were omitted.
     pub omitted: usize,
-    /// Names that may have been meant.
+    /// Suggested corrections of the name.
     pub suggestions: Vec<Suggestion>,
 }
 
@@ -91,16 +91,16 @@ pub struct Lookup {
 pub struct Chain {
     /// The service's name; empty for a machine, and for a container without services.
     pub service: String,
-    /// The instance's id at its agent.
+    /// The service ID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// The machine.
+    /// The node name.
     pub node: String,
-    /// The address for clients.
+    /// The address that clients receive.
     pub address: String,
     /// The port; 0 for none.
     pub port: u16,
-    /// The short id of its container; empty without one.
+    /// The container's short ID; empty if the service does not run in a container.
     pub container: String,
     /// Whether DNS returns the instance.
     #[serde(rename = "InDNS")]
@@ -196,11 +196,10 @@ pub enum State {
     Missing,
 }
 
-/// A name that may have been meant.
+/// A suggested correction of the requested name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Suggestion {
-    /// The suggested name.
     pub name: String,
     /// The reason for the suggestion.
     pub why: String,

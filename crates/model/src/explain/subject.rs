@@ -18,7 +18,7 @@ pub(super) enum Subject<'a> {
 }
 
 /// The summary of a subject, and the chains of its instances.
-pub(super) struct Meaning {
+pub(super) struct SubjectReport {
     pub(super) kind: Kind,
     pub(super) subject: String,
     pub(super) summary: String,
@@ -26,7 +26,7 @@ pub(super) struct Meaning {
 }
 
 impl<'a> Subject<'a> {
-    /// Finds the subject of `asked`, and the DNS name to look it up with.
+    /// Resolves `asked` to a subject, and returns the subject with the DNS name to look up.
     pub(super) fn find(facts: &Facts<'a>, asked: &str, record: RecordType) -> (Self, Option<Name>) {
         let (catalog, zones) = (facts.view.catalog, facts.view.zones);
         let under = |word: &str| zones.primary.under(&format!("{asked}.{word}"));
@@ -64,12 +64,12 @@ impl<'a> Subject<'a> {
     }
 
     /// Builds the subject's summary and chains.
-    pub(super) fn meaning(&self, facts: &Facts<'a>) -> Meaning {
+    pub(super) fn meaning(&self, facts: &Facts<'a>) -> SubjectReport {
         let target = match self {
             Self::Instances(kind, found) => return of_instances(facts, *kind, found),
             Self::Target(target) => target,
         };
-        let without_chains = |kind, subject: &str, summary: String| Meaning {
+        let without_chains = |kind, subject: &str, summary: String| SubjectReport {
             kind,
             subject: subject.to_owned(),
             summary,
@@ -81,7 +81,7 @@ impl<'a> Subject<'a> {
                 without_chains(Kind::Nothing, name, format!("there is no service `{name}`"))
             }),
             Target::Node(name) => match facts.view.catalog.node(name) {
-                Some(row) => Meaning {
+                Some(row) => SubjectReport {
                     kind: Kind::Node,
                     subject: row.node.node.clone(),
                     summary: format!("`{}` is a machine at {}", row.node.node, row.node.address),
@@ -98,17 +98,17 @@ impl<'a> Subject<'a> {
                 format!("the name encodes the address {address}"),
             ),
             Target::Reverse(_) => {
-                let summary = "a reverse lookup returns the machine with this address or, if there is none, the service";
+                let summary = "a reverse lookup returns the name of the machine that has this address, or else of a service that has it";
                 without_chains(Kind::Address, "", summary.to_owned())
             }
             Target::Apex | Target::Between => {
-                let summary = "the name has no addresses, only other names below it";
+                let summary = "this name has no addresses of its own; only the names below it do";
                 without_chains(Kind::Zone, "", summary.to_owned())
             }
             Target::Nothing => without_chains(
                 Kind::Nothing,
                 "",
-                format!("this is not a valid form of name in the domain `{domain}`"),
+                format!("the name does not match any lookup format of the domain `{domain}`"),
             ),
             Target::Outside => {
                 let summary = format!(
@@ -132,7 +132,7 @@ fn count(what: &str, chains: &[Chain]) -> String {
     format!("{what}: {found} of {} in DNS", counted(chains.len(), "instance"))
 }
 
-fn of_instances(facts: &Facts<'_>, kind: Kind, found: &[FoundInstance<'_>]) -> Meaning {
+fn of_instances(facts: &Facts<'_>, kind: Kind, found: &[FoundInstance<'_>]) -> SubjectReport {
     let asked = LookupKind::Service(None);
     let chains: Vec<Chain> = found.iter().map(|found| chain::of_instance(facts, found, &asked)).collect();
     let subject = found.first().map(|found| match kind {
@@ -141,11 +141,11 @@ fn of_instances(facts: &Facts<'_>, kind: Kind, found: &[FoundInstance<'_>]) -> M
     });
     let subject = subject.unwrap_or_default().to_owned();
     let what = if kind == Kind::Container { format!("container {subject}") } else { format!("`{subject}`") };
-    Meaning { kind, summary: count(&what, &chains), subject, chains }
+    SubjectReport { kind, summary: count(&what, &chains), subject, chains }
 }
 
 /// Explains a service; returns `None` if it has no instances.
-fn of_service(facts: &Facts<'_>, name: &str, tag: Option<&str>) -> Option<Meaning> {
+fn of_service(facts: &Facts<'_>, name: &str, tag: Option<&str>) -> Option<SubjectReport> {
     let mut found = instances::of_service(facts, name);
     let subject = found.first()?.service.name.clone();
     let fits = |found: &FoundInstance<'_>| {
@@ -158,11 +158,11 @@ fn of_service(facts: &Facts<'_>, name: &str, tag: Option<&str>) -> Option<Meanin
     let asked = LookupKind::Service(tag);
     let chains: Vec<Chain> = found.iter().map(|found| chain::of_instance(facts, found, &asked)).collect();
     let what = tag.map_or_else(|| format!("`{subject}`"), |tag| format!("`{subject}` with the tag `{tag}`"));
-    Some(Meaning { kind: Kind::Service, summary: count(&what, &chains), subject, chains })
+    Some(SubjectReport { kind: Kind::Service, summary: count(&what, &chains), subject, chains })
 }
 
 /// Explains a prepared query. The error is the summary for a query that does not exist or cannot run.
-fn of_query(facts: &Facts<'_>, name: &str) -> Result<Meaning, String> {
+fn of_query(facts: &Facts<'_>, name: &str) -> Result<SubjectReport, String> {
     let view = &facts.view;
     let query = view.catalog.table::<PreparedQueries>().resolve(name);
     let query = query.map_err(|error| format!("cannot execute the query `{name}`: {error}"))?;
@@ -176,5 +176,5 @@ fn of_query(facts: &Facts<'_>, name: &str) -> Result<Meaning, String> {
     let all = instances::of_service(facts, service);
     let chains: Vec<Chain> = all.iter().map(|found| chain::of_instance(facts, found, &asked)).collect();
     let what = format!("the query `{name}` for the service `{service}`");
-    Ok(Meaning { kind: Kind::Query, subject: name.to_owned(), summary: count(&what, &chains), chains })
+    Ok(SubjectReport { kind: Kind::Query, subject: name.to_owned(), summary: count(&what, &chains), chains })
 }

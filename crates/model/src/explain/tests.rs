@@ -16,7 +16,7 @@ use crate::protocol;
 use crate::registration::service::META_CONTAINER;
 use crate::registration::{self as docker, Binding, Hidden, Registered, RegisteredService, Rules, Survey};
 
-/// Id of the service of a paused container.
+/// The service ID of a paused container.
 const PAUSED: &str = "vm:cache-box:6379";
 
 struct World {
@@ -196,7 +196,7 @@ fn each_failed_step_has_a_description_and_a_hint() {
 }
 
 #[test]
-fn loopback_address_and_stale_replica_are_doubtful() {
+fn loopback_address_and_stale_replica_produce_warnings() {
     let mut world = World::new();
     let doubts = |found: &Explanation| {
         let links = found.chains[0].links.iter().filter(|link| link.state == State::Doubtful);

@@ -185,7 +185,7 @@ fn similar<'a>(asked: &str, names: impl Iterator<Item = &'a str>) -> Vec<(&'a st
     let compared = names.filter_map(|name| {
         let near = plain(name);
         if near == wanted {
-            return Some((0, name, "hyphens and underscores are different characters"));
+            return Some((0, name, "the name differs only in hyphens and underscores"));
         }
         if near.strip_prefix(&wanted).is_some_and(is_port) {
             return Some((1, name, "a container with several ports has one service per port"));

@@ -8,7 +8,6 @@ use serde_json::Number;
 use super::{HclError, number};
 use crate::text::is_wrong_quote;
 
-/// A token.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Token {
     /// A key, `true` or `false`.
@@ -142,7 +141,7 @@ impl<'a> Lexer<'a> {
             other if is_wrong_quote(other) => {
                 Err(self.fault(format!("strings need plain double quotes, `\"`, not `{other}`")))
             }
-            other => Err(self.fault(format!("{other:?} is not allowed here"))),
+            other => Err(self.fault(format!("unexpected character {other:?}"))),
         }
     }
 

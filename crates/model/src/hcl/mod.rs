@@ -81,7 +81,7 @@ impl Parser<'_> {
                 Token::Comma => continue,
                 Token::Word(key) | Token::Text(key) => key,
                 Token::End => return self.fault("a block is not closed: `}` is missing"),
-                other => return self.fault(format!("a key is expected, not {other}")),
+                other => return self.fault(format!("expected a key, got {other}")),
             };
             let value = self.value_of_key(depth)?;
             insert(&mut object, &mut lines, key, value);
@@ -100,7 +100,7 @@ impl Parser<'_> {
                     break (Value::Object(object), lines);
                 }
                 Token::Word(label) | Token::Text(label) if labels.len() < DEPTH_MAX => labels.push(label),
-                other => return self.fault(format!("`=` or `{{` is expected after a key, not {other}")),
+                other => return self.fault(format!("expected `=` or `{{` after a key, got {other}")),
             }
         };
         for label in labels.into_iter().rev() {
@@ -125,7 +125,7 @@ impl Parser<'_> {
                 return Ok((Value::Object(object), lines));
             }
             Token::OpenList => return self.list(depth + 1),
-            other => return self.fault(format!("a value is expected, not {other}")),
+            other => return self.fault(format!("expected a value, got {other}")),
         };
         Ok((value, Lines::at(self.lexer.line())))
     }
@@ -147,7 +147,7 @@ impl Parser<'_> {
             match self.take()? {
                 Token::Comma => {}
                 Token::CloseList => return Ok((Value::Array(list), lines)),
-                other => return self.fault(format!("`,` or `]` is expected in a list, not {other}")),
+                other => return self.fault(format!("expected `,` or `]` in a list, got {other}")),
             }
         }
     }
@@ -290,9 +290,9 @@ mod tests {
         refused("a = b", "line 1, column 5: `b` is not a value: a string needs quotes");
         refused("a {\n  b = 1\n", "line 3, column 1: a block is not closed");
         refused("a = \"x", "a string is not closed");
-        refused("a = [1 2]", "`,` or `]` is expected");
-        refused("a\nb", "`=` or `{` is expected after a key");
-        refused("= 1", "a key is expected, not `=`");
+        refused("a = [1 2]", "expected `,` or `]`");
+        refused("a\nb", "expected `=` or `{` after a key");
+        refused("= 1", "expected a key, got `=`");
         refused("a = “x”", "strings need plain double quotes, `\"`, not `“`");
         refused("a = 1x", "`1x` is not a number");
         refused("a = <<END\nx", "the heredoc <<END is not closed");

@@ -22,7 +22,7 @@ pub enum CheckKind {
         /// Time until the check becomes critical without a new report.
         ttl: Duration,
     },
-    /// An HTTP request. 2xx means passing, 429 warning, and all else critical.
+    /// An HTTP request. 2xx is passing, 429 is warning, and anything else is critical.
     Http {
         /// The whole URL.
         url: String,
@@ -67,7 +67,7 @@ pub enum CheckKind {
         /// TLS settings; `None` for plaintext.
         tls: Option<ProbeTls>,
     },
-    /// A command on this machine. Exit code 0 means passing, 1 warning, and all else critical.
+    /// A command on this machine. Exit code 0 is passing, 1 is warning, and anything else is critical.
     Script {
         /// The program and its arguments.
         args: Vec<String>,
@@ -94,7 +94,7 @@ pub enum CheckKind {
 }
 
 impl CheckKind {
-    /// Consul's name of the kind, for `Type`.
+    /// Returns Consul's name for this kind, as shown in a check's `Type` field.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Ttl { .. } => "ttl",
@@ -144,7 +144,7 @@ pub struct CheckDefinition {
     pub failures_before_warning: u32,
     /// Consecutive failures before the check becomes critical.
     pub failures_before_critical: u32,
-    /// Remove the service after the check has been critical for this time, at least 1 minute.
+    /// Deregister the service once the check has been critical for this long (at least 1 minute).
     pub deregister_critical_service_after: Option<Duration>,
     /// Maximum output size in bytes. The agent's limit applies if it is lower.
     pub output_max_size: Option<usize>,

@@ -1,12 +1,13 @@
-//! Maintenance mode: a critical check, so that DNS does not return the node or service until the check is removed.
+//! Maintenance mode, implemented as a critical check that keeps a node or service out of DNS until the check
+//! is removed.
 
 use crate::catalog::{Check, Status};
 
-/// Id of the check for a node in maintenance.
+/// The check ID for a node in maintenance mode.
 pub const NODE_MAINTENANCE: &str = "_node_maintenance";
-/// Id of the check for a service in maintenance. The service's id follows.
+/// Prefix of the check ID for a service in maintenance mode; the service ID is appended.
 pub const SERVICE_MAINTENANCE_PREFIX: &str = "_service_maintenance:";
-/// Type of both checks, as in Consul.
+/// The `Type` of maintenance checks, as in Consul.
 pub const MAINTENANCE_KIND: &str = "maintenance";
 
 const NODE_NAME: &str = "Node Maintenance Mode";
@@ -25,13 +26,13 @@ pub fn maintenance_id(service_id: &str) -> String {
     }
 }
 
-/// Whether a check with this id is for maintenance, of a node or of a service.
+/// Whether `check_id` is the ID of a node or service maintenance check.
 pub fn is_maintenance(check_id: &str) -> bool {
     check_id == NODE_MAINTENANCE || check_id.starts_with(SERVICE_MAINTENANCE_PREFIX)
 }
 
-/// The maintenance check for a service, or for the node if `service_id` is empty. The caller adds the node, and the service's
-/// name and tags.
+/// Builds the maintenance check for a service, or for the node if `service_id` is empty. The caller fills in
+/// the node name and the service's name and tags.
 pub fn maintenance_check(service_id: &str, reason: &str) -> Check {
     let (name, default_notes) =
         if service_id.is_empty() { (NODE_NAME, NODE_NOTES) } else { (SERVICE_NAME, SERVICE_NOTES) };

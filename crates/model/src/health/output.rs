@@ -14,7 +14,7 @@ pub const USER_AGENT: &str = "Consul Health Check";
 /// Default `Accept` header of HTTP checks.
 pub const ACCEPT: &str = "text/plain, text/*, */*";
 
-/// Truncates a client's report to its first `max` bytes and appends a note.
+/// Truncates the output of a TTL update to its first `max` bytes and appends a note.
 pub fn cap_head(output: &str, max: usize) -> String {
     if output.len() <= max {
         return output.to_owned();

@@ -1,4 +1,4 @@
-//! TTL checks: a client reports the status, which expires without a new report.
+//! TTL checks: a client reports the status, and the check becomes critical if no new report arrives in time.
 //!
 //! Times are durations since an epoch that the caller chooses.
 
@@ -35,7 +35,7 @@ impl Ttl {
         self.last_output.clone()
     }
 
-    /// The status at `now`: the reported one, or critical after the time to live.
+    /// Returns the status at `now`: the last reported status, or critical if the TTL has expired.
     pub fn status(&self, now: Duration) -> Status {
         match self.reported {
             Some(status) if now < self.expires => status,
@@ -43,12 +43,12 @@ impl Ttl {
         }
     }
 
-    /// When the check expires; `None` if [`Ttl::expire`] has already reported that.
+    /// Returns the expiry time, or `None` if [`Ttl::expire`] has already reported the expiry.
     pub fn expires(&self) -> Option<Duration> {
         self.reported.map(|_| self.expires)
     }
 
-    /// If the check has expired, returns its output, but only once until the next report.
+    /// Returns the check's output if the TTL has expired. Each expiry is reported only once.
     pub fn expire(&mut self, now: Duration) -> Option<String> {
         if self.reported.is_none() || now < self.expires {
             return None;

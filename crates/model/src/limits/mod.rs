@@ -1,6 +1,7 @@
 //! Limits on the memory and CPU time that one request to the catalog can cost. `docs/limits.md` lists them.
 //!
-//! They are checked before a command is proposed or a response is encoded. Stored data may exceed them.
+//! The limits are checked before a command is proposed or a response is encoded. Data that is already stored
+//! may exceed them.
 
 mod registration;
 mod response;
@@ -10,7 +11,7 @@ pub use self::registration::{
 };
 pub use self::response::Repeats;
 
-/// The cost of a string beyond its content: its header in memory, or its quotes and indentation in JSON.
+/// Overhead of a string in bytes: its header in memory, or its quotes and indentation in JSON.
 const STRING_COST: usize = 24;
 /// The length of the longest JSON escape, such as `\u003c`.
 const ESCAPE_BYTES: usize = 6;

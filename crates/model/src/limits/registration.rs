@@ -1,4 +1,5 @@
-//! Limits on registrations. Every check stores the names of its node and service, so their product is limited too.
+//! Size limits on registrations. Every check stores a copy of its node and service names, so the number of
+//! checks times the length of those names is limited too.
 
 use serde_json::Value;
 
@@ -47,8 +48,8 @@ fn node(node: &NodeRegistration) -> Result<(), LimitError> {
     at_most(what, bytes, NODE_META_BYTES_MAX, "store large values in the KV store")
 }
 
-/// Validates a service that is registered with `checks` checks. Its existing checks count too, because they
-/// get its new name.
+/// Validates a service that is registered with `checks` checks. The service's existing checks are considered
+/// too, because they store a copy of its new name.
 fn service(catalog: &Catalog, node: &str, id: &str, name: &str, checks: usize) -> Result<(), LimitError> {
     names("The length in bytes of the service's name or ID", [id, name])?;
     let present = catalog.node(node).map_or(0, |row| row.checks.count_of_service(id));
@@ -58,7 +59,7 @@ fn service(catalog: &Catalog, node: &str, id: &str, name: &str, checks: usize) -
 /// Validates the body of `catalog/register` against the limits.
 ///
 /// # Errors
-/// If it exceeds a limit.
+/// Fails if the registration exceeds a limit.
 pub fn check_registration(catalog: &Catalog, wanted: &Registration) -> Result<(), LimitError> {
     node(&wanted.node)?;
     check_count(wanted.checks.len())?;
@@ -80,7 +81,7 @@ pub fn check_registration(catalog: &Catalog, wanted: &Registration) -> Result<()
 /// deleted.
 ///
 /// # Errors
-/// If it exceeds a limit.
+/// Fails if the operation exceeds a limit.
 pub fn check_operation(catalog: &Catalog, op: &TxnOp) -> Result<(), LimitError> {
     match op {
         TxnOp::Node(RowVerb::Set | RowVerb::Cas(_), wanted) => node(wanted),
@@ -92,11 +93,11 @@ pub fn check_operation(catalog: &Catalog, op: &TxnOp) -> Result<(), LimitError> 
     }
 }
 
-/// Checks the body of `agent/service/register` before it is decoded, because decoding copies the service's names into each
-/// check. A body of the wrong form passes, and the decoder reports it.
+/// Validates the body of `agent/service/register` before it is decoded, because decoding copies the service's
+/// names into each check. A malformed body is accepted here and rejected by the decoder.
 ///
 /// # Errors
-/// If it exceeds a limit.
+/// Fails if the service exceeds a limit.
 pub fn service_definition(catalog: &Catalog, node: &str, body: &Value) -> Result<(), LimitError> {
     let Ok(fields) = SERVICE.take(body) else { return Ok(()) };
     let text = |name| fields.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
@@ -110,7 +111,7 @@ pub fn service_definition(catalog: &Catalog, node: &str, body: &Value) -> Result
 /// Validates an agent check registration against the limits.
 ///
 /// # Errors
-/// If it exceeds a limit.
+/// Fails if the check exceeds a limit.
 pub fn check_definition(check: &CheckRegistration) -> Result<(), LimitError> {
     check_names(&check.check_id, &check.name)
 }
@@ -119,7 +120,7 @@ pub fn check_definition(check: &CheckRegistration) -> Result<(), LimitError> {
 /// node fails.
 ///
 /// # Errors
-/// If it exceeds a limit.
+/// Fails if the session has too many checks.
 pub fn check_session(session: &Session) -> Result<(), LimitError> {
     check_count(session.node_checks.len() + session.service_checks.len() + session.checks.len())
 }

@@ -1,7 +1,10 @@
-//! Consul's responses repeat data that the catalog stores once: the tags of a service in each of its checks, and a node with its
-//! checks in each of its instances. The repetitions are added up before anything is encoded or filtered.
+//! Limits the amount of repeated data in a response.
 //!
-//! Data that appears once does not count, so a large catalog can always be listed.
+//! Consul's response format repeats data that the catalog stores only once: every check repeats the tags of
+//! its service, and every instance repeats its node and the node's checks. The repeated bytes are summed
+//! before anything is encoded or filtered.
+//!
+//! Data that appears only once is not counted, so a large catalog can always be listed.
 
 use std::sync::Arc;
 
@@ -13,11 +16,12 @@ pub(super) const REPEATED_COST_MAX: usize = 64 << 20;
 /// The cost of the field names and numbers of a node or check.
 const ROW_COST: usize = 256;
 
-/// The repeated data of one response. Each method fails as soon as the sum exceeds the limit.
+/// A running total of the repeated data in one response. Each method fails as soon as the total exceeds the
+/// limit.
 #[derive(Debug, Default)]
 pub struct Repeats<'a> {
     total: usize,
-    /// Consecutive rows with the same source, and the largest such run so far.
+    /// The current run of consecutive rows that repeat the same node or service.
     current: Share<'a>,
     largest: Share<'a>,
 }
@@ -62,12 +66,13 @@ impl<'a> Repeats<'a> {
         })
     }
 
-    /// Adds node-level checks that appear this many times after their first appearance.
+    /// Adds node-level checks that are repeated `times` times after their first appearance.
     pub fn node_checks(&mut self, checks: &'a [Arc<Check>], times: usize) -> Result<(), LimitError> {
         checks.iter().try_for_each(|check| self.add(&check.node, "", check_cost(check).saturating_mul(times)))
     }
 
-    /// Adds the node of every instance but the first on that node. The instances of a node must be adjacent.
+    /// Adds the cost of a node for each of its instances except the first. The instances of a node must be
+    /// adjacent.
     fn nodes(
         &mut self,
         instances: impl IntoIterator<Item = Instance<'a>>,

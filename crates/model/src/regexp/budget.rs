@@ -16,7 +16,8 @@ const GROUPS_MAX: u64 = 64;
 const FOLDS_MAX: u64 = 16;
 /// Maximum combined size of all expressions; see [`Bounded::size`].
 const SIZE_MAX: u64 = 16_384;
-/// The size of a class or `.`. Unlike literal characters, many of them can be part of a match attempt at the same time.
+/// The size charged for a class or `.`. It is larger than for a literal, because many classes can be active
+/// at once during a match.
 const CLASS_SIZE: u64 = 8;
 /// Maximum size of the lazy DFA's cache. An expression has one cache for each thread that uses it.
 const CACHE_BYTES_MAX: usize = 256 * 1024;
@@ -24,26 +25,26 @@ const CACHE_BYTES_MAX: usize = 256 * 1024;
 /// The limit that the regular expressions of a request exceed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LimitError {
-    /// They are too long.
+    /// The expressions are too long.
     #[error("regular expressions are limited to {BYTES_MAX} bytes in one request; shorten them")]
     Bytes,
-    /// They have too many capture groups.
+    /// The expressions have too many capture groups.
     #[error(
         "regular expressions are limited to {GROUPS_MAX} capture groups in one request; use (?:...) to group without capturing"
     )]
     Groups,
-    /// They fold the case of too many Unicode classes.
+    /// The expressions case-fold too many Unicode classes.
     #[error(
         "regular expressions with (?i) are limited to {FOLDS_MAX} Unicode classes in one request; use ASCII ranges such as [a-z0-9]"
     )]
     Folds,
-    /// Their repetitions expand too far.
+    /// The expressions are too large once repetitions are expanded.
     #[error(
-        "regular expressions are limited to a size of {SIZE_MAX} in one request, where a character counts 1, a class \
-         {CLASS_SIZE}, and x{{n}} counts n times; use + or * in place of large counts"
+        "regular expressions are limited to a size of {SIZE_MAX} in one request, counting 1 per character, \
+         {CLASS_SIZE} per class, and n copies of x for x{{n}}; use + or * instead of large repetition counts"
     )]
     Size,
-    /// One of them compiles to more than this number of bytes.
+    /// An expression compiles to more than this number of bytes.
     #[error(
         "a compiled regular expression is limited to {0} bytes; use ASCII ranges such as [a-z0-9] in place of \\w"
     )]
@@ -53,7 +54,6 @@ pub enum LimitError {
 /// A compiled expression that is within the limits.
 #[derive(Debug)]
 pub struct Bounded {
-    /// The expression.
     pub regex: Regex,
     /// The number of characters and classes, with repetitions expanded. In the worst case, matching takes
     /// this many steps per byte.
@@ -73,15 +73,15 @@ impl Budget {
     /// Compiles an expression to at most `compiled_bytes`. Returns `None` if it is not a valid regular expression.
     ///
     /// # Errors
-    /// If this expression and the earlier ones together exceed a limit.
+    /// Fails if this expression and the earlier ones together exceed a limit.
     pub fn compile(&mut self, text: &str, compiled_bytes: usize) -> Result<Option<Bounded>, LimitError> {
         self.bytes += text.len();
         if self.bytes > BYTES_MAX {
             return Err(LimitError::Bytes);
         }
-        // The parser limits the depth of the tree, and with it the recursion below.
+        // The parser limits the tree's depth, which bounds the recursion in `size_of`.
         let Ok(tree) = Parser::new().parse(text) else { return Ok(None) };
-        let mut census = Census::default();
+        let mut census = PatternStats::default();
         let size = census.size_of(&tree).max(1);
         self.size = self.size.saturating_add(size);
         self.groups += census.groups;
@@ -105,15 +105,15 @@ impl Budget {
 
 /// Counts the expensive parts of one expression.
 #[derive(Default)]
-struct Census {
+struct PatternStats {
     groups: u64,
-    /// The classes beyond ASCII that `(?i)` would fold.
+    /// The number of non-ASCII classes that `(?i)` would case-fold.
     unicode_classes: u64,
     /// Whether the flag `i` appears anywhere. Its scope is ignored, which can only overestimate the work.
     ignores_case: bool,
 }
 
-impl Census {
+impl PatternStats {
     fn size_of(&mut self, tree: &Ast) -> u64 {
         match tree {
             Ast::Empty(_) | Ast::Literal(_) | Ast::Assertion(_) => 1,
@@ -162,8 +162,8 @@ impl Census {
         self.ignores_case |= flags.flag_state(Flag::CaseInsensitive) == Some(true);
     }
 
-    /// Counts a set that is folded as a whole: the content of brackets, or an operand of `&&`, `--` or `~~`. Returns whether
-    /// it reaches beyond ASCII.
+    /// Counts a set that is case-folded as a whole: the content of brackets, or an operand of `&&`, `--` or
+    /// `~~`. Returns whether the set contains non-ASCII characters.
     fn folded_set(&mut self, set: &ClassSet) -> bool {
         let is_unicode = match set {
             ClassSet::Item(item) => self.is_unicode(item),

@@ -18,8 +18,8 @@ pub(super) enum Publication<'a> {
     None,
 }
 
-/// Determines how `port` is reached. Of several bindings it picks the first that other machines can reach,
-/// because engines list loopback first.
+/// Determines how clients reach `port`. If it has several bindings, picks the first that other machines can
+/// reach, because container engines list loopback bindings first.
 pub(super) fn publication<'a>(facts: &'a Facts, rules: &Rules, port: Port) -> Publication<'a> {
     let bindings = facts.published.get(&port);
     if let Some(binding) = bindings.and_then(|all| all.iter().min_by_key(|one| detour(one, rules))) {
@@ -138,7 +138,7 @@ pub fn is_loopback(address: &str) -> bool {
     address.parse().is_ok_and(|address: IpAddr| address.to_canonical().is_loopback())
 }
 
-/// Whether all machines of the cluster can reach the address. A loopback address counts only in a
+/// Whether all machines of the cluster can reach the address. A loopback address is accepted only in a
 /// single-machine cluster, that is, if `-ip` sets it or the agent itself advertises loopback.
 pub(super) fn is_reachable(address: &str, rules: &Rules) -> bool {
     let is_forced = rules.forced_address.as_deref() == Some(address);

@@ -11,8 +11,8 @@ use crate::duration::{self, DurationError};
 const INTERVAL_DEFAULT: &str = "10s";
 /// The expected format, for warnings about an invalid duration.
 const A_DURATION: &str = "a duration such as `10s`";
-/// How long the agent keeps the last reported HEALTHCHECK status. The registrator repeats it every minute. If it stops, the
-/// status becomes critical after this time, and DNS no longer returns the service.
+/// TTL of the check that mirrors a HEALTHCHECK. The registrator resends the status every minute. If the
+/// registrator stops, the check becomes critical after this time and the service is removed from DNS.
 const HEALTH_TTL: &str = "5m";
 /// Maximum size of the probe output that is sent. The agent keeps 4096 bytes by default.
 const HEALTH_OUTPUT_BYTES_MAX: usize = 4096;
@@ -36,7 +36,7 @@ impl CheckStatus {
     }
 }
 
-/// A check in the body of a registration. The fields have the order of Consul's Go client.
+/// A check in the body of a registration. The fields are in the same order as in Consul's Go client.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Check {
@@ -88,8 +88,9 @@ pub struct Target<'a> {
     pub container: &'a str,
 }
 
-/// The check that the container's keys describe. If they describe several kinds, the first of http, https, cmd, script, ttl, tcp
-/// and grpc is used, as in gliderlabs/registrator. Invalid settings are left out, with a remark.
+/// Builds the check that the container's keys describe. If they describe several kinds, the first of http,
+/// https, cmd, script, ttl, tcp and grpc is used, as in gliderlabs/registrator. Invalid settings are ignored
+/// and reported in `remarks`.
 ///
 /// # Errors
 /// Fails if `SERVICE_CHECK_TTL` is not a valid duration.
@@ -193,7 +194,8 @@ pub fn health_check_id(service_id: &str) -> String {
     format!("docker-health:{service_id}")
 }
 
-/// Id of the check from the container's keys. Agents give a service's only check the same id.
+/// Returns the ID of the check defined by `SERVICE_CHECK_*` keys. It is the ID that an agent assigns if a
+/// service has only one check.
 pub fn user_check_id(service_id: &str) -> String {
     format!("service:{service_id}")
 }
@@ -209,7 +211,8 @@ pub fn health_check(service_id: &str, health: &Health) -> Check {
     }
 }
 
-/// `starting` is critical, so that DNS returns a container only after its first successful probe.
+/// Maps a HEALTHCHECK status to a check status. `starting` is critical, so that DNS returns a container only
+/// after its first successful probe.
 pub fn status_of(health: &Health) -> CheckStatus {
     match health.status {
         HealthStatus::Healthy => CheckStatus::Passing,
@@ -217,7 +220,8 @@ pub fn status_of(health: &Health) -> CheckStatus {
     }
 }
 
-/// The output that the check shows.
+/// Returns the check output for a HEALTHCHECK: the last probe's output, truncated, or else a description of
+/// the status.
 pub fn output_of(health: &Health) -> String {
     let output = health.output.trim_end();
     if output.is_empty() {
@@ -262,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn http_runs_every_ten_seconds_at_the_registered_address() {
+    fn http_check_defaults_to_ten_seconds_and_the_registered_address() {
         check("CHECK_HTTP=/health", r#"{"Interval":"10s","HTTP":"http://10.0.0.1:32768/health"}"#);
         check_at("fd00::1", "CHECK_HTTP=/", r#"{"Interval":"10s","HTTP":"http://[fd00::1]:32768/"}"#);
     }

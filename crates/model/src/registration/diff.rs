@@ -1,4 +1,5 @@
-//! Compares the agent's services with Docker's containers, and lists the changes that the agent needs.
+//! Compares the agent's services with Docker's containers, and computes the commands that bring the agent up
+//! to date.
 //!
 //! The changes are independent commands: if one fails, the next comparison produces it again. When the agent is up to date, the
 //! list is empty.
@@ -39,7 +40,7 @@ pub struct Registered {
     pub checks: BTreeMap<String, RegisteredCheck>,
 }
 
-/// A change to the agent.
+/// A change to the agent's services or checks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     /// Register a service, or replace the one with the same id.
@@ -83,8 +84,9 @@ pub enum Command {
 /// Returns the commands that turn `registered` into `wanted`.
 ///
 /// `sent` contains the services that this process has registered. The agent does not report check
-/// definitions, so a service that is not in `sent` is registered once, even if it looks up to date. With
-/// `refresh`, the status of every HEALTHCHECK is reported again, to keep its TTL from expiring.
+/// definitions, so they cannot be compared; a service that is not in `sent` is therefore registered again,
+/// even if it looks up to date. With `refresh`, the status of every HEALTHCHECK is reported again, to keep
+/// its TTL from expiring.
 pub fn diff(
     wanted: &BTreeMap<String, Wanted>,
     registered: &Registered,

@@ -51,16 +51,16 @@ pub fn short_id(id: &str) -> &str {
 /// State of a container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum State {
-    /// It is running, and its services are registered.
+    /// The container is running, and its services are registered.
     #[default]
     Running,
-    /// It is paused. Its services stay registered, but in maintenance.
+    /// The container is paused. Its services stay registered, but in maintenance mode.
     Paused,
-    /// It has been asked to stop, but is still running.
+    /// The container is being stopped, but is still running.
     Stopping,
-    /// It has exited with this code. A restart policy may start it again.
+    /// The container has exited with this code. A restart policy may start it again.
     Exited(i64),
-    /// Created or being removed: it has no services.
+    /// The container has not started yet or is being removed, and has no services.
     Away,
 }
 
@@ -113,14 +113,11 @@ pub enum NetworkMode {
     Named(String),
 }
 
-/// Transport of a port.
+/// The transport protocol of a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Protocol {
-    /// TCP.
     Tcp,
-    /// UDP.
     Udp,
-    /// SCTP.
     Sctp,
 }
 

@@ -59,7 +59,7 @@ impl Metadata {
         self.get(key).is_some_and(|value| !is_no(value))
     }
 
-    /// Whether the value was set for this port or its range, and not for all ports.
+    /// Whether the value was set for this port or a range that contains it, rather than for all ports.
     pub fn is_port_specific(&self, key: &str) -> bool {
         self.values.get(key).is_some_and(|value| value.scope > Scope::All)
     }
@@ -101,7 +101,7 @@ fn entries(facts: &Facts) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-/// All variables and labels.
+/// Returns all environment variables and labels.
 fn pairs(facts: &Facts) -> impl Iterator<Item = (&str, &str)> {
     let environment = facts.environment.iter().filter_map(|entry| entry.split_once('='));
     environment.chain(facts.labels.iter().map(|(key, value)| (key.as_str(), value.as_str())))
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn explicit_needs_a_name_for_all_ports_or_for_one() {
+    fn explicit_mode_accepts_a_general_or_port_specific_name() {
         assert!(names_a_service(&facts(&["SERVICE_NAME=a"], &[])));
         assert!(names_a_service(&facts(&[], &[("SERVICE_80_NAME", "a")])));
         assert!(!names_a_service(&facts(&["SERVICE_NAME=", "SERVICE_TAGS=a"], &[])));

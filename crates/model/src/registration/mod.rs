@@ -1,4 +1,4 @@
-//! Turns Docker's containers into services, and lists the changes that the agent needs.
+//! Derives services from Docker containers, and computes the commands that bring the agent up to date.
 //!
 //! `registrator/` talks to Docker and the agent, and executes the commands. Names, IDs and `SERVICE_*` keys
 //! are those of gliderlabs/registrator, so that existing labels keep working. The intended differences are:
@@ -6,7 +6,7 @@
 //! * tags keep the order in which they were written ([`Compat::tags_reversed`] restores the reversed order);
 //! * `SERVICE_IGNORE=false` does not ignore the port, and other boolean keys can be set to `false` as well;
 //! * whitespace and quotes around values are stripped, and numbers without a unit are seconds;
-//! * of several bindings, the first that other machines can reach is registered;
+//! * if a port has several bindings, the first that other machines can reach is registered;
 //! * if the image is specified by ID, the service is named after the Compose service or the image's tag;
 //! * a service without an address that other machines can reach is not registered, and the reason is logged;
 //! * a port published from a user-defined network is registered with the host's address, as on the default bridge

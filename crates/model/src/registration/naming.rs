@@ -13,22 +13,22 @@ use crate::meta_limits::{META_KEY_BYTES_MAX, META_PAIRS_MAX, META_RESERVED_PREFI
 
 /// Label with the service's name in its compose file.
 const COMPOSE_SERVICE_LABEL: &str = "com.docker.compose.service";
-/// Label with the name of the swarm service, which begins with that of its stack.
+/// Label that holds the Swarm service name, which is prefixed with the stack name.
 const SWARM_SERVICE_LABEL: &str = "com.docker.swarm.service.name";
 /// Label with the name of the stack.
 const SWARM_STACK_LABEL: &str = "com.docker.stack.namespace";
 
-/// The registrator's settings, for all containers.
+/// The registrator's settings, which apply to all containers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rules {
     /// First part of every service id.
     pub hostname: String,
-    /// Marks our services in their metadata; see [`super::Ownership`].
+    /// The owner recorded in the metadata of our services; see [`super::Ownership`].
     pub owner: String,
     /// `-ip`: the address for all published ports.
     pub forced_address: Option<String>,
-    /// This machine's address, for published ports without a better one. A loopback address means that the agent's whole cluster
-    /// is on this machine.
+    /// This machine's address, used for ports that have no more specific address. A loopback address means
+    /// that the whole cluster runs on this machine.
     pub machine_address: Option<String>,
     /// `-internal`: register the container's own address and port.
     pub internal: bool,
@@ -182,7 +182,8 @@ fn id(facts: &Facts, rules: &Rules, port: Port) -> String {
     }
 }
 
-/// `None` if the container was started by the id of an image that has no tag, and nothing else names the service.
+/// Derives the service name for a port. Returns `None` if the container was started from an untagged image by
+/// ID and no key or label provides a name.
 fn name(facts: &Facts, metadata: &Metadata, port: Port, is_group: bool) -> Option<String> {
     let given = metadata.get("name");
     let name = given
@@ -243,7 +244,7 @@ pub fn split_tags(list: &str) -> Vec<String> {
     let mut tags = vec![String::new()];
     let mut characters = list.chars().peekable();
     while let Some(character) = characters.next() {
-        let tag = tags.last_mut().expect("there is always a tag being read");
+        let tag = tags.last_mut().expect("`tags` is never empty");
         match character {
             '\\' if characters.peek() == Some(&',') => tag.extend(characters.next()),
             ',' => tags.push(String::new()),

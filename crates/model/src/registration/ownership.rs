@@ -14,7 +14,8 @@ use crate::unit_file::template_of;
 /// The data for deciding whether this registrator owns a service and may remove it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ownership {
-    /// The owner in the metadata of our services: the engine's id, and `/HOSTNAME` if the hostname was configured.
+    /// The owner recorded in the metadata of our services: the engine ID, followed by `/HOSTNAME` if the
+    /// hostname was configured.
     pub owner: String,
     /// First part of the service ids on this machine.
     pub hostname: String,
@@ -22,8 +23,8 @@ pub struct Ownership {
     pub machine_address: Option<String>,
     /// The owners of other running registrators that share our hostname.
     pub others: BTreeSet<String>,
-    /// `-cleanup`: also remove services that gliderlabs/registrator left behind. It did not mark them, so they are recognised by
-    /// the form of their ids.
+    /// `-cleanup`: also remove services that gliderlabs/registrator left behind. Those have no owner
+    /// metadata, so they are recognised by the format of their IDs.
     pub cleanup: bool,
     /// Short IDs of stopped or unreadable containers, and names of unreadable units, whose services must stay
     /// registered. The name of a template unit covers all its instances.
@@ -31,7 +32,7 @@ pub struct Ownership {
     /// Whether the container engine is unreachable, so that only units are known. The services of all
     /// containers must then stay registered.
     pub only_units: bool,
-    /// Names of the running containers. Their services never count as left behind.
+    /// Names of the running containers. `-cleanup` never removes their services.
     pub running_names: BTreeSet<String>,
 }
 
@@ -46,7 +47,7 @@ impl Ownership {
         if self.others.contains(owner) {
             return false;
         }
-        // Only this machine's registrator registers at this machine's address.
+        // Only this machine's registrator registers services with this machine's address.
         let is_at_our_address = self.machine_address.as_ref() == Some(&held.address);
         if owner == OWNER_UNKNOWN {
             // The registry is shared by all machines, and other programs may write there too.
@@ -107,7 +108,8 @@ mod tests {
         };
         let named =
             Ownership { owner: "NEW/blue".to_owned(), hostname: "blue".to_owned(), ..default.clone() };
-        // Id, owner, stored hostname, address; whether it is ours without and with `-hostname blue`.
+        // Columns: ID, owner, stored hostname, address, and whether the service is ours without and with
+        // `-hostname blue`.
         for (id, owner, hostname, address, ours) in [
             ("vm:web:80", "NEW", "vm", "10.0.0.1", (true, false)),
             ("vm:web:80", "OLD", "vm", "172.17.0.2", (true, false)),

@@ -52,7 +52,7 @@ pub enum Remark {
 }
 
 impl Remark {
-    /// Whether the port or container is not registered because of this.
+    /// Whether this remark means that the port or container is not registered.
     pub fn is_ignored(&self) -> bool {
         !matches!(self, Self::Meta { .. } | Self::NotIgnored(_) | Self::Setting { .. })
     }
@@ -64,7 +64,7 @@ impl fmt::Display for Remark {
             Self::NoPorts => f.write_str("no published ports"),
             Self::NotPublished(port) => write!(f, "port {} not published on host", port.number),
             Self::Asked(port) => write!(f, "service on port {}", port.number),
-            Self::NotNamed => f.write_str("no SERVICE_NAME, and -explicit was given"),
+            Self::NotNamed => f.write_str("-explicit is set, but the container has no SERVICE_NAME"),
             Self::NoName(port) => write!(
                 f,
                 "port {port} has no service name: the image was specified by ID and has no tag; set SERVICE_NAME"

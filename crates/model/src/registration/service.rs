@@ -10,7 +10,7 @@ use super::facts::Health;
 
 /// Metadata key that marks our services. Its value is the owner ([`super::Rules::owner`]).
 pub const META_OWNER: &str = "corediscover-registrator";
-/// The owner of a service in a registry that cannot store one.
+/// Placeholder owner for services in a registry that cannot store an owner.
 pub const OWNER_UNKNOWN: &str = "";
 /// Metadata key with the first part of our service IDs ([`super::Rules::hostname`]). It distinguishes our
 /// services from those of other machines even after the engine ID has changed.
@@ -18,20 +18,20 @@ pub const META_HOSTNAME: &str = "corediscover-hostname";
 /// Metadata key with the short id of the service's container.
 pub const META_CONTAINER: &str = "corediscover-container";
 
-/// The fixed part of a service, without its health and whether it is hidden.
+/// A service definition, without its changing state (health and maintenance mode).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Service {
-    /// Its id, unique at the agent.
+    /// The service ID, unique within the agent.
     pub id: String,
-    /// Its name in DNS.
+    /// The service name, as used in DNS.
     pub name: String,
     /// Tags, in order.
     pub tags: Vec<String>,
-    /// Its port, never 0.
+    /// The port; never 0.
     pub port: u16,
-    /// Its address, which other machines can reach.
+    /// An address that other machines can reach.
     pub address: String,
-    /// Metadata: the user's keys, and ours.
+    /// Metadata: the user's keys and the `corediscover-*` keys.
     pub meta: BTreeMap<String, String>,
     /// The check from the `SERVICE_CHECK_*` keys.
     pub check: Option<Check>,
@@ -42,11 +42,10 @@ pub struct Service {
 /// A service that should be registered, with its current state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
-    /// The service.
     pub service: Service,
     /// Result of the container's HEALTHCHECK.
     pub health: Option<Health>,
-    /// Why DNS must not return the service; `None` if it may.
+    /// The reason to hide the service from DNS, if any.
     pub hidden: Option<Hidden>,
     /// Short id of the container.
     pub container: String,
@@ -75,7 +74,8 @@ impl Wanted {
         self.health.as_ref().map(|health| (status_of(health), output_of(health)))
     }
 
-    /// The body of `PUT /v1/agent/service/register`. The fields have the order of Consul's Go client.
+    /// Builds the body of `PUT /v1/agent/service/register`. The fields are in the same order as in Consul's
+    /// Go client.
     pub fn body(&self) -> Body<'_> {
         let service = &self.service;
         let mut check = service.check.clone();
@@ -83,8 +83,8 @@ impl Wanted {
         if checks.is_some()
             && let Some(check) = &mut check
         {
-            // The agent names a single check `service:ID`, but the first of several `service:ID:1`. A fixed id keeps the name the
-            // same, with or without a HEALTHCHECK.
+            // The agent assigns the ID `service:ID` to a single check, but `service:ID:1` to the first of
+            // several. Set the ID explicitly, so that it is the same with and without a HEALTHCHECK.
             check.id = Some(user_check_id(&service.id));
         }
         Body {

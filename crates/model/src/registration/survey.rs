@@ -9,9 +9,9 @@ use super::{Facts, Registered, Remark, Rules, Wanted, naming};
 pub struct Survey {
     /// All containers, including stopped ones.
     pub containers: Vec<Facts>,
-    /// The services that they should have, by id.
+    /// The services that should be registered, by ID.
     pub wanted: BTreeMap<String, Wanted>,
-    /// Why something is not registered, with the short id of its container.
+    /// Reasons why ports or settings are not registered, each with its container's short ID.
     pub remarks: BTreeSet<(String, Remark)>,
     /// The services and checks that are registered with the agent.
     pub registered: Registered,

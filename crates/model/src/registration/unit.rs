@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_names_a_service_its_port_and_its_keys() {
+    fn line_defines_service_name_port_and_keys() {
         let unit = "[Unit]\nX-Corediscover-Service=metrics:9100\n\
                     [Service]\nExecStart=/bin/redis\nX-Corediscover-Service=cache:6379 \"TAGS=small, eu\" CHECK_TCP=1\n\
                     [Install]\nX-Corediscover-Service=no:1\n";

@@ -1,4 +1,4 @@
-//! Reads the archive as a stream, and stops at the first header or file that cannot belong to a snapshot.
+//! Reads a snapshot archive as a stream, and fails at the first header or file that is not valid in a snapshot.
 
 use std::cell::{Cell, OnceCell};
 use std::io::{self, Read};
@@ -8,14 +8,14 @@ use ring::digest::{Context, SHA256};
 
 use super::{META, STATE, SUMS, SnapshotFileError, hex, sum};
 
-/// Maximum size of the catalog. A small file can decompress to a huge one.
+/// Maximum size of the uncompressed catalog. It guards against small files that decompress to a huge size.
 const STATE_BYTES_MAX: u64 = 1 << 30;
 /// Maximum size of each other file, of the headers before a file, and of the padding after the last file.
 const OTHER_BYTES_MAX: u64 = 1 << 20;
 /// Size of the gzip header.
 const GZIP_HEADER_BYTES: usize = 10;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-/// Every encoded catalog is a `MessagePack` map with this first key, which follows one byte for the size of the map.
+/// The first key of the `MessagePack` map that encodes a catalog. It follows the map's one-byte header.
 const FIRST_KEY: &[u8] = b"\xa6format";
 
 /// A reader with a byte budget that its owner resets. It is needed because the `tar` crate reads long names
@@ -95,7 +95,7 @@ fn verify_files(source: impl Read, allowed: &Cell<u64>) -> Result<(Vec<u8>, u64)
             "the archive must contain the files {META}, {STATE}, {SUMS}"
         )));
     };
-    // The checksum of gzip comes after the padding.
+    // Read to the end, because the gzip checksum follows the tar padding.
     io::copy(&mut archive.into_inner(), &mut io::sink()).map_err(broken)?;
     let sums = String::from_utf8_lossy(&sums);
     for (name, sum) in [(META, sum(&meta)), (STATE, state_sum)] {

@@ -1,6 +1,7 @@
-//! Reads and writes the files of `/v1/snapshot`. Like Consul's, they are a compressed archive of three files.
+//! Reads and writes the snapshot files of `/v1/snapshot`. As in Consul, a snapshot is a gzipped tar archive
+//! of three files.
 //!
-//! `state.bin` is the whole catalog, `meta.json` describes it, `SHA256SUMS` has the checksums of both.
+//! `state.bin` is the whole catalog, `meta.json` describes it, and `SHA256SUMS` has the checksums of both.
 
 mod archive;
 
@@ -25,7 +26,7 @@ const SUMS: &str = "SHA256SUMS";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Meta {
-    /// Term, index and time.
+    /// The snapshot ID, in the form `TERM-INDEX-MILLISECONDS`.
     #[serde(rename = "ID")]
     pub id: String,
     /// Size of the catalog in bytes.
@@ -59,7 +60,7 @@ pub enum SnapshotFileError {
     #[error("failed to read snapshot file: {0}")]
     Archive(String),
     /// A file in the archive is larger than its limit.
-    #[error("failed to read snapshot file: {name} has {size} bytes, and the limit is {limit}")]
+    #[error("failed to read snapshot file: {name} is {size} bytes, but the limit is {limit}")]
     TooLarge {
         /// The name of the file.
         name: &'static str,
@@ -112,7 +113,7 @@ pub fn write(meta: &Meta, state: &[u8]) -> io::Result<Vec<u8>> {
 /// Reads and fully verifies a snapshot file.
 ///
 /// # Errors
-/// If it is damaged, or was written by another program or a newer version.
+/// Fails if the file is damaged, or was written by another program or a newer version.
 pub fn read(bytes: &[u8]) -> Result<SnapshotFile, SnapshotFileError> {
     // The first pass does not keep the catalog, so a corrupt or unrelated file costs almost no memory.
     let (meta, size) = archive::verify(bytes)?;
@@ -153,7 +154,7 @@ pub fn fuzz(bytes: &[u8]) {
     drop(archive::verify_unpacked(bytes));
 }
 
-/// A file that was made with `tar` and `gzip`.
+/// A snapshot fixture that was created with `tar` and `gzip`.
 #[cfg(any(test, feature = "testing"))]
 const STORED: &[u8] = include_bytes!("../../../../tests/fixtures/snapshot/form-1.snap");
 
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_file_stays_readable() {
+    fn existing_snapshot_fixture_remains_readable() {
         let file = read(STORED).unwrap();
         assert_eq!((file.meta.index, file.meta.version, file.catalog.node_count()), (1, 1, 1));
     }

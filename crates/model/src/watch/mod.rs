@@ -24,7 +24,7 @@ pub struct Parameters {
     pub state: String,
     /// For `event`.
     pub name: String,
-    /// For catalog and health: an expression as in `?filter=`.
+    /// For `services`, `nodes`, `service` and `checks`: a filter expression, as in `?filter=`.
     pub filter: String,
 }
 
@@ -78,7 +78,7 @@ pub struct Watch {
 pub struct Question<'a> {
     /// The path as it appears in the route table; `*` stands for `name`.
     pub route: &'static str,
-    /// The name, not encoded.
+    /// The value for `*` in `route`, not URL-encoded.
     pub name: &'a str,
     /// The parameters of the query string.
     pub query: Vec<(&'static str, String)>,

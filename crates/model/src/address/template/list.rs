@@ -1,4 +1,4 @@
-//! A pipeline over the machine's addresses: filter, sort, print.
+//! Evaluates a template pipeline, which filters, sorts and prints the machine's addresses.
 
 use std::cmp::Ordering;
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use super::TemplateError;
 use crate::address::networks::{Network, is_forwarded, is_link_local, is_of_rfc, is_private};
 use crate::address::{Facts, InterfaceAddress};
 
-/// Where the addresses come from.
+/// The interfaces whose addresses a pipeline starts with.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Origin {
     /// All interfaces.
@@ -194,7 +194,7 @@ impl Filter {
     }
 }
 
-/// As in go-sockaddr: all named interface flags are set, or any named address flag.
+/// Whether all the named interface flags, or any of the named address flags, are set. This matches go-sockaddr.
 fn has_flags(entry: &InterfaceAddress, flags: &[String]) -> bool {
     let (of, address) = (entry.flags, entry.address);
     let of_interface = |flag: &str| match flag {

@@ -2,9 +2,11 @@
 //! `{{ GetPrivateInterfaces | include "network" "10.0.0.0/8" | attr "address" }}`.
 //!
 //! All functions that list, filter, sort and print addresses are supported. Unsupported ones (`math`, Go's
-//! loops and conditionals) are rejected with an error that names them. Differences from go-sockaddr: values
-//! joined by `|` match any of them, also for `exclude`; `down` matches every interface that is not `up`; and
-//! `sort` is stable, so equal addresses keep the kernel's order.
+//! loops and conditionals) are rejected with an error that names them.
+//!
+//! There are three differences from go-sockaddr. A filter value such as `a|b` matches either alternative, in
+//! `exclude` as well as in `include`. The flag `down` matches every interface that is not `up`. `sort` is
+//! stable, so equal addresses keep the kernel's order.
 
 mod list;
 mod read;
@@ -13,7 +15,7 @@ mod token;
 use self::list::List;
 use super::Facts;
 
-/// Maximum template length. Real templates have up to 200 bytes.
+/// Maximum template length. Templates in practice are at most 200 bytes long.
 pub const TEMPLATE_BYTES_MAX: usize = 4096;
 
 /// An error from parsing or evaluating a template.
@@ -35,7 +37,7 @@ pub enum TemplateError {
     /// An invalid argument.
     #[error("{function}: {reason}")]
     Argument { function: &'static str, reason: String },
-    /// The template ends in a list of interfaces, which has no text form.
+    /// The pipeline yields a list of interfaces, which cannot be printed.
     #[error("the result is a list of interfaces, not a string: append `| attr \"address\"`")]
     NoText,
     /// `GetDefaultInterfaces` on a machine without a default route.

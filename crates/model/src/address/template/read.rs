@@ -1,4 +1,5 @@
-//! Parses the tokens of a template action into a [`List`]. All arguments are checked here, without a machine's facts.
+//! Parses the tokens of a template action into a [`List`]. All arguments are validated here, so a template
+//! can be checked without a machine's [`Facts`](crate::address::Facts).
 
 use regex::Regex;
 
@@ -54,7 +55,7 @@ impl Reader<'_> {
         Some(token)
     }
 
-    /// `command | command | …`, up to the end or a closing bracket.
+    /// Parses `command | command | …`, up to the end or a closing parenthesis.
     fn pipeline(&mut self, depth: usize) -> Result<List, TemplateError> {
         if depth > DEPTH_MAX {
             return Err(TemplateError::Syntax(format!("brackets are nested more than {DEPTH_MAX} deep")));
@@ -105,7 +106,7 @@ impl Reader<'_> {
         call(&name, arguments, input)
     }
 
-    /// The rest of a bracketed pipeline, after its `(`.
+    /// Parses the rest of a parenthesised pipeline, after its `(`.
     fn closed(&mut self, depth: usize) -> Result<List, TemplateError> {
         let list = self.pipeline(depth + 1)?;
         match self.next() {

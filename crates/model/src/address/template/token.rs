@@ -9,7 +9,6 @@ pub(super) enum Token {
     Name(String),
     /// A quoted string.
     Text(String),
-    /// A number.
     Number(i64),
     /// `.`, which is all interfaces.
     Dot,
@@ -46,7 +45,7 @@ pub(super) fn action(text: &str) -> Result<Action<'_>, TemplateError> {
         if let Some(behind) = rest.strip_prefix("-}}").filter(|_| spaced) {
             return Ok(Action { tokens, rest: behind, trims_before, trims_behind: true });
         }
-        let first = rest.chars().next().ok_or_else(|| syntax("`{{` has no `}}`"))?;
+        let first = rest.chars().next().ok_or_else(|| syntax("`{{` is not closed by `}}`"))?;
         let (token, length) = match first {
             '|' => (Token::Pipe, 1),
             '(' => (Token::Open, 1),
