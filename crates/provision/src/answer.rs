@@ -77,7 +77,7 @@ fn find(
 ) -> anyhow::Result<Result<Content, String>> {
     if let Some(digest) = path.strip_prefix(BINARY_PATH).and_then(|rest| rest.strip_prefix('/')) {
         let reason =
-            || "no binary with this sha512: only the current and the previous one are served".to_owned();
+            || "no binary with this sha512: only the current and previous binaries are served".to_owned();
         return Ok(program.with_digest(digest)?.map(Content::program).ok_or_else(reason));
     }
     let now = program.look()?;
@@ -134,7 +134,7 @@ fn send(content: Content, asked: &HeaderMap) -> Response<Full<Bytes>> {
         Some(Range::All) | None => Response::new(Full::new(bytes)),
     };
     set(&mut response, CONTENT_TYPE, kind);
-    // The user-data changes with the binary.
+    // Clients must revalidate, because the user-data changes whenever the binary does.
     set(&mut response, CACHE_CONTROL, "no-cache");
     if let Some(tag) = tag {
         set(&mut response, ETAG, &tag);
@@ -204,7 +204,7 @@ fn plain(status: StatusCode, text: String) -> Response<Full<Bytes>> {
 /// Strips the body for a HEAD request but keeps `Content-Length`.
 fn without_body(mut response: Response<Full<Bytes>>) -> Response<Full<Bytes>> {
     use hyper::body::Body as _;
-    // A `Content-Length` in a 304 would have to be the length of the file, which the client already has.
+    // A 304 gets no `Content-Length`: the header would have to give the file's length, not the empty body's.
     if response.status() != StatusCode::NOT_MODIFIED
         && let Some(length) = response.body().size_hint().exact()
     {

@@ -1,8 +1,8 @@
 //! Machine provisioning. [`model`] generates and validates user-data and systemd units.
 //!
 //! The rest of the crate serves the binary and user-data to booting machines over plain HTTP.
-//! Machines verify the binary by the digest in their user-data, but the user-data itself is not protected. So this server
-//! belongs in a trusted network.
+//! Machines verify the binary against the digest in their user-data, but the user-data itself is not
+//! authenticated, so the server must only run on a trusted network.
 
 mod answer;
 pub mod model;
@@ -66,7 +66,8 @@ impl Settings {
     /// The base URL for a machine that connected to `local`. The `Host` header is ignored, because a forged
     /// value could reach other machines through a cache.
     pub(crate) fn base(&self, local: SocketAddr) -> String {
-        // A dual-stack socket reports IPv4 addresses as IPv6, and the scope has no meaning for other machines.
+        // A dual-stack socket reports IPv4 addresses as IPv4-mapped IPv6. The scope id is dropped too,
+        // because it is only meaningful on this machine.
         let local = SocketAddr::new(local.ip().to_canonical(), local.port());
         self.url.clone().unwrap_or_else(|| format!("http://{local}"))
     }

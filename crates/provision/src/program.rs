@@ -155,7 +155,7 @@ fn read(path: &Path) -> anyhow::Result<Snapshot> {
 /// Whether an ELF binary is truncated, judging by the section header table, which linkers put at the end
 /// (elf(5)). A slow copy cannot be detected otherwise, because the file is stable between writes.
 fn is_incomplete(content: &[u8]) -> bool {
-    // 64 bits, little-endian.
+    // Only 64-bit little-endian ELF files are checked.
     if !content.starts_with(b"\x7fELF\x02\x01") {
         return false;
     }

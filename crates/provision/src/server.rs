@@ -146,7 +146,7 @@ async fn serve(
                     path = request.uri().path(),
                     range = request.headers().get("range").and_then(|value| value.to_str().ok()),
                     status = response.status().as_u16(),
-                    "request"
+                    "handled a request"
                 );
                 response
             });

@@ -37,12 +37,12 @@ struct FileValues {
 
 /// A program that must be installed.
 #[derive(Serialize)]
-struct Need {
+struct RequiredProgram {
     program: &'static str,
     /// The program's name before systemd 239.
     old_name: Option<&'static str>,
-    /// Debian packages with the program and its dependencies. They are installed only if the program is missing, because older
-    /// systems have it in another package.
+    /// Debian packages that provide the program and its dependencies. They are installed only if the program
+    /// is missing, because older systems ship it in a different package.
     packages: &'static str,
     /// A command to run before the installation.
     before: Option<&'static str>,
@@ -50,9 +50,9 @@ struct Need {
 
 #[derive(Serialize)]
 struct PackagesValues {
-    needs: Vec<Need>,
-    /// The unit to restart after the installation. It is not ordered after the packages unit, because without
-    /// a network it would wait forever.
+    needs: Vec<RequiredProgram>,
+    /// The unit to restart after the installation. It is restarted rather than ordered after the packages
+    /// unit, which never finishes without a network.
     awaited_by: &'static str,
     pause_max: u8,
     ending: &'static str,
@@ -60,7 +60,7 @@ struct PackagesValues {
 
 /// Generates `corediscover-packages.service`.
 fn packages_unit(spec: &Spec) -> Result<UnitFile, RenderError> {
-    let need = |program, packages| Need { program, old_name: None, packages, before: None };
+    let need = |program, packages| RequiredProgram { program, old_name: None, packages, before: None };
     let mut needs = match spec.binary {
         Binary::Download { .. } => {
             vec![need("dockerd", "docker.io ca-certificates"), need("curl", "curl ca-certificates")]
@@ -71,7 +71,7 @@ fn packages_unit(spec: &Spec) -> Result<UnitFile, RenderError> {
         needs.push(need("haproxy", "haproxy"));
     }
     // This comes last, because it replaces the resolver that the downloads need.
-    needs.push(Need {
+    needs.push(RequiredProgram {
         before: Some(KEEP_SERVERS),
         old_name: spec.systemd.is_old().then_some("systemd-resolve"),
         ..need("resolvectl", PACKAGES_RESOLVER)

@@ -20,7 +20,7 @@ const HOSTNAME_VARIABLE: &str = "$HOSTNAME";
 const PORTS: [&str; 7] =
     ["8300:8300", "8301:8301", "8301:8301/udp", "8302:8302", "8302:8302/udp", "8400:8400", "8500:8500"];
 
-/// Why the command cannot be printed.
+/// An error that prevents the docker command from being generated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DockerRunError {
     /// The separator is a colon, which IPv6 addresses contain too.
@@ -42,7 +42,7 @@ pub enum DockerRunError {
     /// Not a valid number of servers.
     #[error("`{0}` is not a number of servers: EXPECT and --expect take 1, 3, 5 …")]
     Expect(String),
-    /// The shell would change this argument.
+    /// The argument cannot be quoted safely for the shell.
     #[error("the argument {argument:?} cannot be printed: {reason}")]
     Word {
         argument: String,
@@ -170,7 +170,7 @@ pub fn parse_expect(text: &str) -> Result<u32, DockerRunError> {
     }
 }
 
-/// The values in the docker command.
+/// The parameters of the generated `docker run` command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DockerRun {
     /// The first argument: addresses and mode.

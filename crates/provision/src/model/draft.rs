@@ -33,9 +33,7 @@ pub struct Draft {
     pub proxy: Option<bool>,
     /// How the machines get the binary.
     pub binary: Option<Binary>,
-    /// The datacenter's name.
     pub datacenter: Option<Datacenter>,
-    /// The DNS domain.
     pub domain: Option<Domain>,
     /// Source of a machine's address.
     pub advertise: Option<AddressSource>,

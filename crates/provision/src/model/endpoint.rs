@@ -67,7 +67,7 @@ impl FromStr for Endpoint {
     }
 }
 
-/// Why endpoints and TLS files do not match.
+/// An inconsistency between the etcd endpoints and the TLS files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TlsError {
     /// The schemes must match, because all endpoints share one client.

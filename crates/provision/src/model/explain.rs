@@ -34,7 +34,7 @@ const REASONS: &[(&str, &str)] = &[
     ("StartLimitInterval", "no restart limit: a machine may have to wait a long time for the others"),
     (
         "Type=notify",
-        "the unit is started once the agent is serving or waiting for peers, or once all templates are rendered",
+        "the unit counts as started once the agent is serving or waiting for peers, or once all templates are rendered",
     ),
     ("TimeoutStartSec=0", "no start timeout: its dependencies, such as the other machines, may come up late"),
     ("TimeoutStopSec=", "gives the agent time to leave the cluster before it is killed"),
@@ -71,10 +71,10 @@ const REASONS: &[(&str, &str)] = &[
         "ExecStart=/bin/sh -c 'cd",
         "retried with backoff; the new binary replaces the old one atomically; if all attempts fail, the old one is kept",
     ),
-    ("ExecStart=", "the same on every machine: each one finds its own name and address"),
+    ("ExecStart=", "the same on every machine: each machine detects its own name and address"),
     ("ExecReload=", "systemctl reload reloads the configuration files"),
     ("Restart=on-failure", "restarts after a crash, but not after a normal stop"),
-    ("Restart=always", "it should never exit, so it is always restarted"),
+    ("Restart=always", "the service should never exit, so it is always restarted"),
     (
         "PermissionsStartOnly=yes",
         "the ExecStartPre commands run as root; the main process switches to its own user",
@@ -136,11 +136,11 @@ const REASONS: &[(&str, &str)] = &[
     // compose.
     ("network_mode:", "the agent uses the machine's own addresses"),
     ("restart: \"always\"", "restarts the container after a crash and after a boot"),
-    ("stop_grace_period:", "time to leave the cluster before it is killed"),
+    ("stop_grace_period:", "gives the agent time to leave the cluster before it is killed"),
     ("read_only:", "the container can only write to its volume"),
     ("cap_drop:", "drops all root privileges"),
     ("cap_add:", "adds back the capability to bind port 53 for DNS"),
-    ("\"DAC_OVERRIDE\"", "and the capability to read the etcd files regardless of their owner"),
+    ("\"DAC_OVERRIDE\"", "adds back the capability to read the etcd files regardless of their owner"),
     (
         "- \"corediscover:/data\"",
         "keeps the Raft log, the replica and this machine's identity when the container is replaced",
@@ -166,7 +166,7 @@ pub fn explain(text: &str) -> String {
         let bare = content.trim_start_matches("- ");
         let reason =
             REASONS.iter().position(|(start, _)| content.starts_with(start) || bare.starts_with(start));
-        // fleet ends a continued line at a comment.
+        // Never insert a comment inside a continued line, because fleet's parser ends the line there.
         if let Some(position) = reason.filter(|_| !continues)
             && !std::mem::replace(&mut told[position], true)
         {
@@ -194,8 +194,8 @@ mod tests {
     fn comments_appear_once_and_never_inside_a_continued_line() {
         assert_eq!(
             explain("[Service]\n  Type=notify\nType=notify\nExecStart=a \\\nmode: 1\n"),
-            "[Service]\n  # the unit is started once the agent is serving or waiting for peers, or once all templates are rendered\n  Type=notify\n\
-             Type=notify\n# the same on every machine: each one finds its own name and address\nExecStart=a \\\nmode: 1\n"
+            "[Service]\n  # the unit counts as started once the agent is serving or waiting for peers, or once all templates are rendered\n  Type=notify\n\
+             Type=notify\n# the same on every machine: each machine detects its own name and address\nExecStart=a \\\nmode: 1\n"
         );
     }
 

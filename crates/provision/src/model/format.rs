@@ -57,7 +57,7 @@ impl Format {
         Self::Vagrant,
     ];
 
-    /// The command's name.
+    /// The name of the subcommand that generates this format.
     pub fn name(self) -> &'static str {
         match self {
             Self::CloudConfig => "cloud-config",

@@ -1,7 +1,8 @@
-//! The settings file of a machine that is already provisioned. The units refer to the file through an
-//! environment variable, and its settings take precedence over their flags. Changing a setting therefore does
-//! not require new units. Units from earlier releases, and units that user-data rewrites on every boot, only
-//! need a drop-in.
+//! The settings file of a provisioned machine, which allows changing settings without rewriting the units.
+//!
+//! The units find the file through an environment variable, and its settings take precedence over their
+//! flags. A drop-in is enough to set that variable for units from earlier releases and for units that
+//! user-data rewrites on every boot.
 
 use std::net::IpAddr;
 
@@ -31,7 +32,6 @@ pub const READERS: [&str; 6] = [AGENT, REGISTRATOR, RESOLVED, PROXY, TEMPLATE, R
 /// provisioning.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct InForce {
-    /// The DNS domain.
     pub domain: Domain,
     /// The agent's DNS port.
     pub dns_port: DnsPort,

@@ -1,5 +1,5 @@
-//! Generates the unit that reboots a machine after updates, when the cluster can spare it. It is opt-in,
-//! because systems such as Fedora CoreOS have their own reboot manager.
+//! Generates the unit that reboots a machine after updates, once the cluster can tolerate its absence. It is
+//! opt-in, because systems such as Fedora CoreOS have their own reboot manager.
 
 use super::client_unit::ClientUnit;
 use super::directives::Directives;

@@ -26,7 +26,7 @@ pub const DNS_PORT_DEFAULT: u16 = 8600;
 /// The agent's HTTP port.
 const HTTP_PORT: u16 = 8500;
 
-/// Why a value cannot be used in a [`Spec`].
+/// A validation error in the settings of a [`Spec`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
     /// An even number of servers tolerates no more failures than the next lower odd number.
@@ -49,7 +49,7 @@ pub enum SpecError {
     /// Not an absolute path, or it needs quotes in units or shells.
     #[error("`{0}` is not a usable path on the machines: use an absolute path of letters, digits and `/._-`")]
     MachineFile(String),
-    /// No endpoint, or so many that the line in the unit is too long for fleet.
+    /// So many endpoints that the line in the unit would be too long for fleet.
     #[error("cannot use {0} etcd endpoints: use 1 to {ENDPOINTS_MAX}")]
     EndpointCount(usize),
     /// The settings name two different etcd clusters.
@@ -80,7 +80,7 @@ pub enum SpecError {
     /// etcd credentials were given, but the machines do not use etcd.
     #[error("--etcd-user-file only applies to discovery through etcd: omit it when using --join")]
     UserWithoutEtcd,
-    /// fleet needs etcd for its units.
+    /// fleet stores its units in etcd.
     #[error("fleet needs etcd: use --etcd, or omit fleet and use plain units")]
     FleetWithoutEtcd,
     /// The binary is part of the container image.
@@ -163,8 +163,8 @@ pub enum SpecError {
         oldest = Systemd::OLDEST
     )]
     Systemd(String),
-    /// Not a system that Ignition sets up.
-    #[error("`{0}` is not a system for Ignition: use flatcar or fedora-coreos")]
+    /// Not an operating system that Ignition provisions.
+    #[error("`{0}` is not a supported operating system for Ignition: use flatcar or fedora-coreos")]
     System(String),
     /// `SELinux` would prevent the units from starting.
     #[error(
@@ -301,9 +301,7 @@ pub struct Spec {
     pub proxy: bool,
     /// How the machines get the binary.
     pub binary: Binary,
-    /// The datacenter's name.
     pub datacenter: Datacenter,
-    /// The DNS domain.
     pub domain: Domain,
     /// Source of a machine's address.
     pub address: AddressSource,
@@ -373,7 +371,7 @@ impl Default for Spec {
 pub struct DnsPort(u16);
 
 impl DnsPort {
-    /// The default port of DNS.
+    /// The standard DNS port, 53.
     pub const STANDARD: Self = Self(STANDARD_PORT);
 
     pub fn number(self) -> u16 {

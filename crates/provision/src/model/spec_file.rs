@@ -42,7 +42,7 @@ const NAMES: [&str; 19] = [
 /// Quotes that word processors put in place of `"` and `'`.
 const CURLY_QUOTES: [char; 6] = ['“', '”', '„', '‘', '’', '‚'];
 
-/// Why a spec file cannot be read.
+/// A syntax or validation error in a spec file, with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {reason}")]
 pub struct SpecFileError {

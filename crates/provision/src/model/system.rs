@@ -46,7 +46,8 @@ impl Systemd {
     }
 }
 
-/// The first version that needs no special settings.
+/// The default is the first version whose resolver can forward to any port, and which supports the default
+/// units.
 impl Default for Systemd {
     fn default() -> Self {
         Self(PORTS_SINCE)
@@ -72,7 +73,7 @@ impl FromStr for Systemd {
 /// An operating system that Ignition sets up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum System {
-    /// Flatcar. All other systems have the same settings.
+    /// Flatcar. Its settings are also used for every system other than Fedora `CoreOS`.
     #[default]
     Flatcar,
     /// Fedora `CoreOS`. `SELinux` does not let systemd execute files in /opt there, and lets the resolver use TCP only on port 53.

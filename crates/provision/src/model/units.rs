@@ -69,8 +69,8 @@ pub enum Manager {
 }
 
 impl Manager {
-    /// The last section of each unit. Global units of fleet have no `[Install]`, because some versions of fleet would also enable
-    /// them, and then systemd would start them without fleet.
+    /// The last section of each unit. fleet's global units get no `[Install]` section, because some versions
+    /// of fleet would enable them, and systemd would then start them independently of fleet.
     pub(super) fn ending(self) -> &'static str {
         match self {
             Self::Systemd => "[Install]\nWantedBy=multi-user.target",
@@ -79,7 +79,6 @@ impl Manager {
     }
 }
 
-/// One unit file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnitFile {
     pub name: &'static str,
@@ -262,8 +261,8 @@ fn agent(spec: &Spec, manager: Manager, settings: Agent<'_>) -> Result<String, R
     )
 }
 
-/// Quotes a word for a command line in a unit. Templates contain spaces and quotes, so they need single quotes. Even there, `%`
-/// and `$` are special and must be doubled.
+/// Quotes a word for a command line in a unit. Address templates contain spaces and quotes, so they need
+/// single quotes. Even inside quotes, `%` and `$` are special and must be doubled.
 fn unit_word(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:@".contains(&byte);
     if text.bytes().all(plain) {

@@ -1,7 +1,7 @@
 //! Generates a Vagrantfile and units for trying out a cluster in virtual machines.
 //!
-//! The units are copied over SSH after the first boot. So they work the same way on all boxes, and Ignition's limit of 1024 bytes
-//! under `VirtualBox` does not matter.
+//! The units are copied over SSH after the first boot. This works the same way on all boxes and avoids the
+//! 1024-byte limit on Ignition configs under `VirtualBox`.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
@@ -60,7 +60,7 @@ impl FromStr for Machines {
     }
 }
 
-/// Name of a box that the user chose.
+/// A validated Vagrant box name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct BoxName(String);
@@ -88,7 +88,7 @@ pub struct OwnBox {
 struct Values<'a> {
     machines: Vec<Machine>,
     /// Path for the binary, if Vagrant has to copy it.
-    brought: Option<Brought>,
+    brought: Option<UploadPath>,
     /// A command that puts the binary on the `PATH`.
     link: Option<String>,
     /// Whether the machines need HAProxy.
@@ -108,7 +108,7 @@ struct Machine {
 }
 
 #[derive(Serialize)]
-struct Brought {
+struct UploadPath {
     folder: String,
     file: String,
 }
@@ -142,7 +142,7 @@ pub fn vagrant_with(
     let brought = match &spec.binary {
         Binary::Path(path) => {
             let (folder, file) = path.rsplit_once('/').unwrap_or(("", path));
-            Some(Brought { folder: folder.to_owned(), file: file.to_owned() })
+            Some(UploadPath { folder: folder.to_owned(), file: file.to_owned() })
         }
         Binary::Download { .. } | Binary::Image(_) => None,
     };

@@ -10,7 +10,7 @@ const DEPTH_MAX: usize = 64;
 /// Words that are booleans in YAML 1.1 and strings in YAML 1.2.
 const OLD_BOOLEANS: [&str; 6] = ["y", "n", "yes", "no", "on", "off"];
 
-/// A key or value of a file.
+/// A YAML key or value, with its position in the file.
 #[derive(Debug)]
 pub(super) struct Node {
     /// The line number, starting at 1.
@@ -159,14 +159,14 @@ fn resolve(text: &str) -> Type {
 }
 
 /// A list or map whose end has not been read yet.
-struct Open {
+struct OpenCollection {
     node: Node,
     key: Option<Node>,
 }
 
-/// Parses the first document of a text; `None` if it is empty.
+/// Parses the first YAML document in `text`. Returns `None` if it is empty.
 pub(super) fn parse(text: &str) -> Result<Option<Node>, Fault> {
-    let mut open: Vec<Open> = Vec::new();
+    let mut open: Vec<OpenCollection> = Vec::new();
     let mut root = None;
     for next in Parser::new_from_str(text) {
         let (event, span) = next.map_err(|error| Fault {
@@ -197,19 +197,19 @@ pub(super) fn parse(text: &str) -> Result<Option<Node>, Fault> {
             }
             Event::Alias(_) => node(Kind::Alias),
             Event::SequenceStart(style, ..) => {
-                open.push(Open {
+                open.push(OpenCollection {
                     node: node(Kind::List { items: Vec::new(), flow: is_flow(style) }),
                     key: None,
                 });
-                Open::limit(&open)?;
+                OpenCollection::limit(&open)?;
                 continue;
             }
             Event::MappingStart(style, ..) => {
-                open.push(Open {
+                open.push(OpenCollection {
                     node: node(Kind::Map { entries: Vec::new(), flow: is_flow(style) }),
                     key: None,
                 });
-                Open::limit(&open)?;
+                OpenCollection::limit(&open)?;
                 continue;
             }
             Event::SequenceEnd | Event::MappingEnd => match open.pop() {
@@ -235,7 +235,7 @@ pub(super) fn parse(text: &str) -> Result<Option<Node>, Fault> {
     Ok(root)
 }
 
-impl Open {
+impl OpenCollection {
     fn limit(open: &[Self]) -> Result<(), Fault> {
         match open.last() {
             Some(last) if open.len() > DEPTH_MAX => Err(Fault {

@@ -7,7 +7,7 @@
 use base64::Engine as _;
 
 use super::coreos_keys::TOP;
-use super::schema::{self, Reading};
+use super::schema::{self, Strictness};
 use super::yaml::{Kind, Node, Style, parse};
 use super::{Finding, Rule, Severity, is_temporary, substitution, unit_name, units_in};
 
@@ -23,7 +23,7 @@ pub fn cloud_config(text: &str) -> Vec<Finding> {
     findings
 }
 
-/// The findings in coreos-cloudinit's order, and then our own.
+/// Returns the findings that coreos-cloudinit also reports, in its order, followed by our own.
 pub(super) fn in_original_order(text: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     if text.lines().next().is_none_or(|line| line.trim_end() != "#cloud-config") {
@@ -50,7 +50,7 @@ pub(super) fn in_original_order(text: &str) -> Vec<Finding> {
 fn check(root: &Node, text: &str, findings: &mut Vec<Finding>) {
     check_discovery(root, findings);
     check_encoding(root, findings);
-    let (mut types, values) = schema::check(root, TOP, Reading::Lenient);
+    let (mut types, values) = schema::check(root, TOP, Strictness::Lenient);
     check_deprecated(root, &mut types);
     types.sort_by_key(|finding| finding.line);
     findings.extend(types);
@@ -210,7 +210,7 @@ fn check_spelling(node: &Node, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Our own style rule: strings are in quotes, and lists have one line per entry.
+/// Checks our own style rule: strings are quoted, and lists have one entry per line.
 fn check_quotes(value: &Node, findings: &mut Vec<Finding>) {
     use super::yaml::Type;
     let is_bare = match &value.kind {

@@ -4,11 +4,11 @@
 use std::path::Path;
 
 use super::cloud_init_keys::{CHECKED, OTHERS};
-use super::schema::{self, Reading, Want};
+use super::schema::{self, Expected, Strictness};
 use super::yaml::{Kind, Node, Type, parse};
 use super::{Finding, Rule, Severity, embedded_unit, is_temporary, looks_octal, ports, python, unit_name};
 
-const TOP: Want = Want::Open(CHECKED, OTHERS);
+const TOP: Expected = Expected::Open(CHECKED, OTHERS);
 /// The start of every cloud-config.
 const HEADER: &str = "#cloud-config";
 /// The first line of a template, whose next line is the header.
@@ -96,7 +96,7 @@ pub fn cloud_init(text: &str) -> Vec<Finding> {
 }
 
 fn check(root: &Node, text: &str, findings: &mut Vec<Finding>) {
-    let (mut types, values) = schema::check(root, TOP, Reading::Python);
+    let (mut types, values) = schema::check(root, TOP, Strictness::Python);
     for finding in types.iter_mut().filter(|finding| finding.rule == Rule::UnknownKey) {
         let place = (finding.line, finding.column);
         if let Some((key, _)) = root.entries().iter().find(|(key, _)| (key.line, key.column) == place) {

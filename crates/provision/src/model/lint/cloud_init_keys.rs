@@ -1,34 +1,34 @@
 //! The top-level keys of cloud-init's cloud-config, taken from its schema and from older versions.
 
-use super::schema::Want;
+use super::schema::Expected;
 
 /// Accepted values of a file's `encoding`.
 const ENCODINGS: &[&str] =
     &["text/plain", "base64", "b64", "gz", "gzip", "gz+base64", "gzip+base64", "gz+b64", "gzip+b64"];
-const FILES: &[(&str, Want)] = &[
-    ("path", Want::Text),
-    ("content", Want::Text),
-    ("owner", Want::Text),
+const FILES: &[(&str, Expected)] = &[
+    ("path", Expected::Text),
+    ("content", Expected::Text),
+    ("owner", Expected::Text),
     // cloud-init also accepts numbers, so permissions are checked separately.
-    ("permissions", Want::Any),
-    ("encoding", Want::Word(ENCODINGS)),
-    ("append", Want::Bool),
-    ("defer", Want::Bool),
-    ("source", Want::Any),
+    ("permissions", Expected::Any),
+    ("encoding", Expected::Word(ENCODINGS)),
+    ("append", Expected::Bool),
+    ("defer", Expected::Bool),
+    ("source", Expected::Any),
 ];
 /// Keys whose values are checked.
-pub(super) const CHECKED: &[(&str, Want)] = &[
-    ("write_files", Want::Maps(FILES)),
-    ("hostname", Want::Text),
-    ("fqdn", Want::Text),
-    ("timezone", Want::Text),
-    ("ssh_authorized_keys", Want::Texts),
-    ("package_update", Want::Bool),
-    ("package_upgrade", Want::Bool),
-    ("package_reboot_if_required", Want::Bool),
-    ("preserve_hostname", Want::Bool),
-    ("disable_root", Want::Bool),
-    ("ssh_deletekeys", Want::Bool),
+pub(super) const CHECKED: &[(&str, Expected)] = &[
+    ("write_files", Expected::Maps(FILES)),
+    ("hostname", Expected::Text),
+    ("fqdn", Expected::Text),
+    ("timezone", Expected::Text),
+    ("ssh_authorized_keys", Expected::Texts),
+    ("package_update", Expected::Bool),
+    ("package_upgrade", Expected::Bool),
+    ("package_reboot_if_required", Expected::Bool),
+    ("preserve_hostname", Expected::Bool),
+    ("disable_root", Expected::Bool),
+    ("ssh_deletekeys", Expected::Bool),
 ];
 /// Known keys whose values are not checked.
 pub(super) const OTHERS: &[&str] = &[

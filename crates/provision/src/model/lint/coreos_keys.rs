@@ -1,31 +1,31 @@
 //! The keys that coreos-cloudinit accepts, and the types of their values.
 
-use super::schema::{Keys, Want};
+use super::schema::{Expected, Keys};
 
 /// Allowed values of a unit's `command`.
 const COMMANDS: &[&str] =
     &["start", "stop", "restart", "reload", "try-restart", "reload-or-restart", "reload-or-try-restart"];
 const ENCODINGS: &[&str] = &["base64", "b64", "gz", "gzip", "gz+base64", "gzip+base64", "gz+b64", "gzip+b64"];
-const UNITS: &[(&str, Want)] = &[
-    ("name", Want::Text),
-    ("enable", Want::Bool),
-    ("mask", Want::Bool),
-    ("runtime", Want::Bool),
-    ("content", Want::Text),
-    ("command", Want::Word(COMMANDS)),
-    ("drop_ins", Want::Maps(&[("name", Want::Text), ("content", Want::Text)])),
+const UNITS: &[(&str, Expected)] = &[
+    ("name", Expected::Text),
+    ("enable", Expected::Bool),
+    ("mask", Expected::Bool),
+    ("runtime", Expected::Bool),
+    ("content", Expected::Text),
+    ("command", Expected::Word(COMMANDS)),
+    ("drop_ins", Expected::Maps(&[("name", Expected::Text), ("content", Expected::Text)])),
 ];
-const UPDATE: &[(&str, Want)] = &[
-    ("reboot_strategy", Want::Word(&["best-effort", "etcd-lock", "reboot", "off", "false"])),
-    ("group", Want::Text),
-    ("server", Want::Text),
+const UPDATE: &[(&str, Expected)] = &[
+    ("reboot_strategy", Expected::Word(&["best-effort", "etcd-lock", "reboot", "off", "false"])),
+    ("group", Expected::Text),
+    ("server", Expected::Text),
 ];
-const OEM: &[(&str, Want)] = &[
-    ("id", Want::Text),
-    ("name", Want::Text),
-    ("version_id", Want::Text),
-    ("home_url", Want::Text),
-    ("bug_report_url", Want::Text),
+const OEM: &[(&str, Expected)] = &[
+    ("id", Expected::Text),
+    ("name", Expected::Text),
+    ("version_id", Expected::Text),
+    ("home_url", Expected::Text),
+    ("bug_report_url", Expected::Text),
 ];
 const ETCD: Keys = Keys {
     text: &[
@@ -165,46 +165,46 @@ const LOCKSMITH: Keys = Keys {
     float: &[],
     words: &[],
 };
-const COREOS: &[(&str, Want)] = &[
-    ("etcd", Want::Keys(&ETCD)),
-    ("etcd2", Want::Keys(&ETCD2)),
-    ("fleet", Want::Keys(&FLEET)),
-    ("flannel", Want::Keys(&FLANNEL)),
-    ("locksmith", Want::Keys(&LOCKSMITH)),
-    ("oem", Want::Map(OEM)),
-    ("units", Want::Maps(UNITS)),
-    ("update", Want::Map(UPDATE)),
+const COREOS: &[(&str, Expected)] = &[
+    ("etcd", Expected::Keys(&ETCD)),
+    ("etcd2", Expected::Keys(&ETCD2)),
+    ("fleet", Expected::Keys(&FLEET)),
+    ("flannel", Expected::Keys(&FLANNEL)),
+    ("locksmith", Expected::Keys(&LOCKSMITH)),
+    ("oem", Expected::Map(OEM)),
+    ("units", Expected::Maps(UNITS)),
+    ("update", Expected::Map(UPDATE)),
 ];
-const USERS: &[(&str, Want)] = &[
-    ("name", Want::Text),
-    ("passwd", Want::Text),
-    ("ssh_authorized_keys", Want::Texts),
-    ("coreos_ssh_import_github", Want::Text),
-    ("coreos_ssh_import_github_users", Want::Texts),
-    ("coreos_ssh_import_url", Want::Text),
-    ("gecos", Want::Text),
-    ("homedir", Want::Text),
-    ("no_create_home", Want::Bool),
-    ("primary_group", Want::Text),
-    ("groups", Want::Texts),
-    ("no_user_group", Want::Bool),
-    ("system", Want::Bool),
-    ("no_log_init", Want::Bool),
-    ("shell", Want::Text),
+const USERS: &[(&str, Expected)] = &[
+    ("name", Expected::Text),
+    ("passwd", Expected::Text),
+    ("ssh_authorized_keys", Expected::Texts),
+    ("coreos_ssh_import_github", Expected::Text),
+    ("coreos_ssh_import_github_users", Expected::Texts),
+    ("coreos_ssh_import_url", Expected::Text),
+    ("gecos", Expected::Text),
+    ("homedir", Expected::Text),
+    ("no_create_home", Expected::Bool),
+    ("primary_group", Expected::Text),
+    ("groups", Expected::Texts),
+    ("no_user_group", Expected::Bool),
+    ("system", Expected::Bool),
+    ("no_log_init", Expected::Bool),
+    ("shell", Expected::Text),
 ];
-const FILES: &[(&str, Want)] = &[
-    ("path", Want::Text),
-    ("content", Want::Text),
-    ("owner", Want::Text),
-    ("permissions", Want::Mode),
-    ("encoding", Want::Word(ENCODINGS)),
+const FILES: &[(&str, Expected)] = &[
+    ("path", Expected::Text),
+    ("content", Expected::Text),
+    ("owner", Expected::Text),
+    ("permissions", Expected::Mode),
+    ("encoding", Expected::Word(ENCODINGS)),
 ];
 /// The schema of the whole file.
-pub(super) const TOP: Want = Want::Map(&[
-    ("coreos", Want::Map(COREOS)),
-    ("hostname", Want::Text),
-    ("manage_etc_hosts", Want::Text),
-    ("ssh_authorized_keys", Want::Texts),
-    ("users", Want::Maps(USERS)),
-    ("write_files", Want::Maps(FILES)),
+pub(super) const TOP: Expected = Expected::Map(&[
+    ("coreos", Expected::Map(COREOS)),
+    ("hostname", Expected::Text),
+    ("manage_etc_hosts", Expected::Text),
+    ("ssh_authorized_keys", Expected::Texts),
+    ("users", Expected::Maps(USERS)),
+    ("write_files", Expected::Maps(FILES)),
 ]);

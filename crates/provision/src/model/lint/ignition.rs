@@ -1,7 +1,7 @@
 //! Lint rules for Ignition configs, including those shared with Butane configs.
 
 use super::super::binary::{SHA512_DIGITS, is_digest};
-use super::schema::{self, Reading, Want};
+use super::schema::{self, Expected, Strictness};
 use super::unit_parser::Reader;
 use super::yaml::{Fault, Node, Type, parse};
 use super::{Finding, Rule, embedded_unit, ports, unit_name, units_in};
@@ -23,70 +23,76 @@ const OCTAL_LOOKALIKES: [&str; 17] = [
     "1777", "4755",
 ];
 
-const RESOURCE: &[(&str, Want)] = &[
-    ("source", Want::Text),
-    ("compression", Want::Word(&["gzip"])),
-    ("httpHeaders", Want::Any),
-    ("verification", Want::Map(&[("hash", Want::Text)])),
+const RESOURCE: &[(&str, Expected)] = &[
+    ("source", Expected::Text),
+    ("compression", Expected::Word(&["gzip"])),
+    ("httpHeaders", Expected::Any),
+    ("verification", Expected::Map(&[("hash", Expected::Text)])),
 ];
-const OWNER: Want = Want::Map(&[("id", Want::Int), ("name", Want::Text)]);
-const FILES: &[(&str, Want)] = &[
-    ("path", Want::Text),
-    ("overwrite", Want::Bool),
-    ("mode", Want::Int),
-    ("contents", Want::Map(RESOURCE)),
-    ("append", Want::Maps(RESOURCE)),
+const OWNER: Expected = Expected::Map(&[("id", Expected::Int), ("name", Expected::Text)]);
+const FILES: &[(&str, Expected)] = &[
+    ("path", Expected::Text),
+    ("overwrite", Expected::Bool),
+    ("mode", Expected::Int),
+    ("contents", Expected::Map(RESOURCE)),
+    ("append", Expected::Maps(RESOURCE)),
     ("user", OWNER),
     ("group", OWNER),
 ];
-const DIRECTORIES: &[(&str, Want)] = &[
-    ("path", Want::Text),
-    ("overwrite", Want::Bool),
-    ("mode", Want::Int),
+const DIRECTORIES: &[(&str, Expected)] = &[
+    ("path", Expected::Text),
+    ("overwrite", Expected::Bool),
+    ("mode", Expected::Int),
     ("user", OWNER),
     ("group", OWNER),
 ];
-const LINKS: &[(&str, Want)] = &[
-    ("path", Want::Text),
-    ("target", Want::Text),
-    ("hard", Want::Bool),
-    ("overwrite", Want::Bool),
+const LINKS: &[(&str, Expected)] = &[
+    ("path", Expected::Text),
+    ("target", Expected::Text),
+    ("hard", Expected::Bool),
+    ("overwrite", Expected::Bool),
     ("user", OWNER),
     ("group", OWNER),
 ];
-const UNITS: &[(&str, Want)] = &[
-    ("name", Want::Text),
-    ("enabled", Want::Bool),
-    ("mask", Want::Bool),
-    ("contents", Want::Text),
-    ("dropins", Want::Maps(&[("name", Want::Text), ("contents", Want::Text)])),
+const UNITS: &[(&str, Expected)] = &[
+    ("name", Expected::Text),
+    ("enabled", Expected::Bool),
+    ("mask", Expected::Bool),
+    ("contents", Expected::Text),
+    ("dropins", Expected::Maps(&[("name", Expected::Text), ("contents", Expected::Text)])),
 ];
-const TOP: Want = Want::Map(&[
+const TOP: Expected = Expected::Map(&[
     (
         "ignition",
-        Want::Map(&[
-            ("version", Want::Text),
-            ("config", Want::Map(&[("merge", Want::Maps(RESOURCE)), ("replace", Want::Map(RESOURCE))])),
-            ("proxy", Want::Any),
-            ("security", Want::Any),
-            ("timeouts", Want::Any),
+        Expected::Map(&[
+            ("version", Expected::Text),
+            (
+                "config",
+                Expected::Map(&[("merge", Expected::Maps(RESOURCE)), ("replace", Expected::Map(RESOURCE))]),
+            ),
+            ("proxy", Expected::Any),
+            ("security", Expected::Any),
+            ("timeouts", Expected::Any),
         ]),
     ),
-    ("kernelArguments", Want::Map(&[("shouldExist", Want::Texts), ("shouldNotExist", Want::Texts)])),
-    ("passwd", Want::Map(&[("users", Want::Any), ("groups", Want::Any)])),
+    (
+        "kernelArguments",
+        Expected::Map(&[("shouldExist", Expected::Texts), ("shouldNotExist", Expected::Texts)]),
+    ),
+    ("passwd", Expected::Map(&[("users", Expected::Any), ("groups", Expected::Any)])),
     (
         "storage",
-        Want::Map(&[
-            ("files", Want::Maps(FILES)),
-            ("directories", Want::Maps(DIRECTORIES)),
-            ("links", Want::Maps(LINKS)),
-            ("disks", Want::Any),
-            ("filesystems", Want::Any),
-            ("luks", Want::Any),
-            ("raid", Want::Any),
+        Expected::Map(&[
+            ("files", Expected::Maps(FILES)),
+            ("directories", Expected::Maps(DIRECTORIES)),
+            ("links", Expected::Maps(LINKS)),
+            ("disks", Expected::Any),
+            ("filesystems", Expected::Any),
+            ("luks", Expected::Any),
+            ("raid", Expected::Any),
         ]),
     ),
-    ("systemd", Want::Map(&[("units", Want::Maps(UNITS))])),
+    ("systemd", Expected::Map(&[("units", Expected::Maps(UNITS))])),
 ]);
 
 /// Checks an Ignition config and the units in it.
@@ -110,7 +116,7 @@ pub fn ignition(text: &str) -> Vec<Finding> {
                 findings.push(Finding::at(version, Rule::Version, reason, fix).into_note());
             } else {
                 check_version(&root, &mut findings);
-                let (types, values) = schema::check(&root, TOP, Reading::Exact);
+                let (types, values) = schema::check(&root, TOP, Strictness::Exact);
                 findings.extend(types);
                 findings.extend(values);
             }

@@ -40,9 +40,9 @@ pub enum Rule {
     FleetCombination,
     /// `[Install]` in a unit for fleet.
     FleetInstall,
-    /// A unit name that fleet rejects.
+    /// An invalid or missing unit name.
     UnitName,
-    /// Nothing starts the unit: it is enabled or has its own file, but no `[Install]` section.
+    /// A unit that nothing starts: it is enabled or is a standalone file, but has no `[Install]` section.
     NotInstallable,
     /// A script or binary in a temporary directory.
     TemporaryScript,

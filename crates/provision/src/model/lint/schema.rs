@@ -5,7 +5,7 @@ use super::{Finding, Rule, Severity, python};
 
 /// The expected type of a value.
 #[derive(Clone, Copy)]
-pub(super) enum Want {
+pub(super) enum Expected {
     Text,
     Bool,
     Int,
@@ -18,11 +18,11 @@ pub(super) enum Want {
     Mode,
     /// A list of strings.
     Texts,
-    Map(&'static [(&'static str, Want)]),
+    Map(&'static [(&'static str, Expected)]),
     /// A map with these keys, and with others whose values are not checked.
-    Open(&'static [(&'static str, Want)], &'static [&'static str]),
+    Open(&'static [(&'static str, Expected)], &'static [&'static str]),
     /// A list of maps.
-    Maps(&'static [(&'static str, Want)]),
+    Maps(&'static [(&'static str, Expected)]),
     /// A map with many keys, grouped by the type of their values.
     Keys(&'static Keys),
 }
@@ -36,7 +36,7 @@ pub(super) struct Keys {
     pub(super) words: &'static [(&'static str, &'static [&'static str])],
 }
 
-impl Want {
+impl Expected {
     /// The name of the type in coreos-cloudinit's messages.
     fn name(self) -> &'static str {
         match self {
@@ -51,7 +51,7 @@ impl Want {
     }
 
     /// The expected type for a key of this map; `None` if the key is unknown.
-    pub(super) fn below(self, key: &str) -> Option<Want> {
+    pub(super) fn below(self, key: &str) -> Option<Expected> {
         match self {
             Self::Map(fields) | Self::Maps(fields) => {
                 fields.iter().find(|(name, _)| *name == key).map(|(_, want)| *want)
@@ -76,13 +76,13 @@ impl Want {
     }
 
     /// Whether the value has this type. coreos-cloudinit also accepts a number or boolean as a string, but never the reverse.
-    fn takes(self, value: &Node, reading: Reading) -> bool {
+    fn takes(self, value: &Node, reading: Strictness) -> bool {
         let scalar = reading.type_of(value);
         match (self, &value.kind) {
             (Self::Any, _) | (_, Kind::Alias) => true,
             _ if scalar == Some(Type::Null) => true,
             (Self::Text | Self::Word(_) | Self::Mode, Kind::Scalar { .. }) => {
-                reading == Reading::Lenient || scalar == Some(Type::Text)
+                reading == Strictness::Lenient || scalar == Some(Type::Text)
             }
             (Self::Texts | Self::Maps(_), Kind::List { .. })
             | (Self::Map(_) | Self::Open(..) | Self::Keys(_), Kind::Map { .. }) => true,
@@ -96,7 +96,7 @@ impl Want {
 
 /// How strictly the consuming program parses a file.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Reading {
+pub(super) enum Strictness {
     /// Like Ignition: a value of the wrong type is rejected.
     Exact,
     /// Like coreos-cloudinit: a key may have `-` instead of `_`, and a value of the wrong type is ignored.
@@ -106,19 +106,19 @@ pub(super) enum Reading {
     Python,
 }
 
-impl Reading {
+impl Strictness {
     fn type_of(self, value: &Node) -> Option<Type> {
         if self == Self::Python { python::type_of(value) } else { value.scalar_type() }
     }
 
     /// Builds the finding for a value of the wrong type. Its `reason` and `fix` name the expected type.
-    fn wrong_type(self, place: &Node, value: &Node, name: &str, want: Want) -> Finding {
+    fn wrong_type(self, place: &Node, value: &Node, name: &str, want: Expected) -> Finding {
         let finding = wrong_type(place, name, want);
         let words = ["true", "false", "yes", "no", "on", "off", "1", "0"];
         let is_boolean = |text: &str| words.iter().any(|word| text.eq_ignore_ascii_case(word));
         match self {
             Self::Lenient => finding,
-            Self::Python if matches!(want, Want::Bool) && value.text().is_some_and(is_boolean) => {
+            Self::Python if matches!(want, Expected::Bool) && value.text().is_some_and(is_boolean) => {
                 let reason = format!(
                     "cloud-init reads \"{name}\" as a boolean, but its schema requires true or false"
                 );
@@ -129,9 +129,9 @@ impl Reading {
     }
 }
 
-/// Checks `root` against `want`. Returns the findings about keys and types, and separately those about
-/// values, as coreos-cloudinit orders them.
-pub(super) fn check(root: &Node, want: Want, reading: Reading) -> (Vec<Finding>, Vec<Finding>) {
+/// Checks `root` against `want`. Returns the findings about keys and types separately from those about
+/// values, because coreos-cloudinit reports them in that order.
+pub(super) fn check(root: &Node, want: Expected, reading: Strictness) -> (Vec<Finding>, Vec<Finding>) {
     let mut walk = Walk { reading, types: Vec::new(), values: Vec::new() };
     if want.takes(root, reading) {
         walk.map(root, want);
@@ -142,19 +142,19 @@ pub(super) fn check(root: &Node, want: Want, reading: Reading) -> (Vec<Finding>,
 }
 
 struct Walk {
-    reading: Reading,
+    reading: Strictness,
     types: Vec<Finding>,
     values: Vec<Finding>,
 }
 
 impl Walk {
-    fn map(&mut self, node: &Node, want: Want) {
+    fn map(&mut self, node: &Node, want: Expected) {
         let mut seen: Vec<(String, usize)> = Vec::new();
         for (key, value) in node.entries() {
             let Some(spelled) = key.text() else { continue };
             let name = match self.reading {
-                Reading::Lenient => spelled.replace('-', "_"),
-                Reading::Exact | Reading::Python => spelled.to_owned(),
+                Strictness::Lenient => spelled.replace('-', "_"),
+                Strictness::Exact | Strictness::Python => spelled.to_owned(),
             };
             // `<<: *name` includes the keys of another map.
             if spelled == "<<" {
@@ -181,7 +181,7 @@ impl Walk {
         }
     }
 
-    fn value(&mut self, key: &Node, name: &str, value: &Node, want: Want) {
+    fn value(&mut self, key: &Node, name: &str, value: &Node, want: Expected) {
         if !want.takes(value, self.reading) {
             self.types.push(self.reading.wrong_type(key, value, name, want));
             return;
@@ -191,22 +191,22 @@ impl Walk {
             return;
         }
         match want {
-            Want::Map(_) | Want::Open(..) | Want::Keys(_) => self.map(value, want),
-            Want::Maps(_) => {
+            Expected::Map(_) | Expected::Open(..) | Expected::Keys(_) => self.map(value, want),
+            Expected::Maps(_) => {
                 for item in value.items() {
                     if matches!(item.kind, Kind::Map { .. } | Kind::Alias) {
                         self.map(item, want);
                     } else {
-                        self.types.push(self.reading.wrong_type(item, item, name, Want::Map(&[])));
+                        self.types.push(self.reading.wrong_type(item, item, name, Expected::Map(&[])));
                     }
                 }
             }
-            Want::Texts => {
-                for item in value.items().iter().filter(|item| !Want::Text.takes(item, self.reading)) {
-                    self.types.push(self.reading.wrong_type(item, item, name, Want::Text));
+            Expected::Texts => {
+                for item in value.items().iter().filter(|item| !Expected::Text.takes(item, self.reading)) {
+                    self.types.push(self.reading.wrong_type(item, item, name, Expected::Text));
                 }
             }
-            Want::Word(words) => {
+            Expected::Word(words) => {
                 // An empty string counts as not set.
                 let text = value.text().unwrap_or_default();
                 if !text.is_empty() && !words.contains(&text) {
@@ -218,7 +218,7 @@ impl Walk {
                     ));
                 }
             }
-            Want::Mode => {
+            Expected::Mode => {
                 let text = value.text().unwrap_or_default();
                 if !text.is_empty() && !is_octal_mode(text) {
                     self.values.push(Finding::at(
@@ -229,19 +229,23 @@ impl Walk {
                     ));
                 }
             }
-            Want::Text | Want::Bool | Want::Int | Want::Float | Want::Any => {}
+            Expected::Text | Expected::Bool | Expected::Int | Expected::Float | Expected::Any => {}
         }
     }
 }
 
-fn wrong_type(node: &Node, name: &str, want: Want) -> Finding {
+fn wrong_type(node: &Node, name: &str, want: Expected) -> Finding {
     let advice = match want {
-        Want::Bool => "use true or false without quotes",
-        Want::Int | Want::Float => "write the number without quotes",
-        Want::Text | Want::Word(_) | Want::Mode | Want::Any => "use a single string in quotes",
-        Want::Texts => "use a list, with one `- \"…\"` per line",
-        Want::Map(_) | Want::Open(..) | Want::Keys(_) => "add indented `key: value` lines below it",
-        Want::Maps(_) => "use a list whose entries start with `- key: value`",
+        Expected::Bool => "use true or false without quotes",
+        Expected::Int | Expected::Float => "write the number without quotes",
+        Expected::Text | Expected::Word(_) | Expected::Mode | Expected::Any => {
+            "use a single string in quotes"
+        }
+        Expected::Texts => "use a list, with one `- \"…\"` per line",
+        Expected::Map(_) | Expected::Open(..) | Expected::Keys(_) => {
+            "add indented `key: value` lines below it"
+        }
+        Expected::Maps(_) => "use a list whose entries start with `- key: value`",
     };
     Finding::at(
         node,
@@ -251,7 +255,7 @@ fn wrong_type(node: &Node, name: &str, want: Want) -> Finding {
     )
 }
 
-fn advice_for_unknown(name: &str, want: Want) -> String {
+fn advice_for_unknown(name: &str, want: Expected) -> String {
     match similar_key(name, want) {
         Some(near) => format!("it is ignored; did you mean `{near}`?"),
         None => "it is ignored: remove it, or move it to the right place".to_owned(),
@@ -259,12 +263,13 @@ fn advice_for_unknown(name: &str, want: Want) -> String {
 }
 
 /// A known key with a similar name.
-pub(super) fn similar_key(name: &str, want: Want) -> Option<&'static str> {
-    let names = |fields: &[(&'static str, Want)]| fields.iter().map(|(name, _)| *name).collect::<Vec<_>>();
+pub(super) fn similar_key(name: &str, want: Expected) -> Option<&'static str> {
+    let names =
+        |fields: &[(&'static str, Expected)]| fields.iter().map(|(name, _)| *name).collect::<Vec<_>>();
     let known: Vec<&'static str> = match want {
-        Want::Map(fields) | Want::Maps(fields) => names(fields),
-        Want::Open(fields, others) => [names(fields).as_slice(), others].concat(),
-        Want::Keys(keys) => [keys.text, keys.bool, keys.int, keys.float].concat(),
+        Expected::Map(fields) | Expected::Maps(fields) => names(fields),
+        Expected::Open(fields, others) => [names(fields).as_slice(), others].concat(),
+        Expected::Keys(keys) => [keys.text, keys.bool, keys.int, keys.float].concat(),
         _ => Vec::new(),
     };
     let plain = |name: &str| name.to_ascii_lowercase().replace('-', "_");

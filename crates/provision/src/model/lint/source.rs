@@ -6,7 +6,7 @@ use corediscover_model::text::{NotText, decode};
 
 use super::{Finding, Language, Rule, lint};
 
-/// The first bytes of UTF-8 with a byte-order mark.
+/// The UTF-8 byte-order mark.
 const MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// A file to check.
@@ -15,12 +15,12 @@ pub struct Source<'a> {
     /// The content, without a byte-order mark.
     pub text: Cow<'a, str>,
     pub language: Language,
-    saved: Saved,
+    saved: FileEncoding,
 }
 
 /// The file's encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Saved {
+enum FileEncoding {
     Utf8,
     /// UTF-8 with a byte-order mark.
     Marked,
@@ -37,15 +37,15 @@ impl<'a> Source<'a> {
     pub fn read(name: &str, bytes: &'a [u8], language: Option<Language>) -> Result<Self, NotText> {
         let kind = |text: &str| language.unwrap_or_else(|| Language::guess(name, text));
         let (text, saved) = match decode(bytes) {
-            Ok(text) if bytes.starts_with(MARK) => (text, Saved::Marked),
-            Ok(Cow::Borrowed(text)) => (Cow::Borrowed(text), Saved::Utf8),
-            Ok(text) => (text, Saved::Utf16),
+            Ok(text) if bytes.starts_with(MARK) => (text, FileEncoding::Marked),
+            Ok(Cow::Borrowed(text)) => (Cow::Borrowed(text), FileEncoding::Utf8),
+            Ok(text) => (text, FileEncoding::Utf16),
             Err(error) => {
                 let text = String::from_utf8_lossy(bytes);
                 if bytes.contains(&0) || !matches!(kind(&text), Language::Unit | Language::DropIn) {
                     return Err(error);
                 }
-                (text, Saved::Damaged)
+                (text, FileEncoding::Damaged)
             }
         };
         // Some old editors end lines with a carriage return alone.
@@ -63,7 +63,7 @@ impl<'a> Source<'a> {
 
     /// Returns the content including any byte-order mark, as seen by a program that does not strip it.
     pub fn with_mark(&self) -> Cow<'_, str> {
-        if matches!(self.saved, Saved::Marked | Saved::Utf16) {
+        if matches!(self.saved, FileEncoding::Marked | FileEncoding::Utf16) {
             Cow::Owned(format!("\u{feff}{}", self.text))
         } else {
             Cow::Borrowed(&self.text)
@@ -90,16 +90,16 @@ impl<'a> Source<'a> {
             )
         };
         match self.saved {
-            Saved::Utf8 => Vec::new(),
-            Saved::Marked if is_unit => Vec::new(),
-            Saved::Marked => {
+            FileEncoding::Utf8 => Vec::new(),
+            FileEncoding::Marked if is_unit => Vec::new(),
+            FileEncoding::Marked => {
                 vec![find(
                     1,
                     format!("{reader} does not recognise a file that begins with a byte-order mark"),
                 )]
             }
-            Saved::Utf16 => vec![find(1, format!("{reader} does not read UTF-16"))],
-            Saved::Damaged => {
+            FileEncoding::Utf16 => vec![find(1, format!("{reader} does not read UTF-16"))],
+            FileEncoding::Damaged => {
                 let lines = (1..).zip(self.text.lines()).filter(|(_, line)| line.contains('\u{fffd}'));
                 let find = |(number, line): (usize, &str)| {
                     let is_comment = line.trim_start().starts_with(['#', ';']);

@@ -240,7 +240,7 @@ fn check_downloads(entries: &[Entry], findings: &mut Vec<Finding>) {
     let last = |keys: &[&str]| entries.iter().rfind(|entry| keys.contains(&entry.key.as_str()));
     let timeout = last(&["TimeoutStartSec", "TimeoutSec"]).and_then(|entry| seconds(&entry.value));
     let kind = last(&["Type"]).map_or("", |entry| entry.value.as_str());
-    // Without a value, a service of type oneshot has no timeout.
+    // A oneshot service has no start timeout by default.
     let is_long =
         timeout.map_or(kind == "oneshot", |timeout| timeout <= 0.0 || timeout > START_TIMEOUT_SECONDS);
     if is_long {

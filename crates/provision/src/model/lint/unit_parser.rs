@@ -20,8 +20,8 @@ impl Reader {
         if is_for_fleet { Self::Strict("fleet") } else { Self::Systemd }
     }
 
-    /// Words the finding for this parser: an error if it rejects the unit, otherwise a note about systemd
-    /// versions that misread it.
+    /// Adapts the finding to this parser. For a strict parser it is an error; for systemd it becomes a note
+    /// with the message `old_systemd`.
     fn judge(self, finding: Finding, old_systemd: &str) -> Finding {
         match self {
             Self::Strict(name) => {
