@@ -15,14 +15,13 @@ use tokio::time::timeout;
 /// The placeholder for the file's path in a check command.
 pub const PATH_PLACE: &str = "%s";
 
-/// The secrets among the variables that are passed to every command. Of those variables, only the secrets are
-/// subject to `pristine` and the allow and deny patterns.
+/// The secret variables among those that corediscover passes to commands. `pristine` and the allow and deny
+/// patterns can hide these, whereas the remaining ones are always passed.
 const SECRETS: [&str; 3] = ["CONSUL_HTTP_AUTH", "CONSUL_HTTP_TOKEN", "CONSUL_HTTP_TOKEN_FILE"];
 
 /// A user-configured command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Command {
-    /// The command line.
     pub line: Line,
     pub environment: Environment,
     /// The timeout. If zero, the command is started without waiting for it to exit.

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use corediscover_host::hint::causes;
 use corediscover_model::diff::unified;
 
-use super::file::{Draft, FileSettings, Present, write_to_stream};
+use super::file::{DestinationState, Draft, FileSettings, write_to_stream};
 use super::settings::{Preview, TemplateSettings};
 use crate::model::{FileToWrite, Rendered};
 
@@ -36,11 +36,11 @@ pub(super) async fn write(
     }
     let destination = settings.destination.as_deref();
     let destination = destination.with_context(|| format!("{}: missing destination", settings.source))?;
-    let present = Present::at(destination)?;
+    let present = DestinationState::at(destination)?;
     if is_there(&present, destination, &rendered.text, &settings.file) {
         return Ok(false);
     }
-    if matches!(present, Present::Stream) {
+    if matches!(present, DestinationState::Stream) {
         write_to_stream(destination, &rendered.text)?;
         return Ok(true);
     }
@@ -59,7 +59,7 @@ pub(super) async fn write(
 }
 
 /// Whether the file already has this content. If so, only its owner and permissions are updated.
-fn is_there(present: &Present, path: &Path, text: &[u8], settings: &FileSettings) -> bool {
+fn is_there(present: &DestinationState, path: &Path, text: &[u8], settings: &FileSettings) -> bool {
     let is_there = present.is(text);
     if is_there && let Err(error) = present.adjust(path, settings) {
         tracing::warn!("cannot change the owner or permissions of {}: {}", path.display(), causes(&error));
@@ -70,10 +70,10 @@ fn is_there(present: &Present, path: &Path, text: &[u8], settings: &FileSettings
 /// Writes a file requested by `writeToFile`.
 fn write_beside(file: &FileToWrite) -> anyhow::Result<()> {
     let path = Path::new(&file.path);
-    let present = Present::at(path)?;
+    let present = DestinationState::at(path)?;
     let before = if file.append { present.text() } else { &[] };
     let text = [before, &file.text].concat();
-    if matches!(present, Present::Stream) {
+    if matches!(present, DestinationState::Stream) {
         return write_to_stream(path, &file.text);
     }
     let given = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
@@ -88,7 +88,7 @@ fn write_beside(file: &FileToWrite) -> anyhow::Result<()> {
     }
     // If only a user or only a group is given, the other comes from this process, not from the old file.
     let has_owner = settings.user.is_some() || settings.group.is_some();
-    let present = if has_owner { Present::Nothing } else { present };
+    let present = if has_owner { DestinationState::Nothing } else { present };
     Draft::write(path, &present, &text, &settings)?.publish()
 }
 
@@ -98,7 +98,7 @@ pub(super) fn preview(
     text: &[u8],
     preview: Preview,
 ) -> anyhow::Result<Option<Vec<u8>>> {
-    let present = destination.map_or(Ok(Present::Nothing), Present::at)?;
+    let present = destination.map_or(Ok(DestinationState::Nothing), DestinationState::at)?;
     if present.is(text) {
         return Ok(None);
     }

@@ -49,7 +49,7 @@ impl FileSettings {
 
 /// The current state of a destination path.
 #[derive(Debug)]
-pub(super) enum Present {
+pub(super) enum DestinationState {
     Nothing,
     File {
         text: Vec<u8>,
@@ -60,7 +60,7 @@ pub(super) enum Present {
     Stream,
 }
 
-impl Present {
+impl DestinationState {
     /// Inspects `path`, following symlinks.
     pub(super) fn at(path: &Path) -> anyhow::Result<Self> {
         let cannot_read = || format!("cannot read {}", path.display());
@@ -143,7 +143,7 @@ impl<'a> Draft<'a> {
     /// Writes the temporary file. `present` is the current state of `destination`.
     pub(super) fn write(
         destination: &'a Path,
-        present: &Present,
+        present: &DestinationState,
         text: &[u8],
         settings: &FileSettings,
     ) -> anyhow::Result<Self> {
@@ -174,13 +174,13 @@ impl<'a> Draft<'a> {
             .map_err(|error| self.failed(error.into()))
     }
 
-    fn fill(&self, present: &Present, text: &[u8], settings: &FileSettings) -> anyhow::Result<()> {
+    fn fill(&self, present: &DestinationState, text: &[u8], settings: &FileSettings) -> anyhow::Result<()> {
         let file = HostDisk.create(&self.temporary, MODE_PRIVATE)?;
         file.write_at(text, 0)?;
         let (user, group) = settings.owner()?;
         let before = match present {
-            Present::File { mode, owner, .. } => Some((*mode, *owner)),
-            Present::Nothing | Present::Stream => None,
+            DestinationState::File { mode, owner, .. } => Some((*mode, *owner)),
+            DestinationState::Nothing | DestinationState::Stream => None,
         };
         if user.is_some() || group.is_some() {
             chown(&self.temporary, user, group).context("cannot change the file's owner")?;
@@ -240,10 +240,10 @@ mod tests {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
     use std::path::Path;
 
-    use super::{Draft, FileSettings, Present};
+    use super::{DestinationState, Draft, FileSettings};
 
     fn replace(path: &Path, text: &[u8], settings: &FileSettings) -> anyhow::Result<()> {
-        let present = Present::at(path)?;
+        let present = DestinationState::at(path)?;
         if settings.backup {
             present.keep(path)?;
         }
@@ -279,7 +279,7 @@ mod tests {
         let (real, link) = (root.path().join("real"), root.path().join("link"));
         replace(&real, b"old", &FileSettings::default()).unwrap();
         symlink(&real, &link).unwrap();
-        let present = Present::at(&link).unwrap();
+        let present = DestinationState::at(&link).unwrap();
         assert!(present.is(b"old"));
         drop(Draft::write(&link, &present, b"new", &FileSettings::default()).unwrap());
         assert!(std::fs::symlink_metadata(&link).unwrap().is_symlink());
@@ -303,7 +303,7 @@ mod tests {
         let owner = || std::fs::metadata(&path).map(|found| (found.uid(), found.gid())).unwrap();
         replace(&path, b"two", &group(new)).unwrap();
         assert_eq!(owner(), (user, new));
-        Present::at(&path).unwrap().adjust(&path, &group(last)).unwrap();
+        DestinationState::at(&path).unwrap().adjust(&path, &group(last)).unwrap();
         assert_eq!(owner(), (user, last));
     }
 
@@ -315,7 +315,7 @@ mod tests {
         assert!(error.to_string().starts_with("parent directory is missing: "), "{error}");
         let error = replace(root.path(), b"", &settings).unwrap_err();
         assert!(format!("{error:#}").contains("is a directory"), "{error:#}");
-        assert!(matches!(Present::at(Path::new("/dev/null")).unwrap(), Present::Stream));
+        assert!(matches!(DestinationState::at(Path::new("/dev/null")).unwrap(), DestinationState::Stream));
         let settings = FileSettings { user: Some("nobody-here".to_owned()), ..FileSettings::default() };
         let error = format!("{:#}", replace(&root.path().join("file"), b"", &settings).unwrap_err());
         assert!(error.contains("cannot write ") && error.contains("there is no user nobody-here"), "{error}");

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use corediscover_host::hint::{WithHint as _, advise};
 
-use super::quiet::{Quiet, Wait};
+use super::quiet::{QuiescenceTimer, Wait};
 use super::settings::{Retry, Source, TemplateSettings};
 use super::world::World;
 use crate::model::{Facts as _, Language, Phase, Question, Rendered, Template, TemplateError};
@@ -21,7 +21,7 @@ pub(super) struct Job {
     template: Template,
     asked: BTreeSet<Question>,
     missing: BTreeSet<Question>,
-    quiet: Quiet,
+    quiet: QuiescenceTimer,
     /// Whether the file has been rendered at least once with all query results.
     pub(super) is_complete: bool,
     /// When to log the missing dependencies.
@@ -57,7 +57,7 @@ impl Job {
             }
         };
         let template = Template::parse(&name, text, &settings.options)?;
-        let mut quiet = Quiet::default();
+        let mut quiet = QuiescenceTimer::default();
         quiet.changed(now, None);
         Ok(Self {
             settings,

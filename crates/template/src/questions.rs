@@ -16,7 +16,7 @@ use crate::model::Question;
 
 /// Maximum number of updates queued for the renderer. When the queue is full, followers block.
 const QUEUED_UPDATES_MAX: usize = 256;
-/// The number of queries that fits within the default open file limit, given that each has its own connection.
+/// The number of queries at which the open file limit is raised, because each query has its own connection.
 const USUAL_LIMIT: usize = 500;
 
 /// The set of watched queries.

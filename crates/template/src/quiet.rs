@@ -13,12 +13,12 @@ pub struct Wait {
 
 /// Tracks when a template is due to render.
 #[derive(Debug, Default)]
-pub(super) struct Quiet {
+pub(super) struct QuiescenceTimer {
     first_change: Option<Instant>,
     due: Option<Instant>,
 }
 
-impl Quiet {
+impl QuiescenceTimer {
     /// Records a change. The template is due after `wait`, or immediately if there is none.
     pub(super) fn changed(&mut self, now: Instant, wait: Option<Wait>) {
         let first = *self.first_change.get_or_insert(now);
@@ -40,14 +40,14 @@ impl Quiet {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{Quiet, Wait};
+    use super::{QuiescenceTimer, Wait};
 
     #[test]
     fn continuous_changes_delay_rendering_at_most_until_max() {
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         let wait = Some(Wait { min: Duration::from_millis(500), max: Duration::from_secs(2) });
-        let mut quiet = Quiet::default();
+        let mut quiet = QuiescenceTimer::default();
         assert_eq!(quiet.due(), None);
         for (change, due) in [(0, 500), (400, 900), (1400, 1900), (1800, 2000)] {
             quiet.changed(at(change), wait);

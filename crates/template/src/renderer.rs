@@ -47,7 +47,7 @@ pub struct Renderer {
 }
 
 /// A pending command, and the template that triggered it.
-struct Due {
+struct PendingCommand {
     command: Command,
     template: String,
 }
@@ -94,8 +94,8 @@ impl Renderer {
     }
 
     /// Returns a lock that is held while files are written and their commands run. Acquire it before
-    /// cancelling [`Self::run`]. Otherwise a command may never run, because a later renderer would find its
-    /// file unchanged.
+    /// cancelling [`Self::run`]. Otherwise a file could be written without its command running, and a later
+    /// renderer would skip the command because the file is already up to date.
     pub fn at_work(&self) -> Arc<Mutex<()>> {
         Arc::clone(&self.at_work)
     }
@@ -120,7 +120,7 @@ impl Renderer {
     /// run even if another template failed, because a later pass would find those files unchanged.
     async fn pass(&mut self) -> anyhow::Result<()> {
         let now = Instant::now();
-        let mut commands: Vec<Due> = Vec::new();
+        let mut commands: Vec<PendingCommand> = Vec::new();
         let mut changes = 0;
         let mut first_failure = Ok(());
         for at in 0..self.jobs.len() {
@@ -137,7 +137,10 @@ impl Renderer {
                     if let Some(command) = command
                         && commands.iter().all(|other| other.command != *command)
                     {
-                        commands.push(Due { command: command.clone(), template: settings.to_string() });
+                        commands.push(PendingCommand {
+                            command: command.clone(),
+                            template: settings.to_string(),
+                        });
                     }
                 }
                 Err(error) => first_failure = first_failure.and(Err(error)),
@@ -224,9 +227,9 @@ impl Renderer {
     }
 
     /// Runs the commands sequentially. A failure does not prevent the remaining commands from running.
-    async fn run_commands(&self, commands: Vec<Due>) -> anyhow::Result<()> {
+    async fn run_commands(&self, commands: Vec<PendingCommand>) -> anyhow::Result<()> {
         let mut first_failure = Ok(());
-        for Due { command, template } in commands {
+        for PendingCommand { command, template } in commands {
             tracing::info!("{template}: running `{}`", command.line);
             if let Err(error) = command.run(&self.settings.variables).await {
                 let error = error.context(format!("{template}: the command `{}` failed", command.line));

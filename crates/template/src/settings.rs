@@ -42,7 +42,6 @@ pub struct TemplateSettings {
     pub destination: Option<PathBuf>,
     /// Options for parsing and rendering the template.
     pub options: Options,
-    /// How the file is written.
     pub file: FileSettings,
     /// A command that validates the new file before it replaces the old one. `%s` is replaced by the new
     /// file's path.
@@ -126,7 +125,7 @@ impl fmt::Display for Source {
     }
 }
 
-/// `in.ctmpl => out`.
+/// Formats the template as `SOURCE => DESTINATION`, for log messages.
 impl fmt::Display for TemplateSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.source)?;

@@ -22,7 +22,6 @@ const TIME_ZONES: &str = "/usr/share/zoneinfo";
 /// This machine's time zone.
 const LOCAL_TIME: &str = "/etc/localtime";
 
-/// The data available to templates.
 #[derive(Debug, Default)]
 pub(super) struct World {
     pub(super) answers: HashMap<Question, Arc<Answer>>,

@@ -21,7 +21,7 @@ pub struct Answer {
     value: Value,
 }
 
-/// Why the agent's response cannot be used.
+/// An error that makes the agent's response unusable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AnswerError {
     /// The agent returned an error status. The message matches that of Consul's Go client.

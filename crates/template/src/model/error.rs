@@ -8,7 +8,7 @@ use super::Question;
 /// The phase in which an error occurred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// While parsing. The template can never work.
+    /// While parsing. Unlike a rendering error, this cannot be resolved by new data.
     Parse,
     /// While rendering.
     Execute,
@@ -18,7 +18,7 @@ pub enum Phase {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TemplateError {
     pub phase: Phase,
-    /// The name that the template was given.
+    /// The template's name, usually the path of its file.
     pub file: String,
     /// The line number, starting at 1.
     pub line: usize,
@@ -26,7 +26,7 @@ pub struct TemplateError {
     pub column: usize,
     /// The template node being evaluated, formatted as Go does. Empty for parse errors.
     pub context: String,
-    /// The cause, with the function's name.
+    /// The error message, including the name of the function that failed, if any.
     pub message: String,
     /// Queries that had no result yet. The error may disappear once their results arrive.
     pub missing: BTreeSet<Question>,

@@ -10,7 +10,7 @@ use super::{Answer, Body, Facts, Options, Question, Template};
 
 /// Maximum number of actions that a fuzzed template may run.
 const ACTIONS: u64 = 500;
-/// Maximum size of its output in bytes.
+/// Maximum size in bytes of a fuzzed template's output.
 const SIZE: usize = 1 << 16;
 
 /// [`Facts`] that return the same response for every query.

@@ -123,11 +123,9 @@ pub struct FileToWrite {
     pub user: String,
     /// The group's name or GID; empty for the group of this process.
     pub group: String,
-    /// The permissions.
     pub mode: u32,
     /// Whether to append to the existing content.
     pub append: bool,
-    /// The content.
     pub text: Vec<u8>,
 }
 

@@ -16,18 +16,18 @@ pub(super) struct Query {
     pub(super) filter: String,
 }
 
-/// Which parts a function accepts.
+/// The query syntax of a function, which determines the parts that it accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
-    /// `service`: all.
+    /// For `service`: all parts.
     Service,
-    /// `node`: name and datacenter.
+    /// For `node`: a name and a datacenter.
     Node,
-    /// `nodes`: all but name and filter.
+    /// For `nodes`: a scope and `~near`.
     Nodes,
-    /// `services`: scope.
+    /// For `services`: only a scope.
     Services,
-    /// `key`, `ls`, `tree`: a path, which may contain any character except `@` and `?`.
+    /// For `key`, `ls` and `tree`: a scope and a path, which may contain any character except `@` and `?`.
     Path,
 }
 

@@ -176,7 +176,7 @@ fn is_direct(key: &Text) -> bool {
     !key.is_empty() && !key.contains(&b'/')
 }
 
-/// Whether `key` is an entry at any depth, as opposed to a folder key ending in `/`.
+/// Whether `key` is an entry at any depth, as opposed to a directory-like key ending in `/`.
 fn is_key(key: &Text) -> bool {
     !key.is_empty() && !key.ends_with(b"/")
 }

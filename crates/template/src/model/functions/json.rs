@@ -56,7 +56,7 @@ impl Style {
     pub(super) const PLAIN: Self = Self { pretty: false, html: false };
 }
 
-/// Maximum nesting depth of the output. A map can contain itself.
+/// Maximum nesting depth of the output. The limit is needed because a map can contain itself.
 const DEPTH_MAX: usize = 100;
 
 struct Writer {

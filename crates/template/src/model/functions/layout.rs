@@ -217,7 +217,7 @@ fn offset(out: &mut String, seconds: i32, z: bool, colons: bool, parts: u8) {
 }
 
 /// The fields parsed so far.
-struct Read {
+struct ParsedFields {
     year: i16,
     month: i8,
     day: i8,
@@ -231,7 +231,7 @@ struct Read {
 
 /// Parses `text` according to `layout`. A time without an offset is interpreted in `zone`.
 pub(super) fn parse(layout: &str, text: &str, zone: &TimeZone) -> Option<Zoned> {
-    let mut read = Read {
+    let mut read = ParsedFields {
         year: 0,
         month: 1,
         day: 1,
@@ -260,7 +260,7 @@ pub(super) fn parse(layout: &str, text: &str, zone: &TimeZone) -> Option<Zoned> 
         Some(is_afternoon) => read.hour % 12 + if is_afternoon { 12 } else { 0 },
         None => read.hour,
     };
-    let Read { year, month, day, minute, second, nanosecond, .. } = read;
+    let ParsedFields { year, month, day, minute, second, nanosecond, .. } = read;
     let civil = DateTime::new(year, month, day, hour, minute, second, nanosecond).ok()?;
     let zone = match read.offset {
         Some(seconds) => TimeZone::fixed(Offset::from_seconds(seconds).ok()?),
@@ -287,7 +287,7 @@ fn name(text: &mut &str, names: &[&str], length: Option<usize>) -> Option<usize>
     Some(position)
 }
 
-impl Read {
+impl ParsedFields {
     fn part(&mut self, part: Part, text: &mut &str) -> Option<()> {
         let short = matches!(part, Part::MonthShort | Part::DayShort).then_some(3);
         let width = |pad| if pad == Pad::Zero { 2 } else { 1 };

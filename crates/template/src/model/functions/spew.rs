@@ -5,7 +5,7 @@ use super::super::syntax::quote::quote;
 use super::super::value::{Record, Type, Value};
 use super::{Function, open};
 
-/// Maximum nesting depth that is printed. A map can contain itself.
+/// Maximum nesting depth that is printed. The limit is needed because a map can contain itself.
 const DEPTH_MAX: usize = 100;
 
 pub(super) const FUNCTIONS: &[Function] = &[

@@ -5,7 +5,7 @@ use super::super::value::numbers::format_float;
 use super::super::value::{Kind, Text, Type, Value, characters};
 use super::{Function, fixed};
 
-/// Maximum nesting depth of the output. A map can contain itself.
+/// Maximum nesting depth of the output. The limit is needed because a map can contain itself.
 const DEPTH_MAX: usize = 100;
 
 pub(super) const FUNCTIONS: &[Function] = &[fixed("toTOML", &[Type::Any], |_, values| {

@@ -7,13 +7,13 @@ use super::super::value::types::ANY_MAP;
 use super::super::value::{Key, Map, Text, Value};
 use super::Outcome;
 
-/// Maximum nesting depth. Dropping a value uses stack space for each level.
+/// Maximum nesting depth. It bounds stack usage, because values are dropped recursively.
 const DEPTH_MAX: usize = 100;
 /// Maximum number of values after expanding aliases.
 const VALUES_MAX: usize = 1_000_000;
 
 /// A list or map whose end has not been read yet.
-struct Open {
+struct OpenCollection {
     anchor: usize,
     /// The number of values read before this list or map started.
     before: usize,
@@ -24,7 +24,7 @@ struct Open {
 /// Parses the first document in `text`.
 pub(super) fn parse(text: &Text) -> Outcome {
     let text = text.lossy();
-    let mut open: Vec<Open> = Vec::new();
+    let mut open: Vec<OpenCollection> = Vec::new();
     let mut anchors: Vec<(usize, Value, usize)> = Vec::new();
     let mut count = 0;
     for next in Parser::new_from_str(&text) {
@@ -44,7 +44,7 @@ pub(super) fn parse(text: &Text) -> Outcome {
             }
             Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _) => {
                 let is_map = matches!(event, Event::MappingStart(..));
-                open.push(Open { anchor, before: count, items: Vec::new(), is_map });
+                open.push(OpenCollection { anchor, before: count, items: Vec::new(), is_map });
                 if open.len() > DEPTH_MAX {
                     return Err(format!("yaml: more than {DEPTH_MAX} levels of nesting"));
                 }
@@ -71,7 +71,7 @@ pub(super) fn parse(text: &Text) -> Outcome {
     Ok(Value::Nil)
 }
 
-impl Open {
+impl OpenCollection {
     fn value(self) -> Outcome {
         if !self.is_map {
             return Ok(Value::list(self.items.into_iter().map(Value::wrapped)));

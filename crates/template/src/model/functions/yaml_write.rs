@@ -11,7 +11,7 @@ use super::{Function, fixed, time};
 pub(super) const WIDTH: usize = 80;
 /// Maximum length of a simple key, which is written on the same line as its colon.
 const KEY_MAX: usize = 128;
-/// Maximum nesting depth of the output. A map can contain itself.
+/// Maximum nesting depth of the output. The limit is needed because a map can contain itself.
 const DEPTH_MAX: usize = 100;
 const INDENT: usize = 2;
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tera::{Error, Kwargs, State, Tera, TeraResult, Value as Own};
+use tera::{Error, Kwargs, State, Tera, TeraResult, Value as TeraValue};
 
 use super::super::functions::{Function, Run};
 use super::super::run::{Session, fit};
@@ -55,14 +55,14 @@ pub(super) fn register(tera: &mut Tera, function: &'static Function, shared: &Ar
     });
     if !FILTERS_OF_TERA.contains(&function.name) {
         let own = Arc::clone(shared);
-        tera.register_filter(function.name, move |value: Own, given: Kwargs, _: &State<'_>| {
+        tera.register_filter(function.name, move |value: TeraValue, given: Kwargs, _: &State<'_>| {
             own.call(function, &given, Some(&value))
         });
     }
 }
 
 impl Shared {
-    fn call(&self, function: &Function, given: &Kwargs, last: Option<&Own>) -> TeraResult<Own> {
+    fn call(&self, function: &Function, given: &Kwargs, last: Option<&TeraValue>) -> TeraResult<TeraValue> {
         let state = &mut *self.state.lock();
         let mut session = Session::new(None, &self.options, &self.memory);
         session.result = std::mem::take(&mut state.result);
@@ -85,8 +85,8 @@ impl Shared {
 fn arguments<'a>(
     function: &Function,
     given: &'a Kwargs,
-    filtered: Option<&'a Own>,
-) -> Result<Vec<&'a Own>, String> {
+    filtered: Option<&'a TeraValue>,
+) -> Result<Vec<&'a TeraValue>, String> {
     const ARGS: &str = "args";
     let names = NAMES.iter().find(|(functions, _)| functions.contains(&function.name));
     let names = names.map_or(&["value"][..], |(_, names)| *names);

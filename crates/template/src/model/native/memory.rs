@@ -47,7 +47,7 @@ impl<Q: Ord + Clone, A: Clone> Lookups<Q, A> {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Memory(Mutex<Cache>);
+pub(super) struct FactsCache(Mutex<Cache>);
 
 #[derive(Debug, Default)]
 struct Cache {
@@ -62,7 +62,7 @@ struct Cache {
     drawn: u64,
 }
 
-impl Memory {
+impl FactsCache {
     /// Starts a render and prefetches the previous render's lookups, most of which will be needed again.
     pub(super) fn begin(&self, facts: &dyn Facts) {
         let known = &mut *self.0.lock();
@@ -99,7 +99,7 @@ impl Cache {
     }
 }
 
-impl Facts for Memory {
+impl Facts for FactsCache {
     fn get(&self, question: &Question) -> Option<Arc<Answer>> {
         self.0.lock().answers.get(question).flatten()
     }

@@ -1,7 +1,7 @@
 //! Tera templates, with the same functions as Go templates.
 //!
 //! Tera keeps registered functions for the lifetime of the template, so they cannot borrow the caller's
-//! facts. They read from a [`Memory`] instead, which records cache misses. The misses are then resolved from
+//! facts. They read from a [`FactsCache`] instead, which records cache misses. The misses are then resolved from
 //! the facts, and the template is run again.
 
 mod call;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tera::{Context, Delimiters, ErrorKind, Tera};
 
-use self::memory::Memory;
+use self::memory::FactsCache;
 use self::values::Conversions;
 use super::functions::{self, Patterns};
 use super::{Facts, Options, Phase, Rendered, TemplateError};
@@ -34,7 +34,7 @@ pub(super) struct Engine {
 #[derive(Debug)]
 struct Shared {
     options: Options,
-    memory: Memory,
+    memory: FactsCache,
     state: Mutex<State>,
 }
 
@@ -63,7 +63,8 @@ impl Engine {
                 "the template is not valid UTF-8".to_owned(),
             )
         })?;
-        let shared = Shared { options: options.clone(), memory: Memory::default(), state: Mutex::default() };
+        let shared =
+            Shared { options: options.clone(), memory: FactsCache::default(), state: Mutex::default() };
         let shared = Arc::new(shared);
         let mut tera = Tera::new();
         tera.autoescape_on(Vec::<&str>::new());

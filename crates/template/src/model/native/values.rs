@@ -2,26 +2,26 @@
 
 use std::collections::HashMap;
 
-use tera::{Map, Value as Own};
+use tera::{Map, Value as TeraValue};
 
 use super::super::print;
 use super::super::value::numbers::{float, whole};
 use super::super::value::types::LIST;
 use super::super::value::{Key, List, Type, Value};
 
-/// Maximum nesting depth that is converted. A map can contain itself.
+/// Maximum nesting depth that is converted. The limit is needed because a map can contain itself.
 const DEPTH_MAX: usize = 100;
 
 /// The lists and maps passed to Tera, keyed by address, so that their original types can be restored when
 /// Tera passes them back. Each entry keeps its value alive, so that the address is not reused.
 #[derive(Debug, Default)]
-pub(super) struct Conversions(HashMap<usize, (Own, Value)>);
+pub(super) struct Conversions(HashMap<usize, (TeraValue, Value)>);
 
 impl Conversions {
-    pub(super) fn given(&mut self, value: &Value, depth: usize) -> Own {
+    pub(super) fn given(&mut self, value: &Value, depth: usize) -> TeraValue {
         let own = match value {
-            Value::Nothing | Value::Nil | Value::NilPointer(_) => return Own::none(),
-            _ if depth > DEPTH_MAX => return Own::none(),
+            Value::Nothing | Value::Nil | Value::NilPointer(_) => return TeraValue::none(),
+            _ if depth > DEPTH_MAX => return TeraValue::none(),
             Value::Bool(truth) => return (*truth).into(),
             Value::Int(number) | Value::Int64(number) => return (*number).into(),
             Value::Uint8(number) => return (*number).into(),
@@ -34,13 +34,13 @@ impl Conversions {
             Value::Text(text) => return (&*text.lossy()).into(),
             Value::Time(_) | Value::Duration(_) => return print::text(value).into(),
             Value::Channel(channel) => {
-                return std::iter::from_fn(|| channel.take()).map(Own::from).collect::<Vec<_>>().into();
+                return std::iter::from_fn(|| channel.take()).map(TeraValue::from).collect::<Vec<_>>().into();
             }
             Value::List(list) => {
-                // Even an empty list needs an address.
+                // Allocate even for an empty list, because its address is the key in `Conversions`.
                 let mut items = Vec::with_capacity(list.items().len().max(1));
                 items.extend(list.items().iter().map(|item| self.given(item, depth + 1)));
-                Own::from(items)
+                TeraValue::from(items)
             }
             Value::Map(map) | Value::Scratch(map) => {
                 let entries = map.entries();
@@ -59,7 +59,7 @@ impl Conversions {
         own
     }
 
-    pub(super) fn taken(&self, own: &Own) -> Value {
+    pub(super) fn taken(&self, own: &TeraValue) -> Value {
         if let Some((_, value)) = address(own).and_then(|address| self.0.get(&address)) {
             return value.clone();
         }
@@ -87,7 +87,7 @@ fn text_of(key: &Key) -> String {
     print::text(&key.value())
 }
 
-fn address(own: &Own) -> Option<usize> {
+fn address(own: &TeraValue) -> Option<usize> {
     let list = own.as_array().map(|items| items.as_ptr().addr());
     list.or_else(|| own.as_map().map(|map| std::ptr::from_ref(map).addr()))
 }

@@ -7,7 +7,7 @@ use super::super::syntax::quote::{is_printable, quote_with};
 use super::super::value::numbers::format_float;
 use super::super::value::{Record, Type, Value, characters};
 
-/// Maximum nesting depth of the output. A map can contain itself.
+/// Maximum nesting depth of the output. The limit is needed because a map can contain itself.
 const DEPTH_MAX: usize = 100;
 
 /// The flags, width and precision between `%` and the verb.

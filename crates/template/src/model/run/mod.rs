@@ -156,7 +156,7 @@ impl<'t, 's> Walk<'t, 's> {
                 continue;
             }
             let left = self.session.actions_left.checked_sub(1);
-            self.session.actions_left = left.ok_or("there are too many actions")?;
+            self.session.actions_left = left.ok_or("the template exceeded its limit on actions")?;
             self.session.check_size(self.text.len())?;
             match node {
                 Some(node) => {

@@ -26,7 +26,7 @@ pub(crate) struct Session<'t> {
     /// The result so far, except for the output text.
     pub(crate) result: Rendered,
     nesting: usize,
-    /// How many more actions may run. Only tests with random templates limit them.
+    /// The number of actions that may still run. Only the fuzz target sets a limit.
     pub(crate) actions_left: u64,
     /// Maximum output size in bytes. Exceeding it indicates an infinite loop or a wrong count.
     pub(crate) size_max: usize,
@@ -69,7 +69,7 @@ impl<'t> Session<'t> {
         if size > most { Err(format!("the result is larger than {most} bytes")) } else { Ok(()) }
     }
 
-    /// Enters a pipeline, until [`Self::leave`].
+    /// Increments the pipeline nesting depth, failing at the limit. [`Self::leave`] decrements it.
     pub(super) fn enter(&mut self) -> Result<(), String> {
         if self.nesting == NESTING_MAX {
             return Err(format!("more than {NESTING_MAX} nested pipelines"));
@@ -107,7 +107,7 @@ impl<'t> Session<'t> {
     /// Renders a named template that is defined in the same file.
     pub(crate) fn execute(&mut self, name: &Value, dot: Value) -> Outcome {
         let (Some(source), Value::Text(name)) = (self.source, name) else {
-            return Err("there are no templates to execute".to_owned());
+            return Err("executeTemplate is only available in Go templates".to_owned());
         };
         let Some((name, tree)) = source.trees.get_key_value(name) else {
             return Err(format!("template: no template {:?} associated with template \"\"", name.lossy()));

@@ -43,7 +43,7 @@ impl Map {
         Self::from_vec(of, entries.into_iter().collect())
     }
 
-    /// Not generic, so that it is compiled once.
+    /// The non-generic part of [`Map::new`], split off to avoid monomorphization.
     fn from_vec(of: Type, entries: Vec<(Key, Value)>) -> Self {
         let entries = BTreeMap::from_iter(entries);
         let depth = 1 + entries.values().map(Value::depth).max().unwrap_or_default();

@@ -202,7 +202,8 @@ impl Value {
         }
     }
 
-    /// The nesting depth of lists and maps. Dropping or comparing a value uses stack space for each level.
+    /// The nesting depth of lists and maps. It is tracked so that it can be limited, because values are
+    /// dropped and compared recursively.
     pub(crate) fn depth(&self) -> usize {
         match self {
             Self::List(list) => list.items.as_ref().map_or(0, |items| items.depth),

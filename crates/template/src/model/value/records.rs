@@ -123,13 +123,13 @@ pub(crate) static CATALOG_NODE_SERVICE: Schema = Schema {
     ],
 };
 
-/// From `services`.
+/// A service's name and tags, from `services`.
 pub(crate) static CATALOG_SNIPPET: Schema = Schema {
     name: "dependency.CatalogSnippet",
     fields: &[Field::new("Name", Type::String), Field::new("Tags", Type::Tags)],
 };
 
-/// From `ls` and `tree`.
+/// A KV entry, from `ls` and `tree`.
 pub(crate) static KEY_PAIR: Schema = Schema {
     name: "dependency.KeyPair",
     fields: &[
@@ -209,7 +209,7 @@ pub(crate) static PEERING_REMOTE_INFO: Schema = Schema {
     fields: &[Field::new("Partition", Type::String), Field::new("Datacenter", Type::String)],
 };
 
-/// From `caRoots`.
+/// A root CA certificate, from `caRoots`.
 pub(crate) static CA_ROOT: Schema = Schema {
     name: "api.CARoot",
     fields: &[
@@ -222,7 +222,7 @@ pub(crate) static CA_ROOT: Schema = Schema {
     ],
 };
 
-/// From `caLeaf`.
+/// A service's leaf certificate, from `caLeaf`.
 pub(crate) static LEAF_CERT: Schema = Schema {
     name: "api.LeafCert",
     fields: &[

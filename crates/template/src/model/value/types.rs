@@ -85,7 +85,7 @@ pub(crate) const LIST: Type = Type::List(&Type::Any);
 pub(crate) const INTS: Type = Type::List(&Type::Int);
 pub(crate) const MAP: Type = Type::Map(&Type::String, &Type::Any);
 pub(crate) const TEXT_MAP: Type = Type::Map(&Type::String, &Type::String);
-/// The maps of `parseYAML`.
+/// The type of the maps that `parseYAML` returns.
 pub(crate) const ANY_MAP: Type = Type::Map(&Type::Any, &Type::Any);
 
 /// `reflect.Kind`.

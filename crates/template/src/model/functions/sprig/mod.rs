@@ -35,7 +35,8 @@ pub(super) const FAMILIES: &[&[Function]] = &[
     versions::FUNCTIONS,
 ];
 
-/// `must` variants that are aliases of the plain functions, because an error aborts the template in both cases.
+/// The `must` variants that are aliases of the plain functions, because an error aborts the template in both
+/// cases.
 pub(super) const SAME_WITH_ERRORS: &[&str] = &[
     "sprig_mustAppend",
     "sprig_mustChunk",
