@@ -1,4 +1,5 @@
-//! Upgrades of clusters with ACLs. The default policy is `allow`, so that the load needs no tokens.
+//! Tests upgrades of clusters with ACLs. The default policy is `allow`, so that the load generator needs no
+//! tokens.
 
 use crate::cluster::{Cluster, Release, SERVERS};
 use crate::load::Load;
@@ -28,22 +29,22 @@ fn enable_acls(cluster: &mut Cluster, load: &Load) {
 
 /// Waits until `status` prints a warning with `text` that lists exactly these members.
 fn assert_named(machine: &Machine, text: &str, names: &str) {
-    eventually(PATIENCE, &format!("`status` says that {names} {text}"), || {
+    eventually(PATIENCE, &format!("`status` reports that {names} {text}"), || {
         let (_, report, _) = machine.command(&["status"]);
         report.lines().any(|line| line.contains(text) && line.ends_with(&format!(": {names}"))).then_some(())
     });
 }
 
 /// The scenario of [`crate::new_feature`] for an upgrade from release 0.2.
-pub(crate) fn the_policy_waits_for_the_last_old_server(cluster: &mut Cluster, load: &Load) {
+pub(crate) fn acl_policy_waits_for_the_last_old_server(cluster: &mut Cluster, load: &Load) {
     enable_acls(cluster, load);
     exchange(cluster, load, NEW_CLIENT, Release::New);
-    assert_named(&cluster.machines[NEW_CLIENT], "may be open", "m1, m2, m3, m5");
-    assert_named(&cluster.machines[NEW_CLIENT], "are open", "m4");
+    assert_named(&cluster.machines[NEW_CLIENT], "may accept requests without a token", "m1, m2, m3, m5");
+    assert_named(&cluster.machines[NEW_CLIENT], "accept requests that other members reject", "m4");
     for number in [0, 1] {
         exchange(cluster, load, number, Release::New);
     }
-    // While a server is old, the way back is open.
+    // A rollback is possible as long as one server still runs the old release.
     for release in [Release::Old, Release::New] {
         exchange(cluster, load, 1, release);
     }
@@ -64,9 +65,9 @@ pub(crate) fn the_policy_waits_for_the_last_old_server(cluster: &mut Cluster, lo
             .then_some(())
     });
     assert!(!enforces(&cluster.machines[OLD_CLIENT]));
-    assert_named(&cluster.machines[0], "may be open", "m5");
+    assert_named(&cluster.machines[0], "may accept requests without a token", "m5");
     let (_, report, _) = cluster.machines[OLD_CLIENT].command(&["status"]);
-    assert!(!report.contains("are open"), "{report}");
+    assert!(!report.contains("accept requests that other members reject"), "{report}");
     load.wait_until_served();
     assert_data_is_refused(cluster, load, 0);
 }

@@ -1,4 +1,4 @@
-//! Machines that can be started with the program of either release.
+//! A test cluster whose machines can run the binary of either release.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -10,13 +10,13 @@ use crate::requests::{CHANGING, EVERYWHERE};
 use crate::support::machine::{Machine, PATIENCE};
 use crate::support::{binary, eventually, loopback};
 
-/// Starts the program that a link names (`$0`) in the place of the one that every machine of these tests gets (`$1`).
+/// A shell script that runs the binary behind a symlink (`$0`) instead of the default test binary (`$1`).
 const START_LINKED: &str = r#"shift; exec "$0" "$@""#;
 
-/// Servers of every cluster here.
+/// Number of servers in every test cluster.
 pub(crate) const SERVERS: usize = 3;
 /// Polling interval.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Which release a machine runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,14 +31,14 @@ impl Release {
             let path = PathBuf::from(std::env::var_os(variable)?);
             assert!(
                 path.is_absolute() && path.exists(),
-                "{variable}={} is no absolute path of a program",
+                "{variable}={} is not the absolute path of an existing binary",
                 path.display()
             );
             Some(path)
         };
         match self {
             Self::Old => {
-                named("COREDISCOVER_OLD").expect("COREDISCOVER_OLD=PROGRAM names the earlier release")
+                named("COREDISCOVER_OLD").expect("set COREDISCOVER_OLD to the earlier release's binary")
             }
             Self::New => named("COREDISCOVER_PROGRAM").unwrap_or_else(binary),
         }
@@ -58,12 +58,12 @@ impl fmt::Display for Release {
 pub(crate) struct Cluster {
     pub(crate) machines: Vec<Machine>,
     releases: Vec<Release>,
-    /// For each machine a link to the program that it starts.
+    /// A directory with one symlink per machine, which points to the binary that the machine runs.
     links: tempfile::TempDir,
 }
 
 impl Cluster {
-    /// Three servers and some clients that run `release` and have found each other.
+    /// Starts three servers and `clients` clients with `release`, and waits until the cluster is healthy.
     pub(crate) fn formed(clients: usize, release: Release) -> Self {
         let links = tempfile::tempdir().unwrap();
         let addresses: Vec<_> = (0..SERVERS + clients).map(|_| loopback()).collect();
@@ -81,11 +81,11 @@ impl Cluster {
         for number in 0..cluster.machines.len() {
             cluster.start(number, release);
         }
-        cluster.wait_until_healthy("the birth of the cluster");
+        cluster.wait_until_healthy("cluster bootstrap");
         cluster
     }
 
-    /// Starts a machine with the program of `release`.
+    /// Starts a machine with the binary of `release`.
     pub(crate) fn start(&mut self, number: usize, release: Release) {
         relink(&self.links.path().join(number.to_string()), &release.program());
         self.releases[number] = release;
@@ -97,7 +97,8 @@ impl Cluster {
         self.releases[number]
     }
 
-    /// Waits until all machines name the same leader and see each other alive, in gossip and in the catalog.
+    /// Waits until all machines report the same leader and see each other as alive, in gossip and in the
+    /// catalog.
     #[track_caller]
     pub(crate) fn wait_until_healthy(&self, step: &str) {
         let end = Instant::now() + PATIENCE;
@@ -106,17 +107,17 @@ impl Cluster {
                 Instant::now() < end,
                 "{step}: the cluster is not healthy within {PATIENCE:?}: {trouble}"
             );
-            std::thread::park_timeout(LOOK_INTERVAL);
+            std::thread::park_timeout(POLL_INTERVAL);
         }
     }
 
-    /// Why the cluster is not healthy.
+    /// The reason why the cluster is unhealthy, or `None` if it is healthy.
     fn trouble(&self) -> Option<String> {
         let all = self.machines.len();
         let mut leaders = Vec::new();
         for (machine, release) in self.machines.iter().zip(&self.releases) {
             let name = format!("{} ({release})", machine.name);
-            let Some(leader) = machine.leader() else { return Some(format!("{name} knows no leader")) };
+            let Some(leader) = machine.leader() else { return Some(format!("{name} has no leader")) };
             leaders.push(leader);
             let count = |path: &str, wanted: fn(&Value) -> bool| {
                 let rows = machine.get(path).unwrap_or_default();
@@ -131,10 +132,11 @@ impl Cluster {
             }
         }
         leaders.dedup();
-        (leaders.len() > 1).then(|| format!("the machines name different leaders: {}", leaders.join(", ")))
+        (leaders.len() > 1).then(|| format!("the machines report different leaders: {}", leaders.join(", ")))
     }
 
-    /// Waits until every machine has the services of all machines, and its own are with it.
+    /// Waits until every machine sees all service instances in the catalog and has its own service registered
+    /// locally.
     #[track_caller]
     pub(crate) fn wait_for_services(&self, step: &str) {
         for machine in &self.machines {
@@ -152,16 +154,16 @@ impl Cluster {
         }
     }
 
-    /// The number of the machine that leads.
+    /// The index of the leader.
     pub(crate) fn leader(&self) -> usize {
-        eventually(PATIENCE, "a machine names a leader that is one of the machines", || {
+        eventually(PATIENCE, "one of the machines is reported as leader", || {
             let address = self.machines.iter().find_map(Machine::leader)?;
             self.machines.iter().position(|machine| address == machine.socket(8300).to_string())
         })
     }
 }
 
-/// Lets a link name another program.
+/// Points a symlink at another binary.
 fn relink(link: &Path, program: &Path) {
     drop(std::fs::remove_file(link));
     std::os::unix::fs::symlink(program, link).unwrap();

@@ -1,4 +1,4 @@
-//! Users of all agents at once, each asking again and again.
+//! A load generator that continuously sends requests to all agents concurrently.
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use crate::requests::{Acknowledged, EVERYWHERE, Kind, Outcome, User, changed};
 use crate::support::PATIENCE;
 use crate::support::machine::request;
 
-/// Pause of a user between two requests: two cores run five agents.
+/// Delay between two requests of a user, because five agents share two cores.
 const PAUSE: Duration = Duration::from_millis(40);
 /// Time between two changes that blocking queries wait for.
 const CHANGE_PAUSE: Duration = Duration::from_millis(150);
@@ -19,9 +19,9 @@ const CHANGE_PAUSE: Duration = Duration::from_millis(150);
 struct Agent {
     name: String,
     address: Ipv4Addr,
-    /// Counts starts and stops: odd while users ask this agent.
+    /// Counts how often the load on this agent was started or stopped. Odd while the agent receives requests.
     turns: AtomicU64,
-    /// For each kind of request how many were served, and why the last one was not.
+    /// For each kind of request, the number served and the reason for the last failure.
     served: [(AtomicU64, Mutex<String>); Kind::ALL.len()],
 }
 
@@ -30,7 +30,7 @@ impl Agent {
         self.turns.load(Ordering::SeqCst)
     }
 
-    fn is_asked(&self) -> bool {
+    fn is_under_load(&self) -> bool {
         self.turn() % 2 == 1
     }
 }
@@ -49,24 +49,24 @@ impl Shared {
         self.step.lock().unwrap().clone()
     }
 
-    fn goes_on(&self) -> bool {
+    fn is_running(&self) -> bool {
         !self.stop.load(Ordering::SeqCst)
     }
 
-    /// Requests of one kind at one agent, while it is asked.
+    /// Sends requests of one kind to one agent whenever that agent is under load.
     fn ask(&self, number: usize, kind: Kind) {
         let agent = &self.agents[number];
-        while self.goes_on() {
+        while self.is_running() {
             std::thread::park_timeout(PAUSE);
             let turn = agent.turn();
-            if !agent.is_asked() {
+            if !agent.is_under_load() {
                 continue;
             }
             let name = format!("{}-{turn}", agent.name);
             let mut user = User::new(name, agent.address, Arc::clone(&self.acknowledged));
-            while self.goes_on() && agent.turn() == turn {
+            while self.is_running() && agent.turn() == turn {
                 let outcome = user.ask(kind);
-                // An agent that was stopped meanwhile owes no answer.
+                // Ignore the outcome if the agent was stopped in the meantime.
                 if agent.turn() == turn {
                     self.note(agent, kind, outcome);
                 }
@@ -82,7 +82,7 @@ impl Shared {
             Outcome::Failed(how) => *last_failure.lock().unwrap() = how,
             Outcome::Wrong(how) => {
                 self.wrong.lock().unwrap().push(format!(
-                    "{}: {} answers {kind} wrongly: {how}",
+                    "{}: {} gave a wrong response to {kind}: {how}",
                     self.step(),
                     agent.name
                 ));
@@ -90,16 +90,16 @@ impl Shared {
         }
     }
 
-    /// Changes a service, through one agent after the other.
+    /// Keeps updating a service, through each agent in turn.
     fn change(&self) {
         for number in 1.. {
-            if !self.goes_on() {
+            if !self.is_running() {
                 return;
             }
             let agent = &self.agents[usize::try_from(number).unwrap() % self.agents.len()];
-            if agent.is_asked() {
+            if agent.is_under_load() {
                 let body = changed(number);
-                // One that fails is followed by the next.
+                // Failures are ignored, because another update follows.
                 drop(request((agent.address, 8500).into(), "PUT", "/v1/catalog/register", body.as_bytes()));
                 std::thread::park_timeout(CHANGE_PAUSE);
             }
@@ -107,18 +107,23 @@ impl Shared {
     }
 }
 
-/// Users that ask until this is dropped.
+/// Simulated users that send requests until this is dropped.
 pub(crate) struct Load {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Load {
-    /// Registers the services that are asked for, and begins to ask all agents of a healthy cluster.
+    /// Registers the services that the users query, and starts sending requests to all agents of a healthy
+    /// cluster.
     pub(crate) fn on(cluster: &Cluster) -> Self {
         let service = format!(r#"{{"Name": "{EVERYWHERE}", "Port": 80}}"#);
         for machine in &cluster.machines {
-            assert!(machine.put("/v1/agent/service/register", &service), "{} takes a service", machine.name);
+            assert!(
+                machine.put("/v1/agent/service/register", &service),
+                "{} registers a service",
+                machine.name
+            );
         }
         assert!(cluster.machines[0].put("/v1/catalog/register", &changed(0)));
         cluster.wait_for_services("the first registrations");
@@ -141,24 +146,24 @@ impl Load {
         Self { shared, threads }
     }
 
-    /// What is done to the cluster from now on, for failures.
+    /// Sets the description of the current test step, for failure messages.
     pub(crate) fn begin(&self, step: &str) {
         step.clone_into(&mut self.shared.step.lock().unwrap());
     }
 
-    /// From now on this agent owes no answer.
+    /// Stops sending requests to this agent, and ignores those in flight.
     pub(crate) fn leave(&self, number: usize) {
-        assert!(self.shared.agents[number].is_asked());
+        assert!(self.shared.agents[number].is_under_load());
         self.shared.agents[number].turns.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// From now on this agent is asked again.
+    /// Resumes sending requests to this agent.
     pub(crate) fn return_to(&self, number: usize) {
-        assert!(!self.shared.agents[number].is_asked());
+        assert!(!self.shared.agents[number].is_under_load());
         self.shared.agents[number].turns.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Waits until every agent that is asked has served every kind of request since this was called.
+    /// Waits until every agent under load has served a new request of every kind.
     #[track_caller]
     pub(crate) fn wait_until_served(&self) {
         let shared = &self.shared;
@@ -169,9 +174,9 @@ impl Load {
         for (agent, before) in shared.agents.iter().zip(before) {
             for (kind, before) in Kind::ALL.into_iter().zip(before) {
                 let (served, last_failure) = &agent.served[kind as usize];
-                // The first of two may have been asked before.
-                while agent.is_asked() && served.load(Ordering::SeqCst) < before + 2 {
-                    self.assert_right();
+                // Wait for two requests, because the first may have been sent before this call.
+                while agent.is_under_load() && served.load(Ordering::SeqCst) < before + 2 {
+                    self.assert_no_wrong_responses();
                     let (step, name) = (shared.step(), &agent.name);
                     let why = last_failure.lock().unwrap().clone();
                     assert!(
@@ -182,22 +187,22 @@ impl Load {
                 }
             }
         }
-        self.assert_right();
+        self.assert_no_wrong_responses();
     }
 
     #[track_caller]
-    fn assert_right(&self) {
+    fn assert_no_wrong_responses(&self) {
         let wrong = self.shared.wrong.lock().unwrap().clone();
         assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     }
 
-    /// Ends the load; gives the keys whose writes were acknowledged.
+    /// Stops the load and returns the keys whose writes were acknowledged.
     pub(crate) fn end(mut self) -> Vec<String> {
         self.shared.stop.store(true, Ordering::SeqCst);
         for thread in std::mem::take(&mut self.threads) {
             thread.join().unwrap();
         }
-        self.assert_right();
+        self.assert_no_wrong_responses();
         std::mem::take(&mut *self.shared.acknowledged.lock().unwrap())
     }
 }

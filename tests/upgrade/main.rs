@@ -1,8 +1,8 @@
-//! A rolling upgrade: the machines of a cluster go from an earlier release to this one and back, one by one, while the
-//! cluster is used.
+//! Rolling upgrade tests: a cluster under load is upgraded from an earlier release to this one and rolled
+//! back, one machine at a time.
 //!
-//! `COREDISCOVER_OLD` is the absolute path of the earlier release's program, `COREDISCOVER_PROGRAM` that of the program under
-//! test; without the latter it is the one that Cargo has built.
+//! `COREDISCOVER_OLD` is the absolute path of the earlier release's binary. `COREDISCOVER_PROGRAM` is the
+//! path of the binary under test, and defaults to the one that Cargo built.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod acls;

@@ -1,5 +1,6 @@
-//! The first feature of a protocol number waits while a server runs the old release, is used once none does, and from then on the old
-//! release refuses the servers' data. After release 0.1 that feature is network coordinates, after 0.2 the cluster's ACL policy.
+//! Tests that a feature of a new protocol version stays disabled while any server runs the old release, and
+//! is enabled once none does. After its first use, the old release rejects the servers' data. The feature is
+//! network coordinates for upgrades from release 0.1, and the cluster's ACL policy for upgrades from 0.2.
 
 use serde_json::json;
 
@@ -11,17 +12,18 @@ use crate::rolling::{assert_keys, exchange};
 use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE};
 
-/// The client that stays with the old release.
+/// The client that stays on the old release.
 pub(crate) const OLD_CLIENT: usize = 4;
 
-/// The old release's errors for data of a later protocol: for a snapshot, and for a log entry.
+/// The old release's errors for a snapshot or log entry of a later protocol version.
 const REFUSALS: [&str; 3] = [
     "the catalog snapshot has format",
     "of the log is not a command that this version knows",
     "needs protocol",
 ];
 
-/// Stores a coordinate of the node without an agent, which nobody else measures; gives status and text.
+/// Stores a coordinate for the node that has no agent, so nothing else updates it. Returns the response's
+/// status and body.
 fn update(asked: &Machine, error: f64) -> Option<(u16, String)> {
     let coordinate =
         json!({"Vec": [0, 0, 0, 0, 0, 0, 0, 0], "Error": error, "Adjustment": 0, "Height": 0.00001});
@@ -42,7 +44,7 @@ fn assert_stored(cluster: &Cluster, error: f64) {
     }
 }
 
-/// Every agent of the new release refuses the feature, and names the only server that is too old.
+/// Asserts that every agent of the new release rejects the feature and names only the server that is too old.
 fn assert_refused(cluster: &Cluster, step: &str, too_old: usize) {
     for (number, machine) in cluster.machines.iter().enumerate() {
         if cluster.release(number) == Release::Old {
@@ -50,11 +52,11 @@ fn assert_refused(cluster: &Cluster, step: &str, too_old: usize) {
         }
         let text = eventually(
             PATIENCE,
-            &format!("{step}: {} refuses coordinates for a reason", machine.name),
+            &format!("{step}: {} rejects coordinates because of an old server", machine.name),
             || {
                 let (status, text) = update(machine, 0.5)?;
-                assert!(status >= 500, "{step}: {} answers {status}: {text}", machine.name);
-                // While there is no leader, the answer is about that.
+                assert!(status >= 500, "{step}: {} returned {status}: {text}", machine.name);
+                // While there is no leader, the error reports that instead.
                 text.contains("an earlier version").then_some(text)
             },
         );
@@ -72,10 +74,10 @@ fn assert_refused(cluster: &Cluster, step: &str, too_old: usize) {
 
 fn transfer_leadership(cluster: &Cluster, to: usize) {
     let path = format!("/v1/operator/raft/transfer-leader?id={}", cluster.machines[to].name);
-    eventually(PATIENCE, &format!("{} leads", cluster.machines[to].name), || {
+    eventually(PATIENCE, &format!("{} is the leader", cluster.machines[to].name), || {
         let leads = cluster.leader() == to;
         if !leads {
-            // A refusal or a lost answer is followed by the next attempt.
+            // If the request is rejected or the response is lost, the next poll retries.
             cluster.machines[to].put_once(&path, "");
         }
         leads.then_some(())
@@ -83,7 +85,7 @@ fn transfer_leadership(cluster: &Cluster, to: usize) {
     cluster.wait_until_healthy("the leadership was transferred");
 }
 
-/// The old release does not start with the data of a server of a cluster that uses the new feature.
+/// Asserts that the old release does not start on a server's data once the cluster has used the new feature.
 pub(crate) fn assert_data_is_refused(cluster: &mut Cluster, load: &Load, number: usize) {
     let step = format!(
         "{} is started with the old release after the first use of the feature",
@@ -97,7 +99,10 @@ pub(crate) fn assert_data_is_refused(cluster: &mut Cluster, load: &Load, number:
     let code = cluster.machines[number].ended();
     let log = cluster.machines[number].log().split_off(before);
     assert_eq!(code, Some(1), "{step}: {log}");
-    assert!(REFUSALS.iter().any(|text| log.contains(text)), "{step}: it does not say why: {log}");
+    assert!(
+        REFUSALS.iter().any(|text| log.contains(text)),
+        "{step}: the log does not give the reason: {log}"
+    );
     cluster.start(number, Release::New);
     cluster.wait_until_healthy(&step);
     load.return_to(number);
@@ -105,13 +110,13 @@ pub(crate) fn assert_data_is_refused(cluster: &mut Cluster, load: &Load, number:
 }
 
 #[test]
-fn a_new_feature_waits_for_the_last_old_server_and_old_clients_never_notice() {
+fn new_feature_waits_for_all_servers_and_does_not_affect_old_clients() {
     let mut cluster = Cluster::formed(2, Release::Old);
     let load = Load::on(&cluster);
     let own = eventually(PATIENCE, "m1 responds", || cluster.machines[0].get("/v1/agent/self"));
     match own["Member"]["Tags"]["protocol"].as_str() {
         None => coordinates_wait_for_the_last_old_server(&mut cluster, &load),
-        Some("2") => acls::the_policy_waits_for_the_last_old_server(&mut cluster, &load),
+        Some("2") => acls::acl_policy_waits_for_the_last_old_server(&mut cluster, &load),
         Some(later) => panic!("there is no scenario for an upgrade from protocol {later}"),
     }
     assert_eq!(cluster.release(OLD_CLIENT), Release::Old);
@@ -125,20 +130,20 @@ fn coordinates_wait_for_the_last_old_server(cluster: &mut Cluster, load: &Load) 
     }
     for leader in [2, 0] {
         transfer_leadership(cluster, leader);
-        assert_refused(cluster, &format!("m3 is old and {} leads", cluster.machines[leader].name), 2);
+        assert_refused(cluster, &format!("m3 is old and {} is the leader", cluster.machines[leader].name), 2);
     }
     exchange(cluster, load, 2, Release::New);
 
-    // Nobody has used it: the way back is open.
+    // The feature has not been used yet, so a rollback is still possible.
     exchange(cluster, load, 1, Release::Old);
-    assert_refused(cluster, "m2 went back", 1);
+    assert_refused(cluster, "m2 was rolled back", 1);
     exchange(cluster, load, 1, Release::New);
 
     load.begin("the feature is used");
     // Through a server and through a client.
     for (number, error) in [(0, 0.25), (3, 0.75)] {
         let machine = &cluster.machines[number];
-        eventually(PATIENCE, &format!("{} takes a coordinate", machine.name), || {
+        eventually(PATIENCE, &format!("{} accepts a coordinate", machine.name), || {
             let (status, text) = update(machine, error)?;
             assert!(
                 status == 200 || text.contains("No cluster leader"),
@@ -149,7 +154,7 @@ fn coordinates_wait_for_the_last_old_server(cluster: &mut Cluster, load: &Load) 
         });
         assert_stored(cluster, error);
     }
-    // The old client is among those that are asked, and follows changes that come after the first use.
+    // The load includes the old client, which must keep receiving changes after the feature's first use.
     load.wait_until_served();
 
     for number in 0..SERVERS {

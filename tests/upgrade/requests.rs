@@ -1,4 +1,4 @@
-//! What a user asks of one agent, and what is a wrong answer.
+//! The requests that a simulated user sends to one agent, and the validation of the responses.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -8,20 +8,20 @@ use std::time::Duration;
 use crate::support::client::{Answer, Client};
 use crate::support::resolver::Resolver;
 
-/// The keys of all writers are below this one.
+/// The prefix of all keys that the users write.
 pub(crate) const KEYS: &str = "upgrade";
 /// A service that every machine has.
 pub(crate) const EVERYWHERE: &str = "web";
 /// A node without an agent.
 pub(crate) const OUTSIDE_NODE: &str = "outside";
-/// A service on that node, whose metadata change all the time.
+/// A service on that node whose metadata changes constantly.
 pub(crate) const CHANGING: &str = "changing";
-/// Its address (RFC 5737).
+/// The address of that node (RFC 5737).
 const OUTSIDE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 
-/// Longest wait for one answer: longer than an agent holds a request while there is no leader.
+/// HTTP timeout. It is longer than an agent holds a request while there is no leader.
 const ANSWER_WAIT: Duration = Duration::from_secs(15);
-/// Longest wait for an answer of DNS, which never waits for a leader.
+/// DNS timeout. DNS queries never wait for a leader.
 const DNS_WAIT: Duration = Duration::from_secs(5);
 
 /// The requests that every agent must serve.
@@ -46,48 +46,48 @@ impl fmt::Display for Kind {
             Self::Read => "default reads",
             Self::StaleRead => "stale reads",
             Self::BlockingQuery => "blocking queries",
-            Self::Dns => "DNS questions",
+            Self::Dns => "DNS queries",
         })
     }
 }
 
-/// How a request ended.
+/// The outcome of a request.
 pub(crate) enum Outcome {
     Served,
-    /// It failed, which may happen while there is no leader; the text says how.
+    /// The request failed with this error, which is allowed while there is no leader.
     Failed(String),
-    /// It was answered, and the answer is wrong.
+    /// The request got an incorrect response.
     Wrong(String),
 }
 
 /// Keys whose writes were acknowledged, oldest first.
 pub(crate) type Acknowledged = Arc<Mutex<Vec<String>>>;
 
-/// The value of a key, each a different one.
+/// The value to write for a key, which is unique to that key.
 pub(crate) fn value_of(key: &str) -> String {
     format!("the value of {key}")
 }
 
-/// One user of one agent.
+/// A simulated user of one agent.
 pub(crate) struct User {
     name: String,
     http: Client,
     dns: Resolver,
     acknowledged: Acknowledged,
     requests: u64,
-    /// What the last blocking query saw: its index, and the number in the service's metadata.
+    /// The index and the metadata number that the last blocking query returned.
     seen: (u64, u64),
 }
 
 impl User {
-    /// `name` is part of the keys that this user writes: no other may have it.
+    /// Creates a user. `name` must be unique, because it is part of the keys that the user writes.
     pub(crate) fn new(name: String, agent: Ipv4Addr, acknowledged: Acknowledged) -> Self {
         let http = Client::new(SocketAddr::from((agent, 8500)), ANSWER_WAIT);
         let dns = Resolver::new(SocketAddr::from((agent, 8600)), DNS_WAIT);
         Self { name, http, dns, acknowledged, requests: 0, seen: (0, 0) }
     }
 
-    /// One request.
+    /// Sends one request.
     pub(crate) fn ask(&mut self, kind: Kind) -> Outcome {
         self.requests += 1;
         let result = match kind {
@@ -112,7 +112,7 @@ impl User {
         Ok(())
     }
 
-    /// Reads what somebody wrote last, at any agent.
+    /// Reads the key of the most recent acknowledged write through any agent.
     fn read(&mut self) -> Result<(), Outcome> {
         let Some(key) = self.acknowledged.lock().unwrap().last().cloned() else {
             return Err(Outcome::Failed("nothing is written yet".to_owned()));
@@ -160,7 +160,7 @@ impl User {
             Ok(answer) => {
                 Err(Outcome::Failed(format!("{method} {path}: status {}: {}", answer.status, answer.text())))
             }
-            Err(lost) => Err(Outcome::Failed(format!("{method} {path}: no answer ({lost:?})"))),
+            Err(lost) => Err(Outcome::Failed(format!("{method} {path}: no response ({lost:?})"))),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! From the old release to the new one and back, machine by machine, under load.
+//! Tests an upgrade to the new release and a rollback, one machine at a time, under load.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use crate::load::Load;
 use crate::requests::{KEYS, value_of};
 use crate::support::machine::Machine;
 
-/// Stops a machine in good order and starts it with another program on the same data.
+/// Stops a machine gracefully and restarts it on the same data with the binary of `release`.
 pub(crate) fn exchange(cluster: &mut Cluster, load: &Load, number: usize, release: Release) {
     let step = format!(
-        "{} goes from the {} to the {release}",
+        "{} switches from the {} to the {release}",
         cluster.machines[number].name,
         cluster.release(number)
     );
@@ -27,7 +27,7 @@ pub(crate) fn exchange(cluster: &mut Cluster, load: &Load, number: usize, releas
     load.wait_until_served();
 }
 
-/// Kills the leader, waits until the others serve everything without it, and starts it again.
+/// Kills the leader, waits until the other machines serve every kind of request, and restarts it.
 fn kill_leader(cluster: &mut Cluster, load: &Load) {
     let number = cluster.leader();
     let release = cluster.release(number);
@@ -43,7 +43,7 @@ fn kill_leader(cluster: &mut Cluster, load: &Load) {
     load.wait_until_served();
 }
 
-/// Every agent has every acknowledged key, and no key has another value than was written.
+/// Asserts that every agent has every acknowledged key, and that every key has the value that was written.
 pub(crate) fn assert_keys(cluster: &Cluster, acknowledged: &[String]) {
     for machine in &cluster.machines {
         let found = keys(machine);
@@ -69,12 +69,12 @@ fn keys(machine: &Machine) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn a_cluster_goes_to_the_new_release_and_back_machine_by_machine_and_nobody_notices() {
+fn rolling_upgrade_and_rollback_keep_serving_and_lose_no_writes() {
     let mut cluster = Cluster::formed(2, Release::Old);
     let load = Load::on(&cluster);
     load.begin("all machines run the old release");
     load.wait_until_served();
-    // Servers and clients in turn, so that every pair of releases and roles meets.
+    // Alternate between servers and clients, to cover every combination of release and role.
     for (release, order) in [(Release::New, [3, 0, 1, 4, 2]), (Release::Old, [1, 3, 2, 0, 4])] {
         for (done, number) in order.into_iter().enumerate() {
             exchange(&mut cluster, &load, number, release);

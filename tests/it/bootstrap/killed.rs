@@ -1,4 +1,4 @@
-//! etcd is killed (SIGKILL) before and after every step of founding a cluster, with both APIs, and restarts with or
+//! Kills etcd (SIGKILL) before and after every bootstrap step, with both APIs, and restarts it with or
 //! without its data. The three machines must always form exactly one cluster.
 
 use std::collections::BTreeSet;
@@ -42,8 +42,9 @@ fn is_done(step: Step, etcd: &Etcd, space: Space) -> bool {
     }
 }
 
-/// Whether etcd executed the last request that the proxy let pass, once that is known. etcd refuses to mark the
-/// cluster as formed if the third machine has just changed the certificate.
+/// Whether etcd executed the last request that the proxy forwarded, or `None` if that is not known yet. etcd
+/// rejects the request that marks the cluster as formed if the third machine has just changed the
+/// certificate.
 fn outcome(step: Step, proxy: &Proxy, etcd: &Etcd, space: Space) -> Option<bool> {
     if is_done(step, etcd, space) {
         return Some(true);
@@ -56,7 +57,7 @@ fn bound(certificate: &Value) -> usize {
     certificate["bound"].as_array().map_or(0, Vec::len)
 }
 
-/// The birth record on the machine's disk.
+/// Reads the bootstrap record from the machine's disk.
 fn record(machine: &Machine) -> Option<Value> {
     let text = std::fs::read_to_string(machine.data().join("birth.json")).ok()?;
     let birth: Value = serde_json::from_str(&text).unwrap();
@@ -72,7 +73,7 @@ fn formed_clusters(machines: &[Machine]) -> BTreeSet<String> {
     machines.iter().filter_map(read).collect()
 }
 
-fn etcd_dies(space: Space, step: Step, moment: Moment, data: Data) {
+fn run_with_etcd_kill(space: Space, step: Step, moment: Moment, data: Data) {
     let mut etcd = if space == Space::V2 { Etcd::start_with_v2() } else { Etcd::start() };
     let proxy = match space {
         Space::V2 => Proxy::start_as(etcd.socket(), "2.3.8"),
@@ -85,15 +86,18 @@ fn etcd_dies(space: Space, step: Step, moment: Moment, data: Data) {
         .collect();
     proxy.wait_reached(PATIENCE);
     if step == Step::BindSecond {
-        // The most difficult moment: one machine has started to found the cluster, and the others do not know it yet.
-        eventually(PATIENCE, "a machine has begun", || machines.iter().find_map(record));
+        // The hardest case: one machine has started to bootstrap the cluster, and the others do not know that
+        // yet.
+        eventually(PATIENCE, "a machine has written its bootstrap record", || {
+            machines.iter().find_map(record)
+        });
     }
     if first != moment {
         proxy.stop_at(step, moment);
         proxy.wait_reached(PATIENCE);
     }
     if moment == Moment::After {
-        while !eventually(PATIENCE, "etcd has done the step, or refused it", || {
+        while !eventually(PATIENCE, "etcd has executed or rejected the step", || {
             outcome(step, &proxy, &etcd, space)
         }) {
             proxy.stop_at(step, moment);
@@ -107,7 +111,7 @@ fn etcd_dies(space: Space, step: Step, moment: Moment, data: Data) {
             // Claims expire with their leases, so only keys without a lease must still exist.
             assert!(
                 step == Step::Claim || done == (moment == Moment::After),
-                "the kill came at the wrong time"
+                "etcd was killed at the wrong time"
             );
         }
         Data::Lost => etcd.restart_empty(),
@@ -115,12 +119,12 @@ fn etcd_dies(space: Space, step: Step, moment: Moment, data: Data) {
     proxy.open();
 
     formed(&machines.iter().collect::<Vec<_>>(), 3);
-    let clusters = eventually(PATIENCE, "all machines know that their cluster formed", || {
+    let clusters = eventually(PATIENCE, "all machines record their cluster as formed", || {
         let known = |machine: &Machine| formed_clusters(std::slice::from_ref(machine)).len() == 1;
         machines.iter().all(known).then(|| formed_clusters(&machines))
     });
     assert_eq!(clusters.len(), 1, "{clusters:?}");
-    let recorded = eventually(PATIENCE, "etcd knows the birth and three machines", || {
+    let recorded = eventually(PATIENCE, "etcd has a formed certificate and three claims", || {
         let certificate = certificate(&etcd, space).filter(|found| found["formed"] == true)?;
         (claims(&etcd, space) == 3).then_some(certificate)
     });
@@ -132,30 +136,30 @@ fn etcd_dies(space: Space, step: Step, moment: Moment, data: Data) {
     assert!(machines[0].put("/v1/kv/alive", "1"));
 }
 
-/// Tests for each step, moment, and state of the data, with both APIs.
+/// Generates a test for each step, moment and API, with and without data loss.
 macro_rules! etcd_is_killed {
     ($($name:ident: $step:ident $moment:ident,)*) => {$(
         mod $name {
-            use super::{Data, Moment, Space, Step, etcd_dies};
+            use super::{Data, Moment, Space, Step, run_with_etcd_kill};
 
             #[test]
-            fn and_comes_back_by_v3() {
-                etcd_dies(Space::V3, Step::$step, Moment::$moment, Data::Kept);
+            fn and_restarts_with_its_data_v3() {
+                run_with_etcd_kill(Space::V3, Step::$step, Moment::$moment, Data::Kept);
             }
 
             #[test]
-            fn and_comes_back_by_v2() {
-                etcd_dies(Space::V2, Step::$step, Moment::$moment, Data::Kept);
+            fn and_restarts_with_its_data_v2() {
+                run_with_etcd_kill(Space::V2, Step::$step, Moment::$moment, Data::Kept);
             }
 
             #[test]
-            fn and_comes_back_empty_by_v3() {
-                etcd_dies(Space::V3, Step::$step, Moment::$moment, Data::Lost);
+            fn and_restarts_empty_v3() {
+                run_with_etcd_kill(Space::V3, Step::$step, Moment::$moment, Data::Lost);
             }
 
             #[test]
-            fn and_comes_back_empty_by_v2() {
-                etcd_dies(Space::V2, Step::$step, Moment::$moment, Data::Lost);
+            fn and_restarts_empty_v2() {
+                run_with_etcd_kill(Space::V2, Step::$step, Moment::$moment, Data::Lost);
             }
         }
     )*};
@@ -170,6 +174,6 @@ etcd_is_killed! {
     etcd_is_killed_after_the_first_machine_is_bound: Bind After,
     etcd_is_killed_before_the_second_machine_is_bound: BindSecond Before,
     etcd_is_killed_after_the_second_machine_is_bound: BindSecond After,
-    etcd_is_killed_before_it_is_told_of_the_birth: Form Before,
-    etcd_is_killed_after_it_was_told_of_the_birth: Form After,
+    etcd_is_killed_before_the_cluster_is_marked_as_formed: Form Before,
+    etcd_is_killed_after_the_cluster_is_marked_as_formed: Form After,
 }

@@ -1,4 +1,4 @@
-//! A real etcd, and machines that use it with mock agents.
+//! Test fixtures: a real etcd, and machines that bootstrap through it with mock agents.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -54,20 +54,20 @@ impl World {
 
 /// Calls that a mock agent has received.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct AgentCalls {
     pub(super) plans: Vec<Plan>,
 }
 
-/// A mock agent. If its machine may found the cluster, it reports the cluster as formed at once.
-pub(super) struct StandIn {
+/// A mock agent. If `forms` is set, it reports the cluster as formed as soon as it starts.
+pub(super) struct MockAgent {
     pub(super) data_dir: PathBuf,
-    pub(super) seen: watch::Sender<Seen>,
+    pub(super) seen: watch::Sender<AgentCalls>,
     pub(super) status: watch::Sender<AgentStatus>,
     pub(super) forms: bool,
 }
 
 #[async_trait]
-impl AgentRunner for StandIn {
+impl AgentRunner for MockAgent {
     fn has_raft_state(&self) -> anyhow::Result<bool> {
         Ok(self.data_dir.join("raft").exists())
     }
@@ -102,10 +102,10 @@ impl AgentRunner for StandIn {
     }
 }
 
-/// A machine: one running `bootstrap::run`.
+/// A simulated machine: a task that runs `bootstrap::run`.
 pub(super) struct Machine {
     pub(super) stop: CancellationToken,
-    pub(super) seen: watch::Receiver<Seen>,
+    pub(super) seen: watch::Receiver<AgentCalls>,
     pub(super) task: tokio::task::JoinHandle<anyhow::Result<()>>,
 }
 
@@ -121,9 +121,9 @@ impl Machine {
             patience: Patience { other_claim: Duration::from_secs(4), stall: Duration::from_secs(2) },
             key: None,
         };
-        let (seen, receiver) = watch::channel(Seen::default());
+        let (seen, receiver) = watch::channel(AgentCalls::default());
         let status = watch::Sender::new(AgentStatus::default());
-        let runner = Arc::new(StandIn { data_dir, seen, status, forms });
+        let runner = Arc::new(MockAgent { data_dir, seen, status, forms });
         let tasks = Tasks::default();
         let (spawner, stop) = (tasks.spawner(), tasks.stop_token());
         let task = async move {
@@ -132,7 +132,7 @@ impl Machine {
             stopped.cancel();
             tasks.run_until(std::future::ready(())).await.and(ended)
         };
-        #[allow(clippy::disallowed_methods, reason = "each machine of the test has tasks of its own")]
+        #[allow(clippy::disallowed_methods, reason = "each simulated machine has its own task set")]
         let task = tokio::spawn(task);
         Self { stop, seen: receiver, task }
     }
@@ -144,7 +144,7 @@ impl Machine {
         let plan = seen.ok().and_then(|seen| seen.plans.last().cloned());
         match plan {
             Some(plan) => plan,
-            None => panic!("the machine ended without an agent: {:?}", (&mut self.task).await),
+            None => panic!("the machine exited without starting an agent: {:?}", (&mut self.task).await),
         }
     }
 

@@ -1,4 +1,4 @@
-//! An etcd of three members, some of which are dead.
+//! Bootstrapping with a three-member etcd cluster in which some members are down.
 
 use std::time::{Duration, Instant};
 
@@ -11,8 +11,8 @@ use super::{PREFIX, details};
 use crate::support::etcd::Etcd;
 use crate::support::soak;
 
-/// What a birth may take while one member is dead. With all of them alive it takes a quarter of a second.
-const BIRTH_MAX: Duration = Duration::from_secs(2);
+/// Time limit for bootstrapping while one member is down. With all members up it takes a quarter of a second.
+const BOOTSTRAP_MAX: Duration = Duration::from_secs(2);
 
 fn store(members: &[Etcd], prefix: &str, space: Space) -> bootstrap::Etcd {
     let urls = members.iter().map(Etcd::url).collect();
@@ -20,7 +20,7 @@ fn store(members: &[Etcd], prefix: &str, space: Space) -> bootstrap::Etcd {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_member_hardly_delays_the_birth() {
+async fn one_dead_etcd_member_barely_delays_bootstrap() {
     let mut members = Etcd::start_three();
     for dead in 0..3 {
         members[dead].kill();
@@ -34,7 +34,7 @@ async fn a_dead_member_hardly_delays_the_birth() {
                 machine.plan().await;
             }
             let what = format!("the bootstrap through {space} without member {dead}");
-            soak::at_most(&what, began.elapsed(), BIRTH_MAX);
+            soak::at_most(&what, began.elapsed(), BOOTSTRAP_MAX);
             for machine in machines {
                 machine.stop().await;
             }
@@ -44,7 +44,7 @@ async fn a_dead_member_hardly_delays_the_birth() {
 }
 
 #[tokio::test]
-async fn a_claim_is_kept_when_the_member_in_use_dies() {
+async fn claim_survives_the_death_of_the_connected_etcd_member() {
     let mut members = Etcd::start_three();
     for space in [Space::V2, Space::V3] {
         let prefix = format!("/kept/{space}");
@@ -61,12 +61,12 @@ async fn a_claim_is_kept_when_the_member_in_use_dies() {
 }
 
 #[tokio::test]
-async fn an_etcd_without_quorum_is_called_that() {
+async fn reports_that_etcd_has_no_quorum() {
     let mut members = Etcd::start_three();
     members[0].kill();
     members[2].kill();
     for space in [Space::V2, Space::V3] {
-        let Err(error) = store(&members, PREFIX, space).watch().await else { panic!("two are dead") };
+        let Err(error) = store(&members, PREFIX, space).watch().await else { panic!("two members are down") };
         let report = hint::report(&error);
         assert!(report.contains("etcd has no quorum"), "{space}: {report}");
     }

@@ -1,5 +1,5 @@
-//! Founding a cluster with a real etcd: a test suite for all stores, races, outages, and expired or deleted keys. The
-//! agents are mocks here; the tests in `cluster` and `killed` start real ones.
+//! Bootstrapping a cluster with a real etcd: a test suite shared by all stores, races, outages, and expired
+//! or deleted keys. The agents here are mocks; the tests in `cluster` and `killed` start real agents.
 
 mod killed;
 mod machines;
@@ -21,7 +21,7 @@ use self::machines::{Machine, World, is_formed, may_initialise, until};
 use self::suite::{LONG_TTL, SHORT_TTL, check_store, details, since_start};
 use crate::support::etcd::Etcd;
 
-/// Timeout for a busy machine.
+/// Timeout that is long enough for a heavily loaded machine.
 const DEADLINE: Duration = Duration::from_mins(1);
 const PREFIX: &str = "/consul.io/bootstrap";
 
@@ -45,24 +45,24 @@ macro_rules! by_both_apis {
 }
 
 by_both_apis! {
-    seven_machines_at_once_have_three_first_servers_twenty_times
-    without_a_birth_exactly_three_of_seven_may_initialise
-    machines_wait_for_an_etcd_that_is_not_there_yet_and_do_without_it_after_the_birth
-    a_claim_whose_lease_expired_is_made_again
-    keys_wiped_after_the_birth_are_written_again_and_a_new_machine_joins
-    a_cloned_machine_id_is_refused_and_both_boots_are_named
+    seven_concurrent_machines_always_choose_three_initial_servers
+    exactly_three_of_seven_may_initialise_until_the_cluster_forms
+    machines_need_etcd_to_bootstrap_but_not_to_restart
+    claim_is_recreated_after_its_lease_expires
+    wiped_etcd_keys_are_restored_and_a_new_machine_joins
+    cloned_machine_id_is_rejected_with_both_boot_ids
     a_machine_that_lost_its_disk_joins_and_never_initialises
 }
 
 #[tokio::test]
-async fn the_store_in_memory_passes_the_suite() {
+async fn in_memory_store_passes_the_suite() {
     let coordinator = Embedded::in_memory(since_start(), LONG_TTL);
     let short_lived = Embedded::in_memory(since_start(), SHORT_TTL).store();
     Box::pin(check_store([coordinator.store(), coordinator.store(), coordinator.store()], short_lived)).await;
 }
 
 #[tokio::test]
-async fn the_store_in_a_file_passes_the_suite() {
+async fn file_store_passes_the_suite() {
     let folder = tempfile::tempdir().unwrap();
     let (file, clock) = (folder.path().join("coordinator.json"), since_start());
     let open = |ttl| Embedded::in_file(&file, clock.clone(), ttl).store();
@@ -82,7 +82,7 @@ async fn etcd_passes_the_suite() {
 }
 
 #[tokio::test]
-async fn a_late_answer_about_an_expired_lease_does_not_end_the_next_one() {
+async fn late_response_about_an_expired_lease_does_not_affect_the_next_lease() {
     let etcd = Etcd::start();
     let store = EtcdV3::new(vec![etcd.url()], PREFIX, None, Duration::from_mins(1));
     let ids = ["m1", "m2"].map(|id| id.parse().unwrap());
@@ -93,15 +93,15 @@ async fn a_late_answer_about_an_expired_lease_does_not_end_the_next_one() {
     let mut late = store.renew();
     tokio::select! {
         biased;
-        answer = &mut late => panic!("etcd cannot have answered yet: {answer:?}"),
+        answer = &mut late => panic!("etcd cannot have responded yet: {answer:?}"),
         () = std::future::ready(()) => {}
     }
     assert!(store.put_claim(&ids[1], "10.0.0.2", &details(2), None).await.unwrap());
-    assert!(!late.await.unwrap(), "the first lease has ended");
+    assert!(!late.await.unwrap(), "the first lease was revoked");
     assert!(store.renew().await.unwrap(), "the claim of the second lease is renewed");
 }
 
-async fn seven_machines_at_once_have_three_first_servers_twenty_times(world: World) {
+async fn seven_concurrent_machines_always_choose_three_initial_servers(world: World) {
     for round in 0..20 {
         let folder = tempfile::tempdir().unwrap();
         let prefix = format!("/round/{round}");
@@ -126,7 +126,7 @@ async fn seven_machines_at_once_have_three_first_servers_twenty_times(world: Wor
             running.push(machine);
         }
         assert_eq!(servers.len(), 3, "round {round}");
-        // A slow first server may find the cluster already formed; then it does not initialise it.
+        // A slow initial server may see that the cluster has already formed, and then does not initialise it.
         assert!(first >= 1, "round {round}");
         assert_eq!(clusters.len(), 1, "round {round}: {clusters:?}");
         let pairs = world.pairs(&format!("{prefix}/machines"));
@@ -136,16 +136,16 @@ async fn seven_machines_at_once_have_three_first_servers_twenty_times(world: Wor
         for machine in running {
             machine.stop().await;
         }
-        assert_eq!(world.pairs(&format!("{prefix}/machines")), [], "claims are given back");
+        assert_eq!(world.pairs(&format!("{prefix}/machines")), [], "claims are released");
     }
 }
 
-async fn without_a_birth_exactly_three_of_seven_may_initialise(world: World) {
+async fn exactly_three_of_seven_may_initialise_until_the_cluster_forms(world: World) {
     let folder = tempfile::tempdir().unwrap();
     let machines: Vec<Machine> = (1..=7)
         .map(|number| Machine::start(number, folder.path(), world.store(bootstrap::CLAIM_TTL), false))
         .collect();
-    until(&world, "three are bound", |pairs| {
+    until(&world, "three machines are bound", |pairs| {
         pairs.iter().any(|(key, value)| {
             key.ends_with("/cluster")
                 && serde_json::from_str::<serde_json::Value>(value).unwrap()["bound"]
@@ -160,28 +160,31 @@ async fn without_a_birth_exactly_three_of_seven_may_initialise(world: World) {
         || -> Vec<Plan> { machines.iter().flat_map(|machine| machine.seen.borrow().plans.clone()).collect() };
     let end = Instant::now() + DEADLINE;
     while plans().len() < 3 {
-        assert!(Instant::now() < end, "three start: {:?}", plans());
+        assert!(Instant::now() < end, "three agents must start: {:?}", plans());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert!(plans().iter().all(may_initialise), "{:?}", plans());
-    assert_eq!(plans().len(), 3, "the other four wait for the birth");
+    assert_eq!(plans().len(), 3, "the other four wait for the cluster to form");
     for machine in machines {
         machine.stop().await;
     }
 }
 
-async fn machines_wait_for_an_etcd_that_is_not_there_yet_and_do_without_it_after_the_birth(mut world: World) {
+async fn machines_need_etcd_to_bootstrap_but_not_to_restart(mut world: World) {
     world.etcd.kill();
     let folder = tempfile::tempdir().unwrap();
     let start = |number| Machine::start(number, folder.path(), world.store(bootstrap::CLAIM_TTL), true);
     let mut machines: Vec<Machine> = (1..=3).map(start).collect();
-    assert!(machines.iter().all(|machine| machine.seen.borrow().plans.is_empty()), "nothing starts blind");
+    assert!(
+        machines.iter().all(|machine| machine.seen.borrow().plans.is_empty()),
+        "no agent starts without etcd"
+    );
     world.etcd.restart();
     let cluster = machines[0].plan().await.cluster_id;
     for machine in &mut machines {
         assert_eq!(machine.plan().await.cluster_id, cluster);
     }
-    until(&world, "the birth is on record", is_formed).await;
+    until(&world, "the certificate is marked as formed", is_formed).await;
 
     // Without etcd, machines can restart from their disks.
     world.etcd.kill();
@@ -193,13 +196,13 @@ async fn machines_wait_for_an_etcd_that_is_not_there_yet_and_do_without_it_after
     for machine in &mut machines {
         let plan = machine.plan().await;
         assert_eq!(plan.cluster_id, cluster);
-        assert_eq!(plan.role, Role::Server { initial: None }, "what is born is not initialised again");
+        assert_eq!(plan.role, Role::Server { initial: None }, "a formed cluster is not initialised again");
         assert_eq!(plan.join.len(), 2);
     }
 
     // When etcd is back with its data, the machines write their claims again.
     world.etcd.restart();
-    until(&world, "three claims", |pairs| {
+    until(&world, "etcd has three claims", |pairs| {
         pairs.iter().filter(|(key, _)| key.contains("/machines/")).count() == 3
     })
     .await;
@@ -221,15 +224,15 @@ fn created(world: &World) -> Option<i64> {
     }
 }
 
-async fn a_claim_whose_lease_expired_is_made_again(mut world: World) {
+async fn claim_is_recreated_after_its_lease_expires(mut world: World) {
     let folder = tempfile::tempdir().unwrap();
-    // The lease must not expire by itself before the test ends it, and a renewal must be due long before the deadline.
+    // The lease must not expire before the test revokes it, and a renewal must be due long before the deadline.
     let store = world.store(DEADLINE / 2);
     let machine = Machine::start(1, folder.path(), store, true);
     let claimed = |pairs: &[(String, String)]| pairs.iter().any(|(key, _)| key.ends_with("/machines/m1"));
-    until(&world, "m1 claims", claimed).await;
+    until(&world, "m1 has a claim", claimed).await;
     let before = created(&world).unwrap();
-    // The lease ends early.
+    // Simulate an early expiry of the lease.
     match world.space {
         Space::V2 => world.etcd.remove_v2("/consul.io/bootstrap/machines/m1"),
         Space::V3 => {
@@ -240,24 +243,24 @@ async fn a_claim_whose_lease_expired_is_made_again(mut world: World) {
     }
     let end = Instant::now() + DEADLINE;
     while created(&world).is_none_or(|now| now <= before) {
-        assert!(Instant::now() < end, "m1 does not claim again");
+        assert!(Instant::now() < end, "m1 did not recreate its claim");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     // After a restart of etcd the claim still exists or is written again.
     world.etcd.restart();
-    until(&world, "m1 claims after the restart", claimed).await;
+    until(&world, "m1 has a claim after the restart", claimed).await;
     machine.stop().await;
 }
 
-async fn keys_wiped_after_the_birth_are_written_again_and_a_new_machine_joins(world: World) {
+async fn wiped_etcd_keys_are_restored_and_a_new_machine_joins(world: World) {
     let folder = tempfile::tempdir().unwrap();
     let start = |number| Machine::start(number, folder.path(), world.store(bootstrap::CLAIM_TTL), true);
     let mut machines: Vec<Machine> = (1..=3).map(start).collect();
     let cluster = machines[0].plan().await.cluster_id;
-    until(&world, "the birth is on record", is_formed).await;
+    until(&world, "the certificate is marked as formed", is_formed).await;
     world.wipe();
-    until(&world, "the certificate is back", is_formed).await;
-    until(&world, "the claims are back", |pairs| {
+    until(&world, "the certificate is restored", is_formed).await;
+    until(&world, "the claims are restored", |pairs| {
         pairs.iter().filter(|(key, _)| key.contains("/machines/")).count() == 3
     })
     .await;
@@ -270,14 +273,14 @@ async fn keys_wiped_after_the_birth_are_written_again_and_a_new_machine_joins(wo
     }
 }
 
-async fn a_cloned_machine_id_is_refused_and_both_boots_are_named(world: World) {
+async fn cloned_machine_id_is_rejected_with_both_boot_ids(world: World) {
     let folder = tempfile::tempdir().unwrap();
     let other = world.store(Duration::from_mins(1));
     let mut foreign = details(7);
     "another-boot".clone_into(&mut foreign.boot_id);
     assert!(other.put_claim(&"m1".parse().unwrap(), "10.0.0.99", &foreign, None).await.unwrap());
     let machine = Machine::start(1, folder.path(), world.store(bootstrap::CLAIM_TTL), true);
-    let error = tokio::time::timeout(DEADLINE, machine.task).await.expect("it ends").unwrap().unwrap_err();
+    let error = tokio::time::timeout(DEADLINE, machine.task).await.expect("m1 exits").unwrap().unwrap_err();
     let report = corediscover::hint::report(&error);
     let own_boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
     assert!(report.contains("another-boot") && report.contains(own_boot.trim()), "{report}");
@@ -289,7 +292,7 @@ async fn a_machine_that_lost_its_disk_joins_and_never_initialises(world: World) 
     let start = |number| Machine::start(number, folder.path(), world.store(bootstrap::CLAIM_TTL), true);
     let mut machines: Vec<Machine> = (1..=3).map(start).collect();
     let cluster = machines[0].plan().await.cluster_id;
-    until(&world, "the birth is on record", is_formed).await;
+    until(&world, "the certificate is marked as formed", is_formed).await;
     machines.pop().unwrap().stop().await;
     std::fs::remove_dir_all(folder.path().join("m3")).unwrap();
     let mut third = start(3);
@@ -301,7 +304,7 @@ async fn a_machine_that_lost_its_disk_joins_and_never_initialises(world: World) 
     }
 }
 
-// ---- the command ----
+// ---- the `bootstrap` command ----
 
 #[track_caller]
 fn refused(args: &[&str], code: i32, texts: &[&str]) {
@@ -314,7 +317,7 @@ fn refused(args: &[&str], code: i32, texts: &[&str]) {
 }
 
 #[test]
-fn invalid_arguments_are_refused_with_a_hint() {
+fn invalid_arguments_are_rejected_with_a_hint() {
     let folder = tempfile::tempdir().unwrap();
     let data_dir = folder.path().join("data");
     let data_dir = data_dir.to_str().unwrap();
@@ -333,9 +336,9 @@ fn invalid_arguments_are_refused_with_a_hint() {
         ]
     };
     refused(&[], 2, &["--etcd", "--machine-id", "--advertise", "--expect", "--data-dir"]);
-    refused(&with("10.0.0.1:2379", "m1", "10.0.0.1", "3"), 2, &["not a URL of etcd", "hint: "]);
+    refused(&with("10.0.0.1:2379", "m1", "10.0.0.1", "3"), 2, &["not a valid etcd URL", "hint: "]);
     refused(&with("https://10.0.0.1", "m1", "10.0.0.1", "3"), 2, &["--etcd-ca", "hint: "]);
-    refused(&with("http://10.0.0.1", "a/b", "10.0.0.1", "3"), 2, &["not a machine-id"]);
+    refused(&with("http://10.0.0.1", "a/b", "10.0.0.1", "3"), 2, &["not a valid machine-id"]);
     refused(&with("http://10.0.0.1", "m1", "0.0.0.0", "3"), 2, &["--advertise 0.0.0.0", "hint: "]);
     refused(&with("http://10.0.0.1", "m1", "10.0.0.1", "0"), 2, &["--expect 0", "hint: "]);
     refused(&with("http://10.0.0.1", "m1", "10.0.0.1", "x"), 2, &["--expect"]);
@@ -374,5 +377,5 @@ fn a_waiting_machine_logs_the_reason_and_can_be_stopped() {
     .unwrap();
     assert!(said.is_some());
     assert_eq!(child.wait().unwrap().code(), Some(0));
-    assert!(!std::fs::read_to_string(&file).unwrap().contains("10.0.0.1"), "the claim was given back");
+    assert!(!std::fs::read_to_string(&file).unwrap().contains("10.0.0.1"), "the claim was released");
 }

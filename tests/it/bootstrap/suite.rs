@@ -1,4 +1,4 @@
-//! The test suite for stores of claims, used for memory, file and etcd.
+//! The test suite shared by the in-memory, file and etcd claim stores.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,13 +22,13 @@ pub(super) fn details(number: u128) -> ClaimDetails {
     }
 }
 
-/// A lease that outlasts a test on any machine.
+/// A lease TTL that outlasts a test on any machine.
 pub(super) const LONG_TTL: Duration = Duration::from_hours(1);
-/// A lease whose expiry a test waits for.
+/// A lease TTL short enough for a test to wait for its expiry.
 pub(super) const SHORT_TTL: Duration = Duration::from_secs(1);
 
-/// Tests the requirements for every store. `stores` are connections of three machines, with leases of [`LONG_TTL`]; `short_lived`
-/// has one of [`SHORT_TTL`].
+/// Checks the requirements that every store must meet. `stores` are the connections of three machines and use
+/// [`LONG_TTL`]; `short_lived` uses [`SHORT_TTL`].
 pub(super) async fn check_store<S: ClaimStore>(stores: [S; 3], short_lived: S) {
     let ids = ["m1", "m2", "m3"].map(|id| id.parse().unwrap());
     let [one, two, three] = &stores;
@@ -37,9 +37,9 @@ pub(super) async fn check_store<S: ClaimStore>(stores: [S; 3], short_lived: S) {
     // Claims can only be created once and are listed in order of creation.
     let mut changes = one.watch().await.unwrap();
     assert!(two.put_claim(&ids[1], "10.0.0.2", &details(2), None).await.unwrap());
-    tokio::time::timeout(DEADLINE, changes.next()).await.expect("the watch tells").unwrap();
+    tokio::time::timeout(DEADLINE, changes.next()).await.expect("the watch fires").unwrap();
     assert!(one.put_claim(&ids[0], "10.0.0.1", &details(1), None).await.unwrap());
-    assert!(!three.put_claim(&ids[0], "10.0.0.9", &details(9), None).await.unwrap(), "it is taken");
+    assert!(!three.put_claim(&ids[0], "10.0.0.9", &details(9), None).await.unwrap(), "m1 is already claimed");
     let view = three.snapshot().await.unwrap();
     let seen: Vec<_> = view.claims.iter().map(|claim| (claim.machine_id.as_str(), &*claim.address)).collect();
     assert_eq!(seen, [("m2", "10.0.0.2"), ("m1", "10.0.0.1")]);
@@ -50,7 +50,10 @@ pub(super) async fn check_store<S: ClaimStore>(stores: [S; 3], short_lived: S) {
     "renamed".clone_into(&mut renamed.name);
     let revision = view.claims[0].revision;
     assert!(two.put_claim(&ids[1], "10.0.0.2", &renamed, Some(revision)).await.unwrap());
-    assert!(!two.put_claim(&ids[1], "10.0.0.2", &details(2), Some(revision)).await.unwrap(), "it is old");
+    assert!(
+        !two.put_claim(&ids[1], "10.0.0.2", &details(2), Some(revision)).await.unwrap(),
+        "the revision is stale"
+    );
     let view = two.snapshot().await.unwrap();
     assert_eq!((view.claims[0].machine_id.as_str(), &*view.claims[0].details.name), ("m2", "renamed"));
 
@@ -64,9 +67,9 @@ pub(super) async fn check_store<S: ClaimStore>(stores: [S; 3], short_lived: S) {
     assert_eq!(certificate, first);
     let next = form(&bind(&certificate, &details(1).incarnation).unwrap());
     assert!(one.compare_and_swap_certificate(revision, &next).await.unwrap());
-    assert!(!two.compare_and_swap_certificate(revision, &other).await.unwrap(), "the revision is old");
+    assert!(!two.compare_and_swap_certificate(revision, &other).await.unwrap(), "the revision is stale");
     let (certificate, _) = two.snapshot().await.unwrap().certificate.unwrap();
-    assert_eq!(certificate, next, "every field came back");
+    assert_eq!(certificate, next, "every field round-trips");
 
     // A released claim disappears at once.
     two.release().await.unwrap();
@@ -87,8 +90,11 @@ async fn check_expiry<S: ClaimStore>(store: S, certificate: &Certificate) {
         assert!(Instant::now() < end, "the claim never expires");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    assert!(!store.renew().await.unwrap(), "the lease has ended");
-    assert!(store.put_claim(&id, "10.0.0.4", &details(4), None).await.unwrap(), "a new lease, a new claim");
+    assert!(!store.renew().await.unwrap(), "the lease has expired");
+    assert!(
+        store.put_claim(&id, "10.0.0.4", &details(4), None).await.unwrap(),
+        "a new lease allows a new claim"
+    );
     assert!(store.snapshot().await.unwrap().certificate.is_some());
 }
 

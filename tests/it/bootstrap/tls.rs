@@ -1,4 +1,4 @@
-//! etcd with client certificates, through both APIs.
+//! Tests against an etcd that requires client certificates, through both APIs.
 
 use corediscover::bootstrap::version::Space;
 use corediscover::bootstrap::{self, Api, CLAIM_TTL, ClaimStore as _, Tls};
@@ -32,7 +32,7 @@ async fn machines_with_certificates_can_use_an_etcd_that_requires_them() {
 }
 
 #[tokio::test]
-async fn an_unknown_authority_and_a_missing_certificate_are_reported() {
+async fn unknown_ca_and_missing_client_certificate_are_reported() {
     let etcd = Etcd::start_encrypted();
     for space in [Space::V2, Space::V3] {
         for wrong in [tls("other-ca.pem", true), tls("ca.pem", false)] {
@@ -58,10 +58,10 @@ fn the_command_reads_certificates_from_files() {
         &tls_file("client-key.pem"),
     ]);
     let machine = machine.started();
-    eventually(PATIENCE, "it leads", || machine.leader());
+    eventually(PATIENCE, "a leader is elected", || machine.leader());
     assert_eq!(etcd.pairs("/consul.io/bootstrap/machines").len(), 1);
 
-    // An invalid certificate file is an error at once, without waiting.
+    // An invalid certificate file causes an immediate error, without retries.
     let folder = tempfile::tempdir().unwrap();
     let output = corediscover()
         .args(["bootstrap", "--etcd", &etcd.url(), "--etcd-ca", "/etc/hostname", "--machine-id", "m1"])
@@ -70,5 +70,5 @@ fn the_command_reads_certificates_from_files() {
         .output()
         .unwrap();
     let errors = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success() && errors.contains("holds no certificate"), "{errors}");
+    assert!(!output.status.success() && errors.contains("contains no certificate"), "{errors}");
 }

@@ -1,4 +1,4 @@
-//! An etcd with both APIs has two separate key spaces. A cluster must never be founded in both.
+//! Tests that a cluster is never bootstrapped in both of the separate key spaces of etcd's v2 and v3 APIs.
 
 use corediscover::bootstrap::version::Space;
 use corediscover::bootstrap::{self, Api, CLAIM_TTL, ClaimStore as _, EtcdV2, EtcdV3};
@@ -16,7 +16,7 @@ fn open(etcd: &Etcd, api: Api) -> bootstrap::Etcd {
     bootstrap::Etcd::new(vec![etcd.url()], PREFIX, None, CLAIM_TTL, api).unwrap()
 }
 
-/// A certificate for one machine that is in no store.
+/// Returns a single-machine certificate that is not in any store.
 fn foreign_certificate() -> Certificate {
     let claim = Claim {
         machine_id: "m9".parse().unwrap(),
@@ -38,7 +38,7 @@ async fn an_etcd_with_both_apis_is_used_through_v3() {
 }
 
 #[tokio::test]
-async fn a_certificate_in_the_other_key_space_stops_a_machine_before_it_writes() {
+async fn certificate_in_the_other_key_space_blocks_a_machine_before_it_writes() {
     for (own, other) in [(Space::V3, Space::V2), (Space::V2, Space::V3)] {
         let etcd = Etcd::start_with_v2();
         let certificate = foreign_certificate();
@@ -59,7 +59,7 @@ async fn a_certificate_in_the_other_key_space_stops_a_machine_before_it_writes()
             assert!(report.contains(text), "`{text}` is not in: {report}");
         }
         assert!(store.create_certificate(&foreign_certificate()).await.is_err());
-        // Once it is deleted, the machine continues.
+        // Once the certificate is deleted, the machine continues.
         match other {
             Space::V2 => etcd.remove_v2(PREFIX),
             Space::V3 => drop(etcd.etcdctl(&["del", "--prefix", PREFIX])),
@@ -79,9 +79,8 @@ async fn keys_in_the_other_space_do_not_affect_a_formed_cluster() {
     drop(store.watch().await.unwrap());
 }
 
-/// Does the steps of founding a cluster as a machine does, looking only at its own key space; returns whether they
-/// succeeded.
-async fn tries_to_be_born(store: &bootstrap::Etcd, number: u128) -> bool {
+/// Performs a machine's bootstrap steps, reading only its own key space. Returns whether they succeeded.
+async fn try_bootstrap(store: &bootstrap::Etcd, number: u128) -> bool {
     let id = format!("m{number}").parse().unwrap();
     let tried = async {
         store.put_claim(&id, &format!("10.0.0.{number}"), &details(number), None).await?;
@@ -96,21 +95,21 @@ async fn tries_to_be_born(store: &bootstrap::Etcd, number: u128) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn machines_with_different_apis_never_found_two_clusters() {
+async fn machines_with_different_apis_never_form_two_clusters() {
     let etcd = Etcd::start_with_v2();
     for round in 0..100 {
         let prefix = format!("/round/{round}");
         let open = |api| bootstrap::Etcd::new(vec![etcd.url()], &prefix, None, CLAIM_TTL, api).unwrap();
         let stores = (open(Api::Only(Space::V2)), open(Api::Only(Space::V3)));
-        let (v2, v3) = tokio::join!(tries_to_be_born(&stores.0, 2), tries_to_be_born(&stores.1, 3));
+        let (v2, v3) = tokio::join!(try_bootstrap(&stores.0, 2), try_bootstrap(&stores.1, 3));
         assert!(!(v2 && v3), "two clusters in round {round}");
     }
 }
 
 #[tokio::test]
-async fn of_two_simultaneous_certificates_at_most_one_is_used() {
+async fn at_most_one_of_two_concurrent_certificates_is_used() {
     let etcd = Etcd::start_with_v2();
-    // As if both sides had looked before either of them wrote.
+    // Simulate a race in which both sides check the other key space before either writes.
     let (v2, v3) = (
         EtcdV2::new(&[etcd.url()], PREFIX, None, CLAIM_TTL).unwrap(),
         EtcdV3::new(vec![etcd.url()], PREFIX, None, CLAIM_TTL),
@@ -136,14 +135,14 @@ async fn later_machines_with_the_other_api_do_not_start_an_agent() {
         machine.plan().await;
     }
     let late: Vec<Machine> = (4..=6).map(|number| start(number, Api::Auto)).collect();
-    // One of them starts while the cluster is being founded.
+    // A further machine that uses the v2 API joins as a client.
     let mut seventh = start(7, Api::Only(Space::V2));
     assert_eq!(seventh.plan().await.role, Role::Client);
     for machine in first.into_iter().chain([seventh]) {
         machine.stop().await;
     }
     for machine in late {
-        assert!(machine.seen.borrow().plans.is_empty(), "it has started an agent");
+        assert!(machine.seen.borrow().plans.is_empty(), "a machine with the other API started an agent");
         machine.stop().await;
     }
     assert_eq!(etcd.pairs(PREFIX), [], "nothing was written by the other API");
@@ -156,10 +155,10 @@ fn a_machine_with_the_wrong_api_logs_a_hint() {
     let value = serde_json::to_string(&foreign_certificate()).unwrap().replace('"', "%22");
     assert_eq!(etcd.put_v2("/consul.io/bootstrap/cluster", &format!("value={value}")).0, 201);
     let machine = Machine::bootstrap("lost", &etcd.url(), 1).started();
-    eventually(DEADLINE, "it says what to do", || {
+    eventually(DEADLINE, "the hint is logged", || {
         let log = machine.log();
         (log.contains("--etcd-api v2") && log.contains("etcdctl rm /consul.io/bootstrap/cluster"))
             .then_some(())
     });
-    assert_eq!(etcd.pairs(PREFIX), [], "it has not claimed");
+    assert_eq!(etcd.pairs(PREFIX), [], "the machine must not write a claim");
 }

@@ -1,4 +1,4 @@
-//! An etcd with users switched on.
+//! Tests against an etcd with authentication enabled.
 
 use corediscover::bootstrap::version::Space;
 use corediscover::bootstrap::{self, Api, CLAIM_TTL, ClaimStore as _, User};
@@ -9,7 +9,8 @@ use crate::support::etcd::Etcd;
 use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE};
 
-/// Users: `root`, `cd` with the password `a:b` for our keys, and `other` for none.
+/// Starts an etcd with three users: `root`, `cd` (password `a:b`) with access to the bootstrap keys, and
+/// `other` with no access.
 fn with_users() -> Etcd {
     let etcd = Etcd::start();
     for command in [
@@ -33,12 +34,12 @@ fn open(etcd: &Etcd, user: Option<(&str, &str)>) -> bootstrap::Etcd {
 }
 
 #[tokio::test]
-async fn a_user_with_a_role_for_our_keys_can_do_everything() {
+async fn user_with_access_to_the_prefix_can_use_every_store_operation() {
     let etcd = with_users();
     let store = open(&etcd, Some(("cd", "a:b")));
     let mut changes = store.watch().await.unwrap();
     assert!(store.put_claim(&"m1".parse().unwrap(), "10.0.0.1", &details(1), None).await.unwrap());
-    tokio::time::timeout(PATIENCE, changes.next()).await.expect("the watch tells").unwrap();
+    tokio::time::timeout(PATIENCE, changes.next()).await.expect("the watch fires").unwrap();
     assert!(store.renew().await.unwrap());
     assert_eq!(store.snapshot().await.unwrap().claims.len(), 1);
     store.release().await.unwrap();
@@ -46,21 +47,21 @@ async fn a_user_with_a_role_for_our_keys_can_do_everything() {
 }
 
 #[tokio::test]
-async fn a_refusal_names_the_cause_and_the_remedy() {
+async fn authentication_errors_include_the_cause_and_a_hint() {
     let etcd = with_users();
     for (user, cause, remedy) in [
-        (None, "etcd has users switched on", "--etcd-user-file"),
-        (Some(("cd", "wrong")), "does not accept the user cd", "etcdctl user passwd cd"),
+        (None, "etcd has authentication enabled", "--etcd-user-file"),
+        (Some(("cd", "wrong")), "rejected the credentials of the user cd", "etcdctl user passwd cd"),
         (Some(("other", "x")), "may not read and write below /consul.io/bootstrap", "grant-permission"),
     ] {
-        let Err(error) = open(&etcd, user).watch().await else { panic!("{user:?} must be refused") };
+        let Err(error) = open(&etcd, user).watch().await else { panic!("{user:?} must be rejected") };
         let report = hint::report(&error);
         assert!(report.contains(cause) && report.contains(remedy), "{user:?}: {report}");
     }
 }
 
 #[tokio::test]
-async fn a_user_does_no_harm_before_users_are_switched_on() {
+async fn credentials_are_harmless_while_authentication_is_disabled() {
     let etcd = Etcd::start();
     let store = open(&etcd, Some(("cd", "a:b")));
     assert!(store.put_claim(&"m1".parse().unwrap(), "10.0.0.1", &details(1), None).await.unwrap());
@@ -75,14 +76,14 @@ fn the_command_reads_the_user_from_a_file_or_from_the_url() {
     let mut machine = Machine::bootstrap("one", &etcd.url(), 1);
     machine.insert_flags(&["--etcd-user-file", file.to_str().unwrap()]);
     let machine = machine.started();
-    eventually(PATIENCE, "it leads", || machine.leader());
+    eventually(PATIENCE, "a leader is elected", || machine.leader());
     drop(machine);
 
     let url = etcd.url().replace("http://", "http://cd:a%3Ab@");
     let machine = Machine::bootstrap("two", &url, 1).started();
-    eventually(PATIENCE, "its claim is there", || {
+    eventually(PATIENCE, "the machine has a claim", || {
         let keys = etcd.etcdctl(&["--user", "root:secret", "get", "--prefix", "--keys-only", PREFIX]);
         keys.contains("/machines/two").then_some(())
     });
-    assert!(machine.log().contains("--etcd-user-file"), "the password is on the command line");
+    assert!(machine.log().contains("--etcd-user-file"), "a password in the URL must cause a warning");
 }

@@ -1,5 +1,5 @@
-//! etcd's v2 API, for the etcd 2 of old CoreOS versions: the common test suite, several endpoints, and typical
-//! errors.
+//! Tests for etcd's v2 API, which the etcd 2 of old CoreOS versions needs: the shared test suite, multiple
+//! endpoints and common errors.
 
 use std::time::Duration;
 
@@ -16,11 +16,11 @@ fn open(url: String, ttl: Duration) -> EtcdV2 {
     EtcdV2::new(&[url], PREFIX, None, ttl).unwrap()
 }
 
-async fn keeps_its_promises(proxy: &Proxy) {
+async fn run_store_suite(proxy: &Proxy) {
     let mut stores = Vec::new();
     for _ in 0..3 {
         let store = open(proxy.url(), LONG_TTL);
-        // A store detects etcd's abilities with its first watch.
+        // A store detects etcd's capabilities on its first watch.
         drop(store.watch().await.unwrap());
         stores.push(store);
     }
@@ -34,7 +34,7 @@ async fn keeps_its_promises(proxy: &Proxy) {
 async fn etcd_passes_the_suite_through_its_v2_api() {
     let etcd = Etcd::start_with_v2();
     let proxy = Proxy::start_as(etcd.socket(), "2.3.8");
-    keeps_its_promises(&proxy).await;
+    run_store_suite(&proxy).await;
     assert!(
         proxy.seen().iter().any(|request| request.contains("refresh=true")),
         "renewals must not look like changes"
@@ -51,8 +51,11 @@ async fn etcd_passes_the_suite_through_its_v2_api() {
 async fn etcd_before_2_3_without_refresh_passes_the_suite() {
     let etcd = Etcd::start_with_v2();
     let proxy = Proxy::start_as(etcd.socket(), "2.2.5");
-    keeps_its_promises(&proxy).await;
-    assert!(!proxy.seen().iter().any(|request| request.contains("refresh=")), "it would empty the keys");
+    run_store_suite(&proxy).await;
+    assert!(
+        !proxy.seen().iter().any(|request| request.contains("refresh=")),
+        "`refresh` would clear the values"
+    );
 }
 
 #[tokio::test]
@@ -71,9 +74,9 @@ async fn renewals_without_refresh_keep_the_order_and_cause_no_change() {
     let third = open(proxy.url(), Duration::from_mins(1));
     assert!(third.put_claim(&"m3".parse().unwrap(), "10.0.0.3", &details(3), None).await.unwrap());
     // Six renewals were made before; the first reported change must be the new claim.
-    tokio::time::timeout(DEADLINE, changes.next()).await.expect("the watch tells").unwrap();
+    tokio::time::timeout(DEADLINE, changes.next()).await.expect("the watch fires").unwrap();
     let after = stores[1].snapshot().await.unwrap();
-    assert_eq!(after.claims[..2], before.claims[..], "neither place nor revision changed");
+    assert_eq!(after.claims[..2], before.claims[..], "neither order nor revision changed");
     assert_eq!(after.claims.len(), 3);
 }
 
@@ -88,7 +91,7 @@ async fn a_watch_that_missed_discarded_events_reports_a_change() {
     for number in 0..EVENTS {
         assert!(etcd.put_v2("/elsewhere", &format!("value={number}")).0 < 300);
     }
-    tokio::time::timeout(DEADLINE, changes.next()).await.expect("the watch tells").unwrap();
+    tokio::time::timeout(DEADLINE, changes.next()).await.expect("the watch fires").unwrap();
     assert_eq!(store.snapshot().await.unwrap().claims.len(), 1);
     // Later changes are reported too.
     let other = open(etcd.url(), Duration::from_mins(1));
@@ -124,7 +127,7 @@ async fn endpoints_are_tried_in_turn_and_all_are_named_if_all_fail() {
 }
 
 #[track_caller]
-fn says(error: &anyhow::Error, texts: &[&str]) {
+fn assert_reports(error: &anyhow::Error, texts: &[&str]) {
     let report = hint::report(error);
     for text in texts {
         assert!(report.contains(text), "`{text}` is not in: {report}");
@@ -137,30 +140,36 @@ async fn unusable_keys_are_reported_with_a_hint() {
     let at = |prefix: &str| EtcdV2::new(&[etcd.url()], prefix, None, Duration::from_mins(1)).unwrap();
     let id = "m1".parse().unwrap();
     assert_eq!(etcd.put_v2("/value", "value=x").0, 201);
-    says(&at("/value").snapshot().await.unwrap_err(), &["/value is a value", "hint: ", "--prefix"]);
+    assert_reports(&at("/value").snapshot().await.unwrap_err(), &["/value is a value", "hint: ", "--prefix"]);
     let below = at("/value/below").put_claim(&id, "10.0.0.1", &details(1), None).await.unwrap_err();
-    says(&below, &["/value", "hint: ", "--prefix"]);
+    assert_reports(&below, &["/value", "hint: ", "--prefix"]);
     assert_eq!(etcd.put_v2("/a/cluster", "dir=true").0, 201);
-    says(&at("/a").snapshot().await.unwrap_err(), &["/a/cluster is a directory", "hint: ", "--prefix"]);
+    assert_reports(
+        &at("/a").snapshot().await.unwrap_err(),
+        &["/a/cluster is a directory", "hint: ", "--prefix"],
+    );
     assert_eq!(etcd.put_v2("/b/machines/m1", "dir=true").0, 201);
     let taken = at("/b").put_claim(&id, "10.0.0.1", &details(1), None).await.unwrap_err();
-    says(&taken, &["/b/machines/m1 is a directory", "hint: "]);
+    assert_reports(&taken, &["/b/machines/m1 is a directory", "hint: "]);
 }
 
 #[tokio::test]
 async fn an_etcd_without_the_v2_api_is_reported_with_a_hint() {
     let etcd = Etcd::start();
     let error = open(etcd.url(), Duration::from_mins(1)).snapshot().await.unwrap_err();
-    says(&error, &[&etcd.url(), "does not serve the v2 API", "--enable-v2", "--etcd-api v3"]);
+    assert_reports(&error, &[&etcd.url(), "does not serve the v2 API", "--enable-v2", "--etcd-api v3"]);
 }
 
 #[tokio::test]
-async fn using_etcd_2_through_v3_is_refused_with_a_hint() {
+async fn using_etcd_2_through_v3_is_rejected_with_a_hint() {
     let etcd = Etcd::start_with_v2();
     let proxy = Proxy::start_as(etcd.socket(), "2.3.8");
     let v3 = Api::Only(bootstrap::version::Space::V3);
     let store = bootstrap::Etcd::new(vec![proxy.url()], PREFIX, None, Duration::from_mins(1), v3).unwrap();
-    says(&store.snapshot().await.unwrap_err(), &["etcd 2.3.8", "no v3 API", "hint: ", "--etcd-api v2"]);
+    assert_reports(
+        &store.snapshot().await.unwrap_err(),
+        &["etcd 2.3.8", "no v3 API", "hint: ", "--etcd-api v2"],
+    );
 }
 
 #[test]
@@ -177,7 +186,7 @@ fn machines_choose_the_v2_api_for_etcd_2() {
         assert!(pairs.contains(&(key, machine.address.to_string())), "{pairs:?}");
     }
     assert_eq!(pairs.len(), 4);
-    // They remove their claims when they stop.
+    // Machines remove their claims when they stop.
     let mut machines = machines;
     for machine in &mut machines {
         machine.stop();

@@ -1,4 +1,5 @@
-//! Small requests that would cost much memory or CPU time: filters, regular expressions, prepared queries and ACL rules.
+//! Tests the limits on small requests that could use a lot of memory or CPU time: filters, regular
+//! expressions, prepared queries and ACL rules.
 
 use std::fmt::Write as _;
 
@@ -31,7 +32,7 @@ const FILTERED: [&str; 12] = [
     "/v1/health/state/any",
 ];
 
-/// A server that denies by default, with a cap on its memory and CPU time.
+/// Starts a server with a default-deny ACL policy and limits on its memory and CPU time.
 fn capped() -> Machine {
     let acl = format!(
         r#"acl {{ enabled = true default_policy = "deny" tokens {{ initial_management = "{MANAGEMENT}" }} }}"#
@@ -88,7 +89,7 @@ fn without_a_token_nothing_is_compiled_and_no_large_body_is_parsed() {
     let machine = capped();
     let anonymous = |method, path: &str, body: &str| send(&machine, ANONYMOUS, method, path, body);
     let update = format!("/v1/query/{UNKNOWN_ID}");
-    // The invalid expression shows the order: compiling it would give a 500.
+    // The invalid expression proves that the ACL check comes first: compiling it would give a 500.
     for regexp in [r"\W".repeat(100_000), format!("(?i){}", r"\p{Any}".repeat(2000)), "(".to_owned()] {
         assert_response(anonymous("POST", "/v1/query", &template(&regexp)), 403, "Permission denied");
         assert_response(anonymous("PUT", &update, &template(&regexp)), 403, "Permission denied");
@@ -140,7 +141,7 @@ fn with_a_token_a_costly_filter_gets_a_400_that_names_the_limit() {
         assert_response(get("/v1/catalog/nodes", &filter), 400, wanted);
     }
 
-    // Each row is within the limit on work, and all rows together are not.
+    // Each row is within the step limit, but all rows together exceed it.
     let check = |number| json!({ "Name": format!("check-{number}"), "Notes": "n".repeat(4000) });
     let checks: Vec<Value> = (0..100).map(check).collect();
     let node = json!({ "Node": "other", "Address": "192.0.2.1", "Checks": checks }).to_string();

@@ -1,4 +1,4 @@
-//! A machine whose network fails in one or both directions.
+//! Tests a network partition that isolates one machine in one or both directions.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -13,12 +13,11 @@ use crate::support::netns::{Network, beside};
 use crate::support::resolver::Resolver;
 use crate::support::soak;
 
-/// Longest time for a DNS query under `make soak`: the agent answers from local data.
+/// Time limit for a DNS query under `make soak`. The agent answers from local data.
 const DNS_WAIT: Duration = Duration::from_secs(2);
-/// Pause between two queries of a client. There are twelve clients at once, and the queries should leave the processors to the
-/// agents.
-const QUESTION_PAUSE: Duration = Duration::from_millis(15);
-/// Timeout for a write: an election, and Consul's waiting time.
+/// Interval between a client's queries. Twelve clients run at once, and must leave CPU time for the agents.
+const QUERY_INTERVAL: Duration = Duration::from_millis(15);
+/// Timeout for a write. It covers an election and the time for which Consul waits for a leader.
 const WRITE_WAIT: Duration = Duration::from_secs(10);
 
 /// Blocked directions: (packets from the machine, packets to the machine).
@@ -27,16 +26,16 @@ const CUTS: [(bool, bool); 3] = [(true, false), (false, true), (true, true)];
 #[test]
 fn a_machine_cut_off_in_any_direction_does_not_stop_dns_or_writes() {
     let _turn = beside();
-    // Each direction has a cluster of its own, because most of it is waiting.
+    // Each direction gets its own cluster and they run in parallel, because the test mostly waits.
     std::thread::scope(|scope| {
-        for (not_heard, deaf) in CUTS {
-            scope.spawn(move || cut_off(not_heard, deaf));
+        for (block_outgoing, block_incoming) in CUTS {
+            scope.spawn(move || cut_off(block_outgoing, block_incoming));
         }
     });
 }
 
 /// Cuts off the leader and then a client.
-fn cut_off(not_heard: bool, deaf: bool) {
+fn cut_off(block_outgoing: bool, block_incoming: bool) {
     let network = Network::new(4, 1);
     let first = network.address(0).to_string();
     let machines: Vec<Machine> = (0..4)
@@ -55,9 +54,11 @@ fn cut_off(not_heard: bool, deaf: bool) {
         assert!(machine.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80}"#));
     }
     for client in [false, true] {
-        let leader = whole(&all, &every);
+        let leader = wait_until_healthy(&all, &every);
         let victim = if client { 3 } else { leader };
-        let what = format!("m{victim} (leader: m{leader}) is not heard: {not_heard}, does not hear: {deaf}");
+        let what = format!(
+            "m{victim} (leader: m{leader}) cannot send: {block_outgoing}, cannot receive: {block_incoming}"
+        );
         let (stop, answers) = (AtomicBool::new(false), AtomicUsize::new(0));
         std::thread::scope(|scope| {
             for (number, machine) in machines.iter().enumerate() {
@@ -71,15 +72,16 @@ fn cut_off(not_heard: bool, deaf: bool) {
                         let sent = Instant::now();
                         let found = resolver.addresses("web.service.consul");
                         soak::at_most("a DNS query during the cut", sent.elapsed(), DNS_WAIT);
-                        let found = found.unwrap_or_else(|| panic!("{} answers: {what}", machine.name));
+                        let found =
+                            found.unwrap_or_else(|| panic!("no DNS answer from {}: {what}", machine.name));
                         assert!(found.len() >= least, "{}: {found:?} while {what}", machine.name);
                         answers.fetch_add(1, Ordering::Relaxed);
-                        std::thread::park_timeout(QUESTION_PAUSE);
+                        std::thread::park_timeout(QUERY_INTERVAL);
                     }
                 });
             }
-            let end = Ended(&stop);
-            cut(&network, victim, not_heard, deaf);
+            let end = StopOnDrop(&stop);
+            cut(&network, victim, block_outgoing, block_incoming);
             for writer in (0..3).filter(|number| *number != victim) {
                 let mut client = Client::new(machines[writer].socket(8500), WRITE_WAIT);
                 eventually(PATIENCE, &format!("a write through m{writer} while {what}"), || {
@@ -88,52 +90,52 @@ fn cut_off(not_heard: bool, deaf: bool) {
                 });
             }
             // The others must notice the failure: a machine that cannot send is unusable.
-            eventually(PATIENCE, &format!("another machine declared it dead while {what}"), || {
+            eventually(PATIENCE, &format!("another machine marks it as failed while {what}"), || {
                 let observer = (victim + 1) % 3;
                 let members = machines[observer].get("/v1/agent/members")?;
                 let name = format!("m{victim}");
                 let member = members.as_array()?.iter().find(|member| member["Name"] == name.as_str())?;
                 (member["Status"] == 4).then_some(())
             });
-            eventually(PATIENCE, &format!("DNS was asked again and again while {what}"), || {
+            eventually(PATIENCE, &format!("over 20 DNS queries are answered while {what}"), || {
                 (answers.load(Ordering::Relaxed) > 20).then_some(())
             });
             network.links().heal();
             drop(end);
         });
-        whole(&all, &every);
+        wait_until_healthy(&all, &every);
         let (_, read) = machines[victim].read("/v1/kv/cut?raw");
-        assert_eq!(String::from_utf8_lossy(&read), what, "it has what was written without it");
+        assert_eq!(String::from_utf8_lossy(&read), what, "the isolated machine has caught up");
     }
 }
 
 /// Stops the queries even after a panic, because the thread scope waits for them.
-struct Ended<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Ended<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-fn cut(network: &Network, victim: usize, not_heard: bool, deaf: bool) {
+fn cut(network: &Network, victim: usize, block_outgoing: bool, block_incoming: bool) {
     let link = Link { cut: true, ..Link::default() };
     for other in (0..4).filter(|other| *other != victim) {
-        if not_heard {
+        if block_outgoing {
             network.links().set(victim, other, link);
         }
-        if deaf {
+        if block_incoming {
             network.links().set(other, victim, link);
         }
     }
 }
 
 /// Waits until the cluster is healthy; returns the leader's number.
-fn whole(all: &[&Machine], every: &BTreeSet<Ipv4Addr>) -> usize {
+fn wait_until_healthy(all: &[&Machine], every: &BTreeSet<Ipv4Addr>) -> usize {
     let leader = formed(all, all.len());
     for machine in all {
         let mut resolver = Resolver::new(machine.socket(8600), PATIENCE);
-        eventually(PATIENCE, "everybody finds everybody", || {
+        eventually(PATIENCE, "every machine resolves all instances", || {
             (resolver.addresses("web.service.consul")? == *every).then_some(())
         });
     }

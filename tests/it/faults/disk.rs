@@ -1,4 +1,4 @@
-//! A disk that becomes read-only under a running server, as Linux does after disk errors.
+//! Tests a disk that becomes read-only under a running server, as happens on Linux after disk errors.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -82,7 +82,7 @@ fn run(program: &str, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn a_read_only_disk_stops_one_server_and_loses_no_confirmed_write() {
+fn read_only_disk_stops_one_server_and_loses_no_acknowledged_write() {
     let mut machines = three_servers();
     let leader = leader_of(&machines);
     // Move the leader and its data to the disk that will fail.
@@ -114,21 +114,21 @@ fn a_read_only_disk_stops_one_server_and_loses_no_confirmed_write() {
     }
     disk.fail();
     for number in 0..20 {
-        eventually(PATIENCE, "the others go on", || {
+        eventually(PATIENCE, "the other servers accept writes", || {
             write(&machines, number % 2, &format!("after{number}")).then_some(())
         });
         write(&machines, 2, &format!("there{number}"));
     }
     let victim = machines.last_mut().unwrap();
     let told = |log: &str| log.contains("Read-only file system");
-    eventually(PATIENCE, "it says what is wrong", || told(&victim.log()).then_some(()));
+    eventually(PATIENCE, "the server logs the disk error", || told(&victim.log()).then_some(()));
     victim.kill();
     disk.repair();
     victim.start();
     leader_of(&machines);
     for path in acknowledged {
         let (status, body) = machines[2].read(&format!("{path}?raw&consistent"));
-        assert_eq!(status, 200, "{path} was acknowledged");
+        assert_eq!(status, 200, "the acknowledged write of {path} was lost");
         assert!(path.ends_with(&*String::from_utf8(body).unwrap()));
     }
     machines.last_mut().unwrap().kill();

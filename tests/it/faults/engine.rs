@@ -1,5 +1,5 @@
-//! A Docker engine is stopped or killed under a running registrator. The test runs its own engine in a network
-//! namespace; the machine's engine is not touched.
+//! Stops or kills a Docker engine under a running registrator. The test runs its own engine in a network
+//! namespace and does not touch the host's engine.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -17,7 +17,7 @@ const IMAGE: &str = "engine-test:1";
 /// The registrator's name for the image's service.
 const SERVICE: &str = "engine-test";
 
-/// An engine with all its files in one folder.
+/// A Docker engine that keeps all its files in one directory.
 struct Engine {
     folder: tempfile::TempDir,
     launcher: Vec<String>,
@@ -44,7 +44,7 @@ impl Engine {
         format!("unix://{}", self.path("socket"))
     }
 
-    /// Starts the engine and waits until it answers.
+    /// Starts the engine and waits until it responds.
     fn restart(&mut self) {
         // PID files of a killed engine would keep the new one from starting.
         for name in ["pid", "exec/containerd/containerd.pid"] {
@@ -61,8 +61,9 @@ impl Engine {
             .stderr(log);
         self.process = Some(Running::start("dockerd (Debian package `docker.io`)", &mut command));
         let answers = || self.try_docker(&["info"]);
-        let answered = catch_unwind(AssertUnwindSafe(|| eventually(PATIENCE, "the engine answers", answers)));
-        assert!(answered.is_ok(), "the engine does not answer:\n{}", self.log());
+        let answered =
+            catch_unwind(AssertUnwindSafe(|| eventually(PATIENCE, "the engine responds", answers)));
+        assert!(answered.is_ok(), "the engine does not respond:\n{}", self.log());
     }
 
     fn try_docker(&self, arguments: &[&str]) -> Option<String> {
@@ -120,8 +121,9 @@ impl Engine {
         }
     }
 
-    /// Kills what an engine leaves that could not be stopped properly: its helpers and the containers' processes.
-    fn kill_the_rest(&self) {
+    /// Kills the processes left behind by an engine that did not stop cleanly: its child processes and those
+    /// of the containers.
+    fn kill_leftovers(&self) {
         let mut marks = vec![self.folder.path().display().to_string()];
         let containers = std::fs::read_dir(self.path("data/containers")).into_iter().flatten().flatten();
         marks.extend(containers.map(|entry| entry.file_name().to_string_lossy().into_owned()));
@@ -148,9 +150,9 @@ impl Drop for Engine {
                 drop(self.try_docker(&["rm", "--force", id]));
             }
         }
-        // If it does not stop, it is killed with the rest.
+        // If the engine does not stop, it is killed along with the leftover processes.
         drop(catch_unwind(AssertUnwindSafe(|| self.stop())));
-        self.kill_the_rest();
+        self.kill_leftovers();
     }
 }
 
@@ -186,18 +188,14 @@ fn after_an_engine_restart_exactly_the_running_containers_are_registered() {
     settled(&engine, 2, "both containers are registered");
     engine.stop();
     engine.restart();
-    settled(
-        &engine,
-        1,
-        "after a restart of the engine the one that came back is registered, the other is not",
-    );
+    settled(&engine, 1, "after an engine restart only the restarted container is registered");
     engine.docker(&["start", &plain]);
-    settled(&engine, 2, "the other one is registered when it is started again");
+    settled(&engine, 2, "the other container is registered when it is started again");
     engine.kill();
     engine.restart();
     engine.docker(&["restart", "--time", "0", &plain]);
-    settled(&engine, 2, "after the engine's death what runs is registered");
+    settled(&engine, 2, "after an engine crash the running containers are registered");
     engine.docker(&["rm", "--force", &plain]);
-    settled(&engine, 1, "what is removed is not");
-    assert!(registrator.is_alive(), "it is still the same registrator");
+    settled(&engine, 1, "the removed container is deregistered");
+    assert!(registrator.is_alive(), "the registrator must keep running");
 }

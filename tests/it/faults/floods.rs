@@ -1,4 +1,4 @@
-//! One client sends requests as fast as it can, and the others must still be served.
+//! Tests that other clients are still served while one client sends requests as fast as it can.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -11,38 +11,39 @@ use crate::support::netns::{Network, turn};
 use crate::support::resolver::{Resolver, question};
 use crate::support::{eventually, loopback, soak};
 
-/// Shortest duration of the flood.
+/// Minimum duration of the flood.
 const FLOOD: Duration = Duration::from_secs(5);
 /// Number of sockets of the flooding client, so that it reaches every DNS worker.
 const SOCKETS: usize = 8;
-/// HTTP connections of the flooding client, each always with a request in progress. Programs on the machine itself
-/// have no limit; another machine attempts more connections than it may have.
+/// Number of HTTP connections of the flooding client, each of which always has a request in flight. Local
+/// programs have no connection limit; a remote client attempts more connections than its limit.
 const LOCAL_CONNECTIONS: usize = 100;
 const REMOTE_CONNECTIONS: usize = HTTP_PER_CLIENT + 100;
-/// Answers that count as a flood.
+/// Minimum number of HTTP responses for the load to count as a flood.
 const ANSWERS_MIN: u64 = 2000;
-/// DNS queries that count as a flood.
+/// Minimum number of DNS queries for the load to count as a flood.
 const QUERIES_MIN: u64 = 20_000;
-/// DNS queries of another client that must be answered during the flood.
+/// Minimum number of another client's DNS queries that must be answered during the flood.
 const OTHERS_MIN: usize = 100;
-/// Timeout after which others repeat a query, as resolvers do.
+/// Timeout after which the other client retries a query, as resolvers do.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// Whether the flood continues. A busy machine gets more time to reach the counts of a test, except under `make soak`.
+/// Whether the flood should continue. Except under `make soak`, a busy test machine gets extra time to reach
+/// the minimum counts.
 fn continues(began: Instant, has_reached_counts: bool) -> bool {
     began.elapsed() < if has_reached_counts || soak::is_on() { FLOOD } else { PATIENCE }
 }
 
 /// Stops the flood even after a panic.
-struct Ending<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Ending<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-/// Sends queries from its own address without waiting for answers, until `end` is set.
+/// Sends queries from the address `from` without waiting for answers, until `end` is set.
 fn flood_dns(from: Ipv4Addr, to: SocketAddr, name: &str, end: &AtomicBool, sent: &AtomicU64) {
     let sockets: Vec<UdpSocket> = (0..SOCKETS)
         .map(|_| {
@@ -62,9 +63,9 @@ fn flood_dns(from: Ipv4Addr, to: SocketAddr, name: &str, end: &AtomicBool, sent:
     }
 }
 
-/// Sends one query after the other during the flood; returns the number of queries, of unanswered ones, and the
-/// longest time.
-fn ask_meanwhile(machine: &Machine, sent: &AtomicU64) -> (usize, usize, Duration) {
+/// Sends sequential queries during the flood. Returns the number of queries, the number of unanswered
+/// queries, and the highest latency.
+fn query_during_flood(machine: &Machine, sent: &AtomicU64) -> (usize, usize, Duration) {
     let mut resolver = Resolver::new(machine.socket(8600), WAIT);
     let (mut asked, mut unanswered, mut slowest) = (0, 0, Duration::ZERO);
     let began = Instant::now();
@@ -72,7 +73,7 @@ fn ask_meanwhile(machine: &Machine, sent: &AtomicU64) -> (usize, usize, Duration
         let before = Instant::now();
         asked += 1;
         let mut ask = || resolver.addresses("web.service.consul");
-        // A query lost in the kernel is repeated, as every resolver does.
+        // Retry a query that the kernel dropped, as every resolver does.
         match ask().or_else(ask) {
             Some(found) => {
                 assert_eq!(found.len(), 1);
@@ -91,24 +92,24 @@ fn others_are_answered_while_one_client_floods_dns() {
     let machines = three_servers();
     let flooded = &machines[leader_of(&machines)];
     assert!(flooded.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80}"#));
-    eventually(PATIENCE, "web is found", || (flooded.dig(&["web.service.consul"]).len() == 1).then_some(()));
+    eventually(PATIENCE, "web resolves", || (flooded.dig(&["web.service.consul"]).len() == 1).then_some(()));
     // A name that workers answer from their cache, and one for the slow path.
     for name in ["web.service.consul", "no-such-name.of.nobody.consul"] {
         let (end, sent) = (AtomicBool::new(false), AtomicU64::new(0));
         let (from, to) = (loopback(), flooded.socket(8600));
         let (asked, unanswered, slowest) = std::thread::scope(|scope| {
             scope.spawn(|| flood_dns(from, to, name, &end, &sent));
-            let _ending = Ending(&end);
-            ask_meanwhile(flooded, &sent)
+            let _ending = StopOnDrop(&end);
+            query_during_flood(flooded, &sent)
         });
         let sent = sent.load(Ordering::Relaxed);
         let text = format!(
-            "{sent} questions for {name}; of {asked} others {unanswered} had no answer, slowest {slowest:?}"
+            "{sent} queries for {name}; {unanswered} of {asked} other queries unanswered, slowest {slowest:?}"
         );
         super::tell(&text);
-        assert!(sent > QUERIES_MIN, "it was a flood: {text}");
+        assert!(sent > QUERIES_MIN, "too few queries for a flood: {text}");
         assert!(asked - unanswered >= OTHERS_MIN, "{text}");
-        // An answer that is only late counts as missing, so this is a bound on time.
+        // A late answer counts as missing, so this is a time limit, which only `make soak` enforces.
         assert!(!soak::is_on() || unanswered * 50 <= asked, "{text}");
     }
     assert_eq!(deaths(&machines), Vec::<String>::new(), "no machine may be declared dead during the flood");
@@ -116,9 +117,9 @@ fn others_are_answered_while_one_client_floods_dns() {
 
 /// Results of the flooding HTTP client.
 #[derive(Default)]
-struct Flooded {
+struct FloodResult {
     answers: u64,
-    /// Connections that got answers, and connections that were refused because there were too many.
+    /// Number of connections that got responses, and of connections that were refused because of the limit.
     served: usize,
     refused: usize,
 }
@@ -138,15 +139,15 @@ impl Progress {
     }
 }
 
-/// Sends requests without a pause until `end` is set, opening new connections as needed; returns the numbers of
-/// answers and refusals.
+/// Sends requests back to back until `end` is set, reconnecting as needed. Returns the number of successful
+/// responses and the number of 429 responses.
 fn flood_http(number: usize, server: SocketAddr, end: &AtomicBool, progress: &Progress) -> (u64, u64) {
     let mut client = Client::new(server, PATIENCE);
     let path = ["/v1/kv/k?stale", "/v1/catalog/services?stale", "/v1/kv/k"][number % 3];
     let (mut answers, mut refusals) = (0, 0);
     loop {
         let answer = client.call("GET", path, b"").map(|answer| answer.status);
-        // At the end, slots of closed connections become free.
+        // Ignore responses after the end of the flood, when closing connections free their slots.
         if end.load(Ordering::Relaxed) {
             return (answers, refusals);
         }
@@ -156,7 +157,7 @@ fn flood_http(number: usize, server: SocketAddr, end: &AtomicBool, progress: &Pr
                 progress.answers.fetch_add(1, Ordering::Relaxed);
             }
             Ok(429) => refusals += 1,
-            // The request was refused while it was sent, or the cluster could not answer it.
+            // The connection was refused while the request was being sent, or the cluster could not serve it.
             Ok(_) | Err(_) => continue,
         }
         if answers + refusals == 1 {
@@ -165,8 +166,13 @@ fn flood_http(number: usize, server: SocketAddr, end: &AtomicBool, progress: &Pr
     }
 }
 
-/// Floods a server with connections opened in `place`, and meanwhile writes through it from the caller's place.
-fn write_while_flooded<P>(server: SocketAddr, connections: usize, place: impl Fn() -> P + Sync) -> Flooded {
+/// Floods a server from the network namespace that `place` enters, while writing through the server from the
+/// caller's namespace.
+fn write_while_flooded<P>(
+    server: SocketAddr,
+    connections: usize,
+    place: impl Fn() -> P + Sync,
+) -> FloodResult {
     let (end, progress) = (AtomicBool::new(false), Progress::default());
     let (slowest, flooded) = std::thread::scope(|scope| {
         let (end, place, progress) = (&end, &place, &progress);
@@ -177,7 +183,7 @@ fn write_while_flooded<P>(server: SocketAddr, connections: usize, place: impl Fn
             })
         };
         let flooders: Vec<_> = (0..connections).map(flood).collect();
-        let ending = Ending(end);
+        let ending = StopOnDrop(end);
         let mut other = Client::new(server, PATIENCE);
         let began = Instant::now();
         let mut slowest = Duration::ZERO;
@@ -188,7 +194,7 @@ fn write_while_flooded<P>(server: SocketAddr, connections: usize, place: impl Fn
             slowest = slowest.max(before.elapsed());
         }
         drop(ending);
-        let mut flooded = Flooded::default();
+        let mut flooded = FloodResult::default();
         for flooder in flooders {
             let (answers, refusals) = flooder.join().unwrap();
             flooded.answers += answers;
@@ -197,13 +203,13 @@ fn write_while_flooded<P>(server: SocketAddr, connections: usize, place: impl Fn
         }
         (slowest, flooded)
     });
-    let Flooded { answers, served, refused } = flooded;
+    let FloodResult { answers, served, refused } = flooded;
     let text = format!(
-        "{answers} answers on {served} of {connections} connections, {refused} were refused; the slowest \
-         write beside them took {slowest:?}"
+        "{answers} responses on {served} of {connections} connections, {refused} were refused; the slowest \
+         concurrent write took {slowest:?}"
     );
     super::tell(&text);
-    assert!(answers > ANSWERS_MIN, "it was a flood: {text}");
+    assert!(answers > ANSWERS_MIN, "too few responses for a flood: {text}");
     soak::at_most("the slowest write during the flood", slowest, WAIT * 2);
     flooded
 }
@@ -230,6 +236,6 @@ fn local_programs_have_no_http_limit_and_do_not_block_others() {
     let server = &machines[leader_of(&machines)];
     assert!(server.put("/v1/kv/k", "v"));
     let flooded = write_while_flooded(server.socket(8500), LOCAL_CONNECTIONS, || ());
-    assert_eq!((flooded.served, flooded.refused), (LOCAL_CONNECTIONS, 0), "they share one address");
+    assert_eq!((flooded.served, flooded.refused), (LOCAL_CONNECTIONS, 0), "local clients are not limited");
     assert_eq!(deaths(&machines), Vec::<String>::new(), "no machine may be declared dead during the flood");
 }

@@ -1,4 +1,5 @@
-//! Clients that occupy connections: thousands of idle ones, very slow requests, and machines that have disappeared.
+//! Tests clients that tie up connections: thousands of idle connections, very slow requests, and machines
+//! that vanish without closing theirs.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -7,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use super::{HTTP_PER_CLIENT, agent_on, is_open, leader_of, three_servers_on, with_a_stranger};
+use super::{HTTP_PER_CLIENT, agent_on, is_open, leader_of, server_with_remote_client, three_servers_on};
 use crate::support::Link;
 use crate::support::client::Client;
 use crate::support::eventually;
@@ -17,27 +18,30 @@ use crate::support::soak;
 
 /// Number of idle connections.
 const IDLE: usize = 10_000;
-/// Another client sends a request after each of this many connections.
-const ASKED_EVERY: usize = 1000;
-/// HTTP connections that an agent accepts if it may open twice as many files.
-const HTTP_PLACES: usize = 16_384;
-/// Longest time between two requests on a connection.
+/// Another client sends a request each time this many idle connections have been opened.
+const REQUEST_EVERY: usize = 1000;
+/// Maximum number of HTTP connections that an agent accepts, provided that its file limit is at least twice
+/// as high.
+const HTTP_CONNECTIONS_MAX: usize = 16_384;
+/// The agent's idle timeout between two requests on a connection.
 const IDLE_DEADLINE: Duration = Duration::from_mins(2);
-/// Further file descriptors that the test needs.
+/// Number of additional file descriptors that the test needs.
 const OTHERS: u64 = 500;
 /// Memory limit of the agent: 10 KiB of buffers per connection, plus its own needs.
 const MEMORY_MAX_KIB: u64 = 400 * 1024;
-/// Longest time for an ordinary request meanwhile under `make soak`.
-const SERVED: Duration = Duration::from_secs(2);
+/// Time limit for another client's request under `make soak`.
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(2);
 /// Request-header timeout, and the time by which it must have taken effect under `make soak`.
 const HEAD_DEADLINE: Duration = Duration::from_secs(10);
-const HEAD_GIVEN_UP: Duration = Duration::from_secs(20);
+const HEAD_CLOSED_BY: Duration = Duration::from_secs(20);
 
-/// RPC connections that one machine opens to each server; more than a server accepts from one address.
+/// Number of RPC connections that one machine opens to each server, more than a server accepts from one
+/// address.
 const RPC_HOARDED: usize = 1_100;
-/// Gossip connections that it keeps open to each agent; more than an agent accepts in total.
+/// Number of gossip connections that the machine keeps open to each agent, more than an agent accepts in total.
 const GOSSIP_HOARDED: usize = 300;
-/// Interval at which it reopens closed connections, and how many: more than a dead server leaves free.
+/// Interval at which the machine reopens closed connections, and the batch size, which exceeds the number of
+/// slots that a dead server frees.
 const RENEWAL: Duration = Duration::from_millis(200);
 const RENEWED_AT_ONCE: usize = 20;
 /// Timeout for opening a connection.
@@ -45,10 +49,10 @@ const CONNECT_WAIT: Duration = Duration::from_secs(1);
 /// Code for an open connection in `/proc/net/tcp`.
 const ESTABLISHED: &str = "01";
 
-/// Raises this process's limit on open files, which must reach `wanted`.
+/// Raises this process's open file limit to the hard limit, which must be at least `wanted`.
 fn allow_descriptors(wanted: u64) {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
-    assert!(hard >= wanted, "this test needs {wanted} file descriptors; `ulimit -Hn` says {hard}");
+    assert!(hard >= wanted, "this test needs {wanted} file descriptors; `ulimit -Hn` is {hard}");
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).unwrap();
 }
 
@@ -59,12 +63,12 @@ fn resident_kib(machine: &Machine) -> u64 {
 }
 
 /// Number of HTTP connections that the agent accepts: half of its file descriptors.
-fn http_places(machine: &Machine) -> usize {
+fn http_connection_limit(machine: &Machine) -> usize {
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", machine.id())).unwrap();
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files")).unwrap();
     // "unlimited" is not a number.
     let files: usize = line.split_whitespace().next().unwrap().parse().unwrap_or(usize::MAX);
-    HTTP_PLACES.min(files / 2)
+    HTTP_CONNECTIONS_MAX.min(files / 2)
 }
 
 #[test]
@@ -76,8 +80,8 @@ fn ten_thousand_idle_connections_do_not_block_other_clients() {
     assert!(machine.put("/v1/kv/k", "v"));
     let (mut idle, began_all) = (Vec::new(), Instant::now());
     while idle.len() < IDLE {
-        idle.push(TcpStream::connect(machine.socket(8500)).expect("the agent accepts"));
-        if idle.len() % ASKED_EVERY == 0 {
+        idle.push(TcpStream::connect(machine.socket(8500)).expect("the agent accepts the connection"));
+        if idle.len() % REQUEST_EVERY == 0 {
             let began = Instant::now();
             let answer = machine.request("GET", "/v1/kv/k?raw", b"").unwrap();
             assert_eq!(
@@ -86,23 +90,27 @@ fn ten_thousand_idle_connections_do_not_block_other_clients() {
                 "with {} connections",
                 idle.len()
             );
-            soak::at_most(&format!("a request beside {} connections", idle.len()), began.elapsed(), SERVED);
+            soak::at_most(
+                &format!("a request with {} idle connections", idle.len()),
+                began.elapsed(),
+                REQUEST_TIME_MAX,
+            );
             assert_eq!(machine.dig(&["consul.service.consul"]), [machine.address.to_string()]);
         }
     }
-    // If all connections fit, none is closed before its timeout; otherwise one for each new request.
+    // If all connections fit, none is closed before its timeout. Otherwise each new request evicts one.
     let standing = idle.iter().filter(|stream| is_open(stream)).count();
-    let (places, took) = (http_places(&machine), began_all.elapsed());
-    let text = format!("{standing} of {IDLE} stand after {took:?}, and there are {places} places");
+    let (places, took) = (http_connection_limit(&machine), began_all.elapsed());
+    let text = format!("{standing} of {IDLE} connections are open after {took:?}; the limit is {places}");
     super::tell(&text);
-    assert!(standing + IDLE / ASKED_EVERY >= IDLE.min(places) || took >= IDLE_DEADLINE, "{text}");
+    assert!(standing + IDLE / REQUEST_EVERY >= IDLE.min(places) || took >= IDLE_DEADLINE, "{text}");
     let resident = resident_kib(&machine);
     assert!(resident < MEMORY_MAX_KIB, "{resident} KiB");
     drop(idle);
     formed(&[&machine], 1);
 }
 
-fn head_begun(server: SocketAddr) -> TcpStream {
+fn send_partial_header(server: SocketAddr) -> TcpStream {
     let mut stream = TcpStream::connect(server).unwrap();
     stream.write_all(b"GET /v1/kv/k HTTP/1.1\r\nHost: t\r\nX: ").unwrap();
     stream
@@ -111,35 +119,35 @@ fn head_begun(server: SocketAddr) -> TcpStream {
 #[test]
 fn one_client_is_limited_and_slow_requests_time_out() {
     let _turn = beside();
-    let (machine, network) = with_a_stranger();
+    let (machine, network) = server_with_remote_client();
     let server = machine.socket(8500);
     let began = Instant::now();
     let mut slow: Vec<TcpStream> = {
         let _bad = network.enter_machine(1);
-        let slow = (0..HTTP_PER_CLIENT).map(|_| head_begun(server)).collect();
+        let slow = (0..HTTP_PER_CLIENT).map(|_| send_partial_header(server)).collect();
         let mut refused = TcpStream::connect(server).unwrap();
         let mut told = String::new();
         refused.set_read_timeout(Some(PATIENCE)).unwrap();
         refused.read_to_string(&mut told).unwrap();
-        assert!(told.starts_with("HTTP/1.1 429 "), "one more is refused: {told}");
+        assert!(told.starts_with("HTTP/1.1 429 "), "an extra connection must be refused: {told}");
         slow
     };
     let _good = network.enter();
     let mut other = Client::new(server, PATIENCE);
     while !slow.is_empty() {
-        assert!(began.elapsed() < PATIENCE, "{} slow heads are still waited for", slow.len());
-        soak::at_most("closing the slow connections", began.elapsed(), HEAD_GIVEN_UP);
+        assert!(began.elapsed() < PATIENCE, "{} slow connections are still open", slow.len());
+        soak::at_most("closing the slow connections", began.elapsed(), HEAD_CLOSED_BY);
         slow.retain_mut(|stream| {
-            // Send one more byte of the header, much slower than real clients; fails if the server has closed the
-            // connection.
+            // Send one more header byte, far more slowly than a real client. The write fails once the server
+            // has closed the connection.
             let gone = stream.write_all(b"x").is_err();
-            assert!(!gone || began.elapsed() >= HEAD_DEADLINE, "not given up too early");
+            assert!(!gone || began.elapsed() >= HEAD_DEADLINE, "closed before the header timeout");
             !gone
         });
         let asked = Instant::now();
         let answer = other.call("PUT", "/v1/kv/k", b"v").unwrap();
         assert_eq!(answer.status, 200);
-        soak::at_most("the request of another client", asked.elapsed(), SERVED);
+        soak::at_most("the request of another client", asked.elapsed(), REQUEST_TIME_MAX);
         std::thread::park_timeout(Duration::from_millis(100));
     }
     // The slots are free again.
@@ -150,8 +158,8 @@ fn one_client_is_limited_and_slow_requests_time_out() {
     });
 }
 
-/// An RPC connection after the handshake; `None` if it was not accepted.
-fn shaken_hands(server: SocketAddr) -> Option<TcpStream> {
+/// Opens an RPC connection and completes the handshake. Returns `None` if the server does not accept it.
+fn connect_rpc(server: SocketAddr) -> Option<TcpStream> {
     let hello = serde_json::json!({"version": 1, "cluster": null, "node": 99, "name": "stranger"});
     let body = rmp_serde::to_vec_named(&hello).unwrap();
     let mut stream = TcpStream::connect_timeout(&server, CONNECT_WAIT).ok()?;
@@ -164,7 +172,7 @@ fn shaken_hands(server: SocketAddr) -> Option<TcpStream> {
     Some(stream)
 }
 
-fn conversation(agent: SocketAddr) -> Option<TcpStream> {
+fn connect_gossip(agent: SocketAddr) -> Option<TcpStream> {
     TcpStream::connect_timeout(&agent, CONNECT_WAIT).ok()
 }
 
@@ -187,9 +195,9 @@ impl Hoard {
 }
 
 /// Stops the hoarding thread even after a panic, because the thread scope waits for it.
-struct Ended<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Ended<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -206,8 +214,8 @@ fn hoarded_rpc_and_gossip_connections_prevent_neither_elections_nor_joins() {
     let hoard = |to, connect, wanted| Hoard { to, connect, wanted, held: Vec::new() };
     let mut hoards: Vec<Hoard> = Vec::new();
     for server in &servers {
-        hoards.push(hoard(server.socket(8300), shaken_hands, RPC_HOARDED));
-        hoards.push(hoard(server.socket(8301), conversation, GOSSIP_HOARDED));
+        hoards.push(hoard(server.socket(8300), connect_rpc, RPC_HOARDED));
+        hoards.push(hoard(server.socket(8301), connect_gossip, GOSSIP_HOARDED));
     }
     {
         let _bad = network.enter_machine(4);
@@ -218,7 +226,7 @@ fn hoarded_rpc_and_gossip_connections_prevent_neither_elections_nor_joins() {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let (network, stop) = (&network, &stop);
-        let _end = Ended(stop);
+        let _end = StopOnDrop(stop);
         scope.spawn(move || {
             let _bad = network.enter_machine(4);
             while !stop.load(Ordering::Relaxed) {
@@ -233,10 +241,10 @@ fn hoarded_rpc_and_gossip_connections_prevent_neither_elections_nor_joins() {
         let join: Vec<String> = servers.iter().map(|server| server.address.to_string()).collect();
         let client = agent_on(network, 3, &["-retry-join", &join[0], "-retry-join", &join[1]]);
         formed(&[&servers[0], &servers[1], &client], 3);
-        eventually(PATIENCE, "the newcomer's replica has the service", || {
+        eventually(PATIENCE, "the new client's replica has the service", || {
             (client.dig(&["web.service.consul"]) == [servers[0].address.to_string()]).then_some(())
         });
-        assert!(client.put("/v1/kv/through-the-newcomer", "v"), "its requests are answered");
+        assert!(client.put("/v1/kv/through-the-newcomer", "v"), "the new client's requests are served");
     });
 }
 
@@ -250,16 +258,16 @@ fn rpc_connections(network: &Network, server: usize) -> usize {
 }
 
 #[test]
-fn connections_of_a_client_without_power_are_closed() {
+fn server_closes_the_connections_of_a_powered_off_client() {
     let network = Network::new(2, 1);
     let server = agent_on(&network, 0, &["-server", "-bootstrap"]);
     let mut client = agent_on(&network, 1, &["-retry-join", &server.address.to_string()]);
     let _inside = network.enter();
     formed(&[&server, &client], 2);
-    assert!(client.put("/v1/kv/k", "v"), "it asks, besides following");
-    eventually(PATIENCE, "it has two", || (rpc_connections(&network, 0) == 2).then_some(()));
+    assert!(client.put("/v1/kv/k", "v"), "a write opens a second RPC connection");
+    eventually(PATIENCE, "two RPC connections", || (rpc_connections(&network, 0) == 2).then_some(()));
     network.links().set_both(0, 1, Link { cut: true, ..Link::default() });
     client.kill();
-    assert_eq!(rpc_connections(&network, 0), 2, "the server cannot know yet");
-    eventually(PATIENCE, "the server gives them up", || (rpc_connections(&network, 0) == 0).then_some(()));
+    assert_eq!(rpc_connections(&network, 0), 2, "the server cannot have noticed yet");
+    eventually(PATIENCE, "the server closes both", || (rpc_connections(&network, 0) == 0).then_some(()));
 }

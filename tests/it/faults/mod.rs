@@ -1,4 +1,4 @@
-//! Faults of machines, disks, networks and clients, with real processes.
+//! Tests real processes under machine, disk, network and client faults.
 
 mod costly_requests;
 mod cuts;
@@ -14,10 +14,10 @@ use std::net::TcpStream;
 use crate::support::machine::{Machine, formed};
 use crate::support::netns::Network;
 
-/// Most HTTP connections of one client address (Consul's default).
+/// Maximum number of HTTP connections per client address (Consul's default).
 const HTTP_PER_CLIENT: usize = 200;
 
-/// Three servers on loopback that have formed a cluster; the flags are for the last one.
+/// Starts three servers on loopback and waits until they form a cluster.
 fn three_servers() -> Vec<Machine> {
     let first = Machine::agent("m0", &["-server", "-bootstrap-expect", "3"]).started();
     let join = first.address.to_string();
@@ -29,7 +29,8 @@ fn three_servers() -> Vec<Machine> {
     machines
 }
 
-/// The same on the first three machines of a network. The calling thread is in the network's client namespace.
+/// Like [`three_servers`], on the first three machines of `network`. The calling thread must be in the
+/// network's client namespace.
 fn three_servers_on(network: &Network) -> Vec<Machine> {
     let first = network.address(0).to_string();
     let flags = ["-server", "-bootstrap-expect", "3", "-retry-join", &first];
@@ -44,8 +45,9 @@ fn agent_on(network: &Network, number: usize, flags: &[&str]) -> Machine {
     Machine::agent_at(&name, network.address(number), launcher, flags).started()
 }
 
-/// A server, and a network with a place for a misbehaving client and one for others.
-fn with_a_stranger() -> (Machine, Network) {
+/// Starts a server on machine 0 of a new network. Machine 1 is for a misbehaving client, and the client
+/// namespace for well-behaved ones.
+fn server_with_remote_client() -> (Machine, Network) {
     let network = Network::new(2, 1);
     let machine = agent_on(&network, 0, &["-server", "-bootstrap"]);
     {
@@ -55,7 +57,7 @@ fn with_a_stranger() -> (Machine, Network) {
     (machine, network)
 }
 
-/// Whether the connection is still open and without received data.
+/// Whether the connection is still open and has no data to read.
 fn is_open(stream: &TcpStream) -> bool {
     stream.set_nonblocking(true).unwrap();
     let open = stream.peek(&mut [0]).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock);
@@ -69,8 +71,8 @@ fn leader_of(machines: &[Machine]) -> usize {
     machines.iter().position(|machine| leader.starts_with(&format!("{}:", machine.address))).unwrap()
 }
 
-/// Printed by `cargo test -- --nocapture`.
-#[allow(clippy::print_stdout, reason = "the numbers of a run are its output")]
+/// Prints a result, which `cargo test -- --nocapture` shows.
+#[allow(clippy::print_stdout, reason = "the test prints its measurements")]
 fn tell(text: &str) {
     println!("{text}");
 }

@@ -1,4 +1,4 @@
-//! Agents without enough file descriptors or memory.
+//! Tests agents that run out of file descriptors or memory.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -12,12 +12,12 @@ use crate::support::machine::{Machine, PATIENCE, deaths, formed};
 
 /// File limit of the agent: enough for itself and the waiting clients, but not for many more.
 const FILES: usize = 192;
-/// Clients with blocking queries, like consul-template: their connections are old but never idle.
+/// Number of clients with blocking queries, like consul-template. Their connections are old but never idle.
 const WAITING: usize = 70;
 /// Timeout for opening a connection; with a full queue, the kernel's own timeout is minutes.
 const CONNECT_WAIT: Duration = Duration::from_millis(50);
-/// Time in which an agent tries several times to accept a connection. The attempts leave no trace to wait for. A slow agent
-/// makes fewer of them, so the test can only miss a repeated message.
+/// Time in which an agent retries `accept` several times. The retries are not observable, so the test sleeps.
+/// A slow agent retries less often, which can hide a repeated message but cannot fail the test.
 const SEVERAL_ATTEMPTS: Duration = Duration::from_secs(1);
 /// Memory in bytes that the process may still allocate.
 const MEMORY_LEFT: u64 = 4 << 20;
@@ -48,14 +48,14 @@ fn without_file_descriptors_an_agent_stays_a_member_and_closes_idle_connections(
     // Some attempts fail because the kernel's queue is full.
     let connect = || TcpStream::connect_timeout(&starved.socket(8500), CONNECT_WAIT).ok();
     let crowd: Vec<TcpStream> = (0..2 * FILES).filter_map(|_| connect()).collect();
-    assert!(crowd.len() > FILES, "more than the agent can have");
-    // Gossip, raft and DNS already have their sockets.
+    assert!(crowd.len() > FILES, "too few connections to exceed the file limit");
+    // Gossip, Raft and DNS already have their sockets.
     for number in 0..20 {
         let path = format!("/v1/kv/files/{number}");
         assert!(machines[number % 2 * 2].put(&path, "x"));
     }
     assert_eq!(starved.dig(&["consul.service.consul"]).len(), 3, "DNS over UDP needs no new socket");
-    eventually(PATIENCE, "it serves requests by closing idle connections", || {
+    eventually(PATIENCE, "the agent serves requests by closing idle connections", || {
         let answer = starved.request("GET", "/v1/kv/files/19?raw", b"")?;
         (answer.0 == 200 && answer.2 == b"x").then_some(())
     });
@@ -65,21 +65,21 @@ fn without_file_descriptors_an_agent_stays_a_member_and_closes_idle_connections(
 }
 
 #[test]
-fn a_time_without_file_descriptors_is_told_once_with_the_remedy() {
+fn file_descriptor_exhaustion_is_logged_once_with_a_hint() {
     let machine = Machine::agent("m0", &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
-    // It keeps the files that it has.
+    // Lowering the limit does not close files that are already open.
     limit(&machine, "--nofile=1:");
     let _waiting = TcpStream::connect(machine.socket(8301)).unwrap();
     let told = || machine.log().matches("cannot accept gossip connections").count();
-    eventually(PATIENCE, "it is told", || (told() > 0).then_some(()));
+    eventually(PATIENCE, "the error is logged", || (told() > 0).then_some(()));
     std::thread::park_timeout(SEVERAL_ATTEMPTS);
     assert_eq!(told(), 1);
     assert!(machine.log().contains("LimitNOFILE"));
 }
 
 #[test]
-fn a_server_without_memory_stops_and_loses_no_confirmed_write() {
+fn server_out_of_memory_exits_and_loses_no_acknowledged_write() {
     let mut machines = three_servers();
     let victim = (leader_of(&machines) + 1) % 3;
     let status = std::fs::read_to_string(format!("/proc/{}/status", machines[victim].id())).unwrap();
@@ -93,7 +93,9 @@ fn a_server_without_memory_stops_and_loses_no_confirmed_write() {
         let path = format!("/v1/kv/memory/{}", number % 100);
         let value = format!("{number} {value}");
         let writer = (victim + 1 + number % 2) % 3;
-        eventually(PATIENCE, "the others go on", || machines[writer].put_once(&path, &value).then_some(()));
+        eventually(PATIENCE, "the other servers accept writes", || {
+            machines[writer].put_once(&path, &value).then_some(())
+        });
         acknowledged.retain(|(known, _): &(String, usize)| *known != path);
         acknowledged.push((path, number));
         if !machines[victim].is_alive() {

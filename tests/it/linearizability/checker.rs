@@ -1,19 +1,20 @@
-//! Checks whether some order of the operations on one key explains all answers and respects real time.
+//! A linearizability checker: searches for an order of the operations on one key that is consistent with all
+//! responses and with real time.
 //!
-//! Uses the search by Wing and Gong ("Testing and verifying concurrent objects", 1993) with Lowe's cache ("Testing
-//! for linearizability", 2017): take any operation that may come next, check its answer, and continue. A combination
-//! of remaining operations and state is only tried once. Keys are independent, so each has its own search. In
-//! addition, the order must agree with all `ModifyIndex` values that reads have returned.
+//! Uses the search by Wing and Gong ("Testing and verifying concurrent objects", 1993) with Lowe's cache
+//! ("Testing for linearizability", 2017): take any operation that may come next, check its response, and
+//! continue. Each combination of remaining operations and state is tried only once. Keys are independent, so
+//! each has its own search. The order must also agree with all `ModifyIndex` values that reads have returned.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Write as _;
 
 use super::history::{Action, History, Operation, StaleRead, Value, Version};
 
-/// Most states remembered per key; histories of several hundred operations need a few thousand.
-const SITUATIONS_MAX: usize = 3_000_000;
-/// Operations around a contradiction that are shown.
-const TOLD_MAX: usize = 25;
+/// Maximum number of states cached per key. Histories of several hundred operations need a few thousand.
+const STATES_MAX: usize = 3_000_000;
+/// Number of operations shown on each side of a violation.
+const SHOWN_MAX: usize = 25;
 
 /// The content of the key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -36,14 +37,14 @@ struct Register {
 /// Checks the history of one key.
 ///
 /// # Errors
-/// If the answers cannot be explained; describes the contradiction.
+/// Describes the violation if the history is not linearizable.
 pub(super) fn check(history: &History) -> Result<(), String> {
     let indexes = Indexes::of(history)?;
     check_stale(history, &indexes)?;
     Search::new(history, &indexes).run()
 }
 
-/// The `ModifyIndex` of each value, as far as reads have returned it.
+/// The `ModifyIndex` of each value that a read has returned.
 struct Indexes {
     of_value: HashMap<Value, u64>,
     of_index: HashMap<u64, Value>,
@@ -89,7 +90,7 @@ fn check_stale(history: &History, indexes: &Indexes) -> Result<(), String> {
         match writes.get(value).map(|operation| operation.action) {
             None => return Err(format!("value {value} was read, but was never written")),
             Some(Action::Cas { done: Some(false), .. }) => {
-                return Err(format!("value {value} was read, but its write was refused"));
+                return Err(format!("value {value} was read, but its write was rejected"));
             }
             Some(_) => {}
         }
@@ -114,7 +115,7 @@ fn check_stale(history: &History, indexes: &Indexes) -> Result<(), String> {
     Ok(())
 }
 
-/// The operations that already have a place in the order, as a bit set.
+/// A bit set of the operations that are already linearized.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Placed(Box<[u64]>);
 
@@ -142,7 +143,7 @@ struct Step {
 struct Search<'a> {
     operations: Vec<Operation>,
     indexes: &'a Indexes,
-    /// Whether the operation must be in the order: it was answered, or a read has seen its effect.
+    /// Whether each operation must be linearized, because it got a response or a read observed its effect.
     needed: Vec<bool>,
     placed: Placed,
     register: Register,
@@ -173,7 +174,7 @@ impl<'a> Search<'a> {
     fn run(mut self) -> Result<(), String> {
         let mut furthest = (0, self.placed.clone(), self.register);
         loop {
-            self.take_what_changes_nothing();
+            self.take_read_only_candidates();
             if self.is_done() {
                 return Ok(());
             }
@@ -182,13 +183,13 @@ impl<'a> Search<'a> {
             }
             let new = self.tried.insert((self.placed.clone(), self.register));
             let mut candidates = if new { self.choices() } else { Vec::new() };
-            if self.tried.len() > SITUATIONS_MAX {
-                let told = self.tell(&furthest.1, furthest.2);
-                return Err(format!("no answer after {SITUATIONS_MAX} situations; {told}"));
+            if self.tried.len() > STATES_MAX {
+                let told = self.describe(&furthest.1, furthest.2);
+                return Err(format!("no result after {STATES_MAX} states; {told}"));
             }
             while !self.take_one_of(candidates) {
-                // Go back to the last alternative.
-                let Some(step) = self.steps.pop() else { return Err(self.tell(&furthest.1, furthest.2)) };
+                // Backtrack to the most recent alternative.
+                let Some(step) = self.steps.pop() else { return Err(self.describe(&furthest.1, furthest.2)) };
                 self.placed.flip(step.taken);
                 self.register = step.before;
                 candidates = step.others;
@@ -200,7 +201,7 @@ impl<'a> Search<'a> {
         self.needed.iter().enumerate().all(|(number, needed)| !needed || self.placed.has(number))
     }
 
-    /// The operations that may come next: they began before any remaining one had ended.
+    /// The operations that may come next: those invoked before any remaining operation returned.
     fn candidates(&self) -> Vec<usize> {
         let mut first_end = u64::MAX;
         let mut candidates = Vec::new();
@@ -218,8 +219,8 @@ impl<'a> Search<'a> {
 
     /// The candidates to try next, in reverse order.
     ///
-    /// A write that no read has seen is tried last, and only if it makes an otherwise impossible answer possible.
-    /// Elsewhere it can be left out of the order.
+    /// A write that no read observed is tried last, and only if it enables a response that is otherwise
+    /// impossible. In all other cases it can be left out of the order.
     fn choices(&self) -> Vec<usize> {
         let (mut choices, spare): (Vec<usize>, Vec<usize>) =
             self.candidates().into_iter().partition(|number| self.needed[*number]);
@@ -232,15 +233,15 @@ impl<'a> Search<'a> {
             })
         };
         let mut helpers: Vec<usize> = spare.into_iter().filter(helps).collect();
-        // If two lead to the same state, one is enough.
+        // If two writes lead to the same state, trying one is enough.
         helpers.dedup_by_key(|number| self.after(*number, self.register));
         helpers.extend(choices);
         helpers
     }
 
-    /// Places all candidates whose answers fit and that do not change the state. If they fit anywhere, they also fit
-    /// here.
-    fn take_what_changes_nothing(&mut self) {
+    /// Linearizes all read-only candidates whose responses match the current state. This needs no
+    /// backtracking: if they are valid at any later position, they are valid here too.
+    fn take_read_only_candidates(&mut self) {
         loop {
             let harmless = self.candidates().into_iter().find(|number| {
                 let only_asks = matches!(
@@ -267,7 +268,8 @@ impl<'a> Search<'a> {
         false
     }
 
-    /// The state after an operation; `None` if its answer does not fit, or if it was unanswered and had no effect.
+    /// The state after an operation. Returns `None` if its response contradicts the state, or if it got no
+    /// response and would have no effect.
     fn after(&self, number: usize, now: Register) -> Option<Register> {
         let action = self.operations[number].action;
         match action {
@@ -290,7 +292,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The state after a write, unless its index shows that it happened earlier.
+    /// The state after a write, or `None` if the write's index shows that it happened earlier.
     fn written(&self, value: Value, now: Register) -> Option<Register> {
         match self.indexes.of_value.get(&value) {
             Some(index) if *index <= now.index => None,
@@ -299,17 +301,16 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Describes the operations around the contradiction.
-    fn tell(&self, placed: &Placed, register: Register) -> String {
-        let mut text =
-            format!("no order of the operations explains this; at best the key is {register:?} and then:\n");
+    /// Describes the operations around the violation.
+    fn describe(&self, placed: &Placed, register: Register) -> String {
+        let mut text = format!("not linearizable; the longest valid order ends in {register:?}:\n");
         let (before, after): (Vec<usize>, Vec<usize>) =
             (0..self.operations.len()).partition(|number| placed.has(*number));
-        for number in before.iter().rev().take(TOLD_MAX).rev() {
-            writeln!(text, "  explained: {}", self.operations[*number]).unwrap();
+        for number in before.iter().rev().take(SHOWN_MAX).rev() {
+            writeln!(text, "  linearized: {}", self.operations[*number]).unwrap();
         }
-        for number in after.iter().take(TOLD_MAX) {
-            writeln!(text, "  not explained: {}", self.operations[*number]).unwrap();
+        for number in after.iter().take(SHOWN_MAX) {
+            writeln!(text, "  not linearized: {}", self.operations[*number]).unwrap();
         }
         text
     }

@@ -1,4 +1,4 @@
-//! Real servers in network namespaces, and the faults that are injected.
+//! A cluster of real servers in network namespaces, with fault injection.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,30 +14,30 @@ use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::netns::Network;
 use crate::support::{Link, eventually, faketime_library};
 
-/// Timeout for asking a server for the leader.
-const ASK_WAIT: Duration = Duration::from_millis(300);
-/// Shortest and longest duration of a fault: less than an election, and much more than one.
+/// Timeout for querying a server for the current leader.
+const LEADER_QUERY_TIMEOUT: Duration = Duration::from_millis(300);
+/// Range of a fault's duration, from shorter than an election to much longer than one.
 const FAULT_LASTS: (Duration, Duration) = (Duration::from_millis(300), Duration::from_millis(2500));
 /// Time between two faults: enough for an election and some requests.
 const HEALTH_LASTS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(1500));
 /// Largest jump of a clock in seconds, in both directions.
 const CLOCK_JUMP_MAX: usize = 7200;
-/// Only jumps of at least this many seconds are looked for in logs, because a log line may be delayed.
-const CLOCK_JUMP_SEEN: i64 = 60;
+/// Tolerance in seconds when a clock jump is checked against log timestamps, because a log line may be delayed.
+const CLOCK_TOLERANCE: i64 = 60;
 /// Interval for checking the log; the preloaded library notices a change of the clock file within a second.
-const CLOCK_LOOK: Duration = Duration::from_millis(200);
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The servers of a test.
 pub(super) struct Cluster {
     machines: Vec<Machine>,
     clocks: tempfile::TempDir,
-    /// The error of each clock in seconds.
+    /// The offset of each server's clock in seconds.
     wrong: Vec<i64>,
     network: Arc<Network>,
 }
 
 impl Cluster {
-    /// Servers that have formed a cluster, each with an adjustable clock.
+    /// Starts servers, each with an adjustable clock, and waits until they form a cluster.
     pub(super) fn formed(servers: usize, seed: u64) -> Self {
         let network = Arc::new(Network::new(servers, seed));
         let clocks = tempfile::tempdir().unwrap();
@@ -88,12 +88,12 @@ impl Cluster {
         self.machines.iter().position(|machine| machine.address.to_string() == ip)
     }
 
-    /// The server that most others consider the leader, or a random one.
+    /// The server that most servers report as leader, or a random server if none reports a leader.
     fn leader(&self, chance: &mut Chance) -> usize {
         let _inside = self.network.enter();
         let mut votes = vec![0; self.machines.len()];
         for machine in &self.machines {
-            let mut client = Client::new(machine.socket(8500), ASK_WAIT);
+            let mut client = Client::new(machine.socket(8500), LEADER_QUERY_TIMEOUT);
             let answer = client.call("GET", "/v1/status/leader", b"").ok();
             let named = answer.and_then(|answer| self.number_of(answer.json().as_str()?));
             if let Some(leader) = named {
@@ -150,8 +150,8 @@ impl Cluster {
         self.machines[number].start();
     }
 
-    /// Counts a kill as the end of a server's life at once: later requests may already be answered by the next
-    /// process.
+    /// Kills a server and increments its generation at once, because the next process may already serve later
+    /// requests.
     fn end(&mut self, number: usize, load: &Load) {
         self.machines[number].kill();
         load.lives[number].fetch_add(1, Ordering::Release);
@@ -167,7 +167,7 @@ impl Cluster {
                 self.network.links().set(other, target, cut);
             }
         }
-        format!("s{target} cut off (what it sends: {from}, what it hears: {to})")
+        format!("s{target} cut off (outgoing: {from}, incoming: {to})")
     }
 
     fn split(&self, chance: &mut Chance) -> String {
@@ -182,7 +182,7 @@ impl Cluster {
         format!("split {sides:?}")
     }
 
-    /// Two servers cannot reach each other, but everyone else reaches both.
+    /// Cuts the link between two servers, in one or both directions. All other servers still reach both.
     fn cut_pair(&self, one: usize, other: usize, chance: &mut Chance) -> String {
         let cut = Link { cut: true, ..Link::default() };
         self.network.links().set(one, other, cut);
@@ -190,7 +190,7 @@ impl Cluster {
         if both {
             self.network.links().set(other, one, cut);
         }
-        format!("s{one} cannot reach s{other} (nor back: {both})")
+        format!("s{one} cannot reach s{other} (both directions: {both})")
     }
 
     fn disturb_packets(&self, chance: &mut Chance) -> String {
@@ -209,7 +209,7 @@ impl Cluster {
         format!("{link:?}")
     }
 
-    /// Pauses one or most servers for short or long intervals.
+    /// Pauses one server or a majority, either continuously or in short bursts.
     fn pause(&self, target: usize, chance: &mut Chance, lasts: Duration) -> String {
         let all: Vec<usize> = (0..self.machines.len()).collect();
         let targets = if chance.percent(25) { all[..=all.len() / 2].to_vec() } else { vec![target] };
@@ -231,7 +231,7 @@ impl Cluster {
         format!("SIGSTOP for {targets:?} (stuttering: {stutter})")
     }
 
-    /// Kills one, most or all servers; they restart at once or when the fault ends.
+    /// Kills one server, a majority or all servers. They restart almost at once or when the fault ends.
     fn kill(&mut self, target: usize, chance: &mut Chance, load: &Load, lasts: Duration) -> String {
         let count = self.machines.len();
         let targets: Vec<usize> = match chance.below(10) {
@@ -249,14 +249,14 @@ impl Cluster {
                 self.start(*number, load);
             }
         }
-        format!("SIGKILL for {targets:?} (back at once: {quick})")
+        format!("SIGKILL for {targets:?} (quick restart: {quick})")
     }
 
     fn set_a_clock(&mut self, target: usize, chance: &mut Chance) -> String {
         let seconds =
             i64::try_from(chance.below(2 * CLOCK_JUMP_MAX)).unwrap() - i64::try_from(CLOCK_JUMP_MAX).unwrap();
         self.set_clock_of(target, seconds);
-        format!("the clock of s{target} is {seconds:+} s wrong from now on")
+        format!("the clock of s{target} is now off by {seconds:+} s")
     }
 
     fn set_clock_of(&mut self, target: usize, seconds: i64) {
@@ -264,28 +264,29 @@ impl Cluster {
         self.wrong[target] = seconds;
     }
 
-    /// Checks that clocks really jumped, by the times in the servers' logs. If no clock was changed at random,
-    /// changes one now.
+    /// Checks the timestamps in the servers' logs to confirm that clock jumps took effect. If the random
+    /// faults left no clock with a large offset, changes one first.
     pub(super) fn assert_clocks_jumped(&mut self) {
-        if self.wrong.iter().all(|wrong| wrong.abs() <= CLOCK_JUMP_SEEN) {
+        if self.wrong.iter().all(|wrong| wrong.abs() <= CLOCK_TOLERANCE) {
             self.set_clock_of(0, -i64::try_from(CLOCK_JUMP_MAX).unwrap());
         }
         for (machine, wrong) in self.machines.iter().zip(&self.wrong) {
             let name = &machine.name;
             let before = machine.log().len();
-            eventually(PATIENCE, &format!("{name} logs a time that is {wrong:+} s wrong"), || {
+            eventually(PATIENCE, &format!("{name} logs a time that is off by {wrong:+} s"), || {
                 // The signal only serves to make the server write a log line.
                 machine.signal(Signal::SIGHUP);
-                pass(CLOCK_LOOK);
+                pass(CLOCK_POLL_INTERVAL);
                 let log = machine.log();
                 let mut errors = log.get(before..)?.lines().filter_map(error_of);
-                errors.any(|error| (error - wrong).abs() <= CLOCK_JUMP_SEEN).then_some(())
+                errors.any(|error| (error - wrong).abs() <= CLOCK_TOLERANCE).then_some(())
             });
         }
     }
 
-    /// Isolates the leader with one voter and restarts that voter. It must remember that it follows a leader, because
-    /// the leader may still answer reads based on its last confirmation.
+    /// Leaves the leader connected to a minimal majority, then restarts those followers and cuts them off
+    /// from it too. They must remember that they follow a leader, because the leader may still serve reads
+    /// based on their last acknowledgement.
     fn restart_a_voter_of_a_cut_off_leader(&mut self, leader: usize, other: usize, load: &Load) -> String {
         let cut = Link { cut: true, ..Link::default() };
         let count = self.machines.len();
@@ -295,18 +296,19 @@ impl Cluster {
         for far in (0..count).filter(|number| *number != leader && !kept.contains(number)) {
             self.network.links().set_both(leader, far, cut);
         }
-        // The other servers would now start an election; only the isolated voters prevent it.
+        // The other servers would now elect a new leader; only the followers that still reach the leader
+        // prevent it.
         pass(Duration::from_millis(900));
         for number in &kept {
             self.network.links().set_both(leader, *number, cut);
             self.end(*number, load);
             self.start(*number, load);
         }
-        format!("s{leader} kept {kept:?} only, which were killed, restarted and cut off from it")
+        format!("s{leader} could reach only {kept:?}, which were then restarted and cut off too")
     }
 }
 
-/// Waits while the system continues.
+/// Sleeps for the full duration, despite spurious wake-ups.
 fn pass(time: Duration) {
     let end = Instant::now() + time;
     while let Some(rest) = end.checked_duration_since(Instant::now()).filter(|rest| !rest.is_zero()) {
@@ -327,7 +329,7 @@ fn wrong_clock(file: &Path) -> Vec<String> {
     ]
 }
 
-/// The seconds by which the time at the beginning of a new log line is ahead of ours.
+/// The number of seconds by which a fresh log line's timestamp is ahead of this process's clock.
 fn error_of(line: &str) -> Option<i64> {
     let told = humantime::parse_rfc3339(line.split(' ').next()?).ok()?;
     let seconds =

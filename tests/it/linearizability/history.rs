@@ -12,22 +12,22 @@ pub(super) struct Version {
     pub(super) index: u64,
 }
 
-/// A request and its result, as far as it is known.
+/// A request and its result, if known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     /// `PUT`.
     Put(Value),
-    /// `PUT ?cas=`: written if the key's index is `expected` (0 if the key must not exist). `done` is the answer, if
-    /// there was one.
+    /// `PUT ?cas=`: writes if the key's index is `expected` (0 if the key must not exist). `done` is the
+    /// response, if there was one.
     Cas { expected: u64, value: Value, done: Option<bool> },
     /// `DELETE`.
     Delete,
-    /// `GET` in default or consistent mode; only recorded if it was answered.
+    /// `GET` in default or consistent mode. Only recorded if it got a response.
     Get(Option<Version>),
 }
 
 impl Action {
-    /// The value that it may write.
+    /// The value that the action may write.
     pub(super) fn value(self) -> Option<Value> {
         match self {
             Self::Put(value) | Self::Cas { value, .. } => Some(value),
@@ -56,17 +56,17 @@ impl fmt::Display for Operation {
     }
 }
 
-/// An answered `GET ?stale`. The reads of one client at one server between restarts are in order.
+/// A successful `GET ?stale`. One client's reads from one server process must be monotonic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct StaleRead {
     pub(super) client: usize,
     pub(super) server: usize,
-    /// Number of starts of the server.
+    /// The server's generation, a counter that changes whenever its process is killed or started.
     pub(super) life: u64,
     pub(super) found: Option<Version>,
     /// The header `X-Consul-Index`.
     pub(super) index: u64,
-    /// Time of the answer.
+    /// Time of the response.
     pub(super) returned: u64,
 }
 

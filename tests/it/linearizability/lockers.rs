@@ -1,4 +1,5 @@
-//! Clients that take turns with a lock and with a semaphore, as Consul's clients do, and write under the lock.
+//! Clients that contend for a lock and a semaphore as Consul's client libraries do, and write while they hold
+//! the lock.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -14,36 +15,37 @@ use super::workload::{Load, WAIT};
 use crate::support::chance::Chance;
 use crate::support::client::{Answer, Client};
 
-/// The key of the lock, and the one that is written under it.
+/// The lock's key, and the key that the lock protects.
 const LOCK: &str = "locks/lock";
 const FENCED: &str = "locks/fenced";
-/// How long a holder may go on after it has asked for the last proof that it holds the lock. Its session may end at any
-/// time, but nobody else gets the lock during this lock delay.
+/// How long a holder may rely on the lock after sending the last request that confirmed it. Its session may
+/// be invalidated at any time, but no other client can acquire the lock during the lock delay.
 const LOCK_DELAY: Duration = Duration::from_secs(1);
-/// The keys of the semaphore: one for each session, and the list of its holders.
-const PLACES_FOLDER: &str = "places/";
+/// The semaphore's keys: a prefix with one key per session, and the list of holders.
+const SLOTS_PREFIX: &str = "places/";
 const LIST: &str = "places/.lock";
-/// How many may hold the semaphore.
+/// Maximum number of holders of the semaphore.
 const PLACES: usize = 2;
-/// The TTL of its sessions, which end only if they are not renewed for that long.
+/// TTL of the semaphore's sessions, which are invalidated only if they are not renewed for this long.
 const TTL: Duration = Duration::from_secs(10);
-/// Shortest and longest pause between two requests of a client.
+/// Range of the delay between two requests of a client.
 const REST: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(100));
 
-/// What a client takes turns with.
+/// The resource that a client contends for.
 #[derive(Clone, Copy)]
 pub(super) enum Resource {
     Lock,
     Semaphore,
 }
 
-/// The resource of each client. Both have more clients than places, so that some always wait.
+/// The resource of each client. Both resources have more clients than slots, so some clients are always
+/// waiting.
 pub(super) const LOCKERS: [Resource; 6] = {
     use Resource::{Lock, Semaphore};
     [Lock, Lock, Lock, Semaphore, Semaphore, Semaphore]
 };
 
-/// What the clients share.
+/// State shared by the lock and semaphore clients.
 pub(super) struct Lockers<'a> {
     load: &'a Load,
     lock: Mutex<Holds>,
@@ -63,7 +65,7 @@ impl<'a> Lockers<'a> {
         let server = chance.below(clients.len());
         let mut locker = Locker { shared: self, clients, server, chance };
         while !locker.stops() {
-            // What an interrupted turn leaves ends with its session.
+            // Anything that an interrupted attempt leaves behind is released when its session expires.
             let done = match resource {
                 Resource::Lock => locker.lock(),
                 Resource::Semaphore => locker.enter(),
@@ -77,14 +79,14 @@ impl<'a> Lockers<'a> {
     /// Checks all records.
     ///
     /// # Errors
-    /// Describes the contradiction.
+    /// Describes the violation.
     pub(super) fn check(&self) -> Result<(), String> {
         let (lock, semaphore) = (self.lock.lock().unwrap(), self.semaphore.lock().unwrap());
         lock.check(1).map_err(|why| format!("the lock: {why}"))?;
         semaphore.check(PLACES).map_err(|why| format!("the semaphore: {why}"))
     }
 
-    /// How often a client held the lock, and a place in the semaphore.
+    /// The number of recorded holds of the lock and of the semaphore.
     pub(super) fn count(&self) -> (usize, usize) {
         (self.lock.lock().unwrap().holds.len(), self.semaphore.lock().unwrap().holds.len())
     }
@@ -93,7 +95,7 @@ impl<'a> Lockers<'a> {
 struct Locker<'a> {
     shared: &'a Lockers<'a>,
     clients: Vec<Client>,
-    /// The server that it asks.
+    /// Index of the server that receives this client's requests.
     server: usize,
     chance: Chance,
 }
@@ -107,7 +109,8 @@ impl Locker<'_> {
         std::thread::park_timeout(self.chance.between(REST.0, REST.1));
     }
 
-    /// The answer, unless it leaves open what was done. Then another server is asked next time.
+    /// Sends a request and returns the response. If the outcome is unknown, returns `None` and switches to
+    /// the next server.
     fn ask(&mut self, method: &str, path: &str, body: &str) -> Option<Answer> {
         let answer = self.clients[self.server].call(method, path, body.as_bytes()).ok();
         let refused = |answer: &Answer| answer.body.starts_with(b"raft apply failed");
@@ -119,7 +122,7 @@ impl Locker<'_> {
         clear
     }
 
-    /// Asks until there is an answer; `None` if the clients stop before.
+    /// Retries a request until its outcome is known. Returns `None` if the load is stopped first.
     fn ask_until_answered(&mut self, method: &str, path: &str) -> Option<Answer> {
         while !self.stops() {
             if let Some(answer) = self.ask(method, path, "") {
@@ -138,8 +141,8 @@ impl Locker<'_> {
         self.ask_until_answered("PUT", &format!("/v1/session/destroy/{session}"))
     }
 
-    /// Renews a session; returns when it asked for that, or the time before if it got no answer. `None` if the session has
-    /// ended.
+    /// Renews a session. Returns the time at which the request was sent, `before` if the outcome is unknown,
+    /// or `None` if the session is gone.
     fn renew(&mut self, session: &str, before: u64) -> Option<u64> {
         let asked = self.shared.load.time();
         match self.ask("PUT", &format!("/v1/session/renew/{session}"), "") {
@@ -149,9 +152,9 @@ impl Locker<'_> {
         }
     }
 
-    /// Takes the lock, writes under it, and gives it back; `None` if it did not get it.
+    /// Acquires the lock, writes under it, and releases it. Returns `None` if the lock was not acquired.
     fn lock(&mut self) -> Option<()> {
-        // It also ends when the server on which it was created is found dead.
+        // The session is also invalidated if the server on which it was created is marked as failed.
         let session = self.new_session(&json!({ "TTL": "10s", "LockDelay": "1s" }))?;
         let acquired = self.acquire(&session);
         if let Some(mut hold) = acquired.clone() {
@@ -168,7 +171,7 @@ impl Locker<'_> {
                     break;
                 }
             }
-            // Otherwise its session is ended by somebody else, and it does not hear of that.
+            // In the other cases, simulate a session that is destroyed without the holder noticing.
             if !lost && self.chance.percent(80) {
                 hold.until = hold.until.min(self.shared.load.time());
                 self.ask_until_answered("PUT", &format!("/v1/kv/{LOCK}?release={session}"));
@@ -176,12 +179,12 @@ impl Locker<'_> {
             self.shared.lock.lock().unwrap().add(hold);
         }
         self.destroy(&session)?;
-        // This write comes too late.
+        // The session is gone, so this write must be fenced off.
         self.write_under_lock(&acquired?);
         Some(())
     }
 
-    /// Waits for the lock; `None` if the session ends or the clients stop before.
+    /// Waits for the lock. Returns `None` if the session is invalidated or the load is stopped first.
     fn acquire(&mut self, session: &str) -> Option<Hold> {
         while !self.stops() {
             let asked = self.shared.load.time();
@@ -218,13 +221,14 @@ impl Locker<'_> {
         Some(true)
     }
 
-    /// Takes a place in the semaphore, keeps it for a while, and gives it back; `None` if it did not get one.
+    /// Acquires a semaphore slot, holds it for a while, and releases it. Returns `None` if no slot was
+    /// acquired.
     fn enter(&mut self) -> Option<()> {
         let mut renewed = self.shared.load.time();
-        // A place has no lock delay, so nothing but time may end its session.
+        // A slot has no lock delay, so only the TTL may invalidate its session.
         let wanted = json!({ "TTL": "10s", "LockDelay": "0s", "Behavior": "delete", "NodeChecks": [] });
         let session = self.new_session(&wanted)?;
-        let own = format!("/v1/kv/{PLACES_FOLDER}{session}?acquire={session}");
+        let own = format!("/v1/kv/{SLOTS_PREFIX}{session}?acquire={session}");
         self.ask_until_answered("PUT", &own).filter(|answer| answer.body == b"true")?;
         let join = |holders: &mut BTreeSet<String>| {
             holders.contains(&session) || (holders.len() < PLACES && holders.insert(session.clone()))
@@ -257,9 +261,10 @@ impl Locker<'_> {
         Some(())
     }
 
-    /// Changes the list of those who hold the semaphore and live. False if `change` is, or if somebody else was faster.
+    /// Applies `change` to the list of holders whose sessions are alive. Returns `Some(false)` if `change`
+    /// returns false or the compare-and-set fails.
     fn change_holders(&mut self, change: impl FnOnce(&mut BTreeSet<String>) -> bool) -> Option<bool> {
-        let answer = self.ask("GET", &format!("/v1/kv/{PLACES_FOLDER}?recurse&consistent"), "")?;
+        let answer = self.ask("GET", &format!("/v1/kv/{SLOTS_PREFIX}?recurse&consistent"), "")?;
         let found = if answer.status == 404 { json!([]) } else { answer.json() };
         let rows = found.as_array().unwrap();
         let list = rows.iter().find(|row| row["Key"] == LIST);
@@ -283,7 +288,7 @@ impl Locker<'_> {
     }
 }
 
-/// A time in nanoseconds since the start, some time later.
+/// Adds a duration to a time in nanoseconds.
 fn after(time: u64, passed: Duration) -> u64 {
     time + u64::try_from(passed.as_nanos()).unwrap()
 }

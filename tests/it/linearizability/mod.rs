@@ -1,5 +1,5 @@
-//! Checks that keys behave like a single copy (linearizability), and that locks have one holder, by recording requests to
-//! real clusters under faults.
+//! Checks that the KV store is linearizable and that locks are mutually exclusive, by recording requests to
+//! real clusters under injected faults.
 
 mod checker;
 mod cluster;
@@ -21,21 +21,23 @@ use self::workload::Load;
 use crate::support::chance::{Chance, fresh_seed, soak, tell_seed};
 use crate::support::netns::turn;
 
-/// Concurrent clients; with five keys they conflict constantly.
+/// Number of concurrent clients. With only five keys they conflict constantly.
 const CLIENTS: usize = 10;
-/// Duration of faults in the short form.
+/// Duration of fault injection in a short run (without `make soak`).
 const SHORT: Duration = Duration::from_secs(18);
-/// Fewest operations in a run of the short form, and of the long form.
+/// Minimum number of operations in a short run and in a soak run.
 const SHORT_OPERATIONS_MIN: u64 = 1_000;
 const OPERATIONS_MIN: u64 = 50_000;
-/// Fewest holders of the lock, and of the semaphore, in any run.
+/// Minimum number of holds of the lock, and of the semaphore, in any run.
 const HOLDERS_MIN: usize = 5;
 
-/// A run of the short form fails if it has not reached those numbers after this time, which only stops a cluster that hangs.
+/// A short run fails if it has not reached the minimums after this time. Only a hung cluster should take this
+/// long.
 const SHORT_DEADLINE: Duration = Duration::from_mins(10);
-/// A run of the long form fails if it has not reached them after this many times the requested time.
-const PATIENCE_FACTOR: u32 = 3;
-/// Shorter times than `make soak`'s default are too short for the operations of the long form on any machine.
+/// A soak run fails if it has not reached the minimums after this multiple of the requested duration.
+const TIMEOUT_FACTOR: u32 = 3;
+/// Lower bound for the duration in that calculation. It is the default of `make soak`; in less time no
+/// machine completes the operations of a soak run.
 const SOAK_LEAST: Duration = Duration::from_mins(10);
 
 /// A number of operations that a run must reach, and the time limit for it.
@@ -45,11 +47,12 @@ struct Goal {
     within: Duration,
 }
 
-/// Runs clients while faults are injected, for `time` and until `goal` is reached; then checks their results. Some seeds
-/// leave the cluster without a quorum most of the time, so time alone does not give enough to check.
+/// Runs clients under injected faults for at least `time` and until `goal` is reached, then checks their
+/// results. Some seeds leave the cluster without a quorum most of the time, so a fixed duration could yield
+/// too few operations.
 fn run(servers: usize, seed: u64, time: Duration, goal: Goal) {
     let _turn = turn();
-    let again = format!("again: COREDISCOVER_SEED={seed} cargo test --test it linearizability");
+    let again = format!("to reproduce: COREDISCOVER_SEED={seed} cargo test --test it linearizability");
     let mut chance = Chance::new(seed);
     let mut cluster = Cluster::formed(servers, chance.next());
     let load = Load::new(cluster.addresses());
@@ -57,7 +60,7 @@ fn run(servers: usize, seed: u64, time: Duration, goal: Goal) {
     let mut events = String::new();
     let began = Instant::now();
     std::thread::scope(|scope| {
-        // Random numbers of their own, so that a seed gives the same faults with and without them.
+        // The lock clients use a separate RNG, so that a seed gives the same faults with and without them.
         let mut own = Chance::new(!seed);
         for resource in LOCKERS {
             let (lockers, network, seed) = (&lockers, cluster.network(), own.next());
@@ -73,7 +76,7 @@ fn run(servers: usize, seed: u64, time: Duration, goal: Goal) {
                 load.run(client, seed);
             });
         }
-        let cluster = Stopping { cluster: &mut cluster, load: &load };
+        let cluster = StopOnDrop { cluster: &mut cluster, load: &load };
         loop {
             let (at, operations) = (began.elapsed(), load.operations.load(Ordering::Relaxed));
             let held = lockers.count();
@@ -104,46 +107,46 @@ fn run(servers: usize, seed: u64, time: Duration, goal: Goal) {
     let (done, stale) = (count(|history| history.operations.len()), count(|history| history.stale.len()));
     let open = count(|history| history.operations.iter().filter(|one| one.returned.is_none()).count());
     let summary = format!(
-        "{servers} servers, seed {seed}: {done} operations ({open} of unknown fate) and {stale} stale reads on {} keys, \
-         {held:?} holders of a lock and a semaphore, {} packets",
+        "{servers} servers, seed {seed}: {done} operations ({open} with unknown outcome) and {stale} stale reads \
+         on {} keys, {held:?} holders of a lock and a semaphore, {} packets",
         histories.len(),
         network.links().passed(),
     );
     let keys =
         histories.iter().map(|(key, history)| checker::check(history).map_err(|why| format!("{key}: {why}")));
     if let Some(why) = keys.chain([locks]).find_map(Result::err) {
-        panic!("{why}\n{summary}\nwhat happened:\n{events}{}\n{again}", cluster.log_ends());
+        panic!("{why}\n{summary}\nfaults:\n{events}{}\n{again}", cluster.log_ends());
     }
-    tell(&format!("{summary}; what happened:\n{events}"));
-    assert!(done > 500, "the clients got something done: {summary}");
+    tell(&format!("{summary}; faults:\n{events}"));
+    assert!(done > 500, "too few operations: {summary}");
 }
 
-/// Printed by `cargo test -- --nocapture`, and so by `make soak`.
-#[allow(clippy::print_stdout, reason = "the results of long runs are their output")]
+/// Prints a result, which `cargo test -- --nocapture` and `make soak` show.
+#[allow(clippy::print_stdout, reason = "soak runs print their results")]
 fn tell(text: &str) {
     println!("{text}");
 }
 
-/// Stops the clients when the faults end, even by a panic; otherwise they would run for ever.
-struct Stopping<'a> {
+/// Stops the clients when fault injection ends, even after a panic. Otherwise they would run forever.
+struct StopOnDrop<'a> {
     cluster: &'a mut Cluster,
     load: &'a Load,
 }
 
-impl Drop for Stopping<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.load.stop.store(true, Ordering::Relaxed);
         self.cluster.undo(self.load);
     }
 }
 
-/// The short form runs one cluster; the long form repeats that with new seeds.
+/// Runs one cluster, or under `make soak` a series of clusters with successive seeds.
 fn runs(servers: usize, first: u64) {
     let Some(time) = soak() else {
         run(servers, first, SHORT, Goal { operations: SHORT_OPERATIONS_MIN, within: SHORT_DEADLINE });
         return;
     };
-    let goal = Goal { operations: OPERATIONS_MIN, within: time.max(SOAK_LEAST) * PATIENCE_FACTOR };
+    let goal = Goal { operations: OPERATIONS_MIN, within: time.max(SOAK_LEAST) * TIMEOUT_FACTOR };
     let began = Instant::now();
     for seed in first.. {
         let left = time.saturating_sub(began.elapsed());

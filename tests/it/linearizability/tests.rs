@@ -1,15 +1,15 @@
-//! Tests of the checker: it must accept correct histories and find each planted error.
+//! Tests that the checker accepts linearizable histories and detects each kind of violation.
 
 use std::fmt::Write as _;
 
 use super::checker::check;
 use super::history::{Action, History, Operation, StaleRead, Version};
 
-/// Parses a history with one operation per line: `client begin-end action`. An end of `?` means that there was no
-/// answer.
+/// Parses a history with one operation per line: `client begin-end action`. An end of `?` means that there
+/// was no response.
 ///
 /// Actions: `put V`, `cas INDEX V yes|no|?`, `delete`, `get V@INDEX`, `get nothing`,
-/// `stale SERVER.LIFE V@INDEX #X-CONSUL-INDEX`.
+/// `stale SERVER.GENERATION V@INDEX #X-CONSUL-INDEX`.
 fn history(text: &str) -> History {
     let mut history = History::default();
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -43,7 +43,7 @@ fn history(text: &str) -> History {
                 });
                 continue;
             }
-            other => panic!("no action: {other:?}"),
+            other => panic!("unknown action: {other:?}"),
         };
         history.operations.push(Operation { client, action, invoked, returned });
     }
@@ -51,121 +51,125 @@ fn history(text: &str) -> History {
 }
 
 #[track_caller]
-fn explained(text: &str) {
+fn assert_accepted(text: &str) {
     if let Err(why) = check(&history(text)) {
-        panic!("{text}\nis correct, but: {why}");
+        panic!("{text}\nis linearizable, but was rejected: {why}");
     }
 }
 
 #[track_caller]
-fn refused(text: &str) {
-    assert!(check(&history(text)).is_err(), "{text}\nis broken, but was accepted");
+fn assert_rejected(text: &str) {
+    assert!(check(&history(text)).is_err(), "{text}\nis not linearizable, but was accepted");
 }
 
 #[test]
-fn the_checker_accepts_what_a_register_may_do() {
-    explained("");
-    explained("1 0-1 get nothing");
+fn checker_accepts_valid_register_histories() {
+    assert_accepted("");
+    assert_accepted("1 0-1 get nothing");
     // Sequential operations.
-    explained(
+    assert_accepted(
         "1 0-1 put 7 \n 1 2-3 get 7@5 \n 1 4-5 cas 5 8 yes \n 1 6-7 get 8@6 \n 1 8-9 delete \n 1 10-11 get nothing",
     );
     // Concurrent writes: either may be last.
-    explained("1 0-10 put 1 \n 2 0-10 put 2 \n 3 11-12 get 1@9");
-    explained("1 0-10 put 1 \n 2 0-10 put 2 \n 3 11-12 get 2@9");
+    assert_accepted("1 0-10 put 1 \n 2 0-10 put 2 \n 3 11-12 get 1@9");
+    assert_accepted("1 0-10 put 1 \n 2 0-10 put 2 \n 3 11-12 get 2@9");
     // A read concurrent with a write may or may not see it; two such reads must be in a possible order.
-    explained("1 0-10 put 1 \n 2 1-2 get nothing \n 3 3-4 get 1@5");
+    assert_accepted("1 0-10 put 1 \n 2 1-2 get nothing \n 3 3-4 get 1@5");
     // Of two concurrent compare-and-sets, one succeeds.
-    explained("1 0-1 put 1 \n 1 2-3 get 1@5 \n 2 4-9 cas 5 2 yes \n 3 4-9 cas 5 3 no \n 1 10-11 get 2@6");
+    assert_accepted(
+        "1 0-1 put 1 \n 1 2-3 get 1@5 \n 2 4-9 cas 5 2 yes \n 3 4-9 cas 5 3 no \n 1 10-11 get 2@6",
+    );
     // Only created if the key does not exist.
-    explained("1 0-1 cas 0 1 yes \n 2 2-3 cas 0 2 no \n 1 4-5 delete \n 2 6-7 cas 0 3 yes \n 2 8-9 get 3@9");
-    // Refused because of another write that no read has seen.
-    explained("1 0-1 put 1 \n 1 2-3 get 1@5 \n 2 4-? put 2 \n 3 6-7 cas 5 3 no \n 4 8-9 put 4");
+    assert_accepted(
+        "1 0-1 cas 0 1 yes \n 2 2-3 cas 0 2 no \n 1 4-5 delete \n 2 6-7 cas 0 3 yes \n 2 8-9 get 3@9",
+    );
+    // The compare-and-set fails because of another write that no read observed.
+    assert_accepted("1 0-1 put 1 \n 1 2-3 get 1@5 \n 2 4-? put 2 \n 3 6-7 cas 5 3 no \n 4 8-9 put 4");
     // A concurrent delete and put may be in either order.
-    explained("1 0-1 put 1 \n 2 2-9 delete \n 3 2-9 put 2 \n 4 10-11 get nothing");
-    explained("1 0-1 put 1 \n 2 2-9 delete \n 3 2-9 put 2 \n 4 10-11 get 2@9");
+    assert_accepted("1 0-1 put 1 \n 2 2-9 delete \n 3 2-9 put 2 \n 4 10-11 get nothing");
+    assert_accepted("1 0-1 put 1 \n 2 2-9 delete \n 3 2-9 put 2 \n 4 10-11 get 2@9");
 }
 
 #[test]
-fn the_checker_accepts_that_an_unanswered_write_is_done_never_late_or_once() {
-    explained("1 0-? put 1 \n 2 2-3 get nothing \n 2 4-5 get nothing");
-    explained("1 0-? put 1 \n 2 2-3 get nothing \n 2 40-50 get 1@8");
-    explained("1 0-1 put 1 \n 1 2-3 get 1@5 \n 2 4-? cas 5 2 ? \n 3 6-7 get 1@5 \n 3 8-9 get 2@7");
-    explained(
+fn checker_lets_an_unanswered_write_apply_late_or_never() {
+    assert_accepted("1 0-? put 1 \n 2 2-3 get nothing \n 2 4-5 get nothing");
+    assert_accepted("1 0-? put 1 \n 2 2-3 get nothing \n 2 40-50 get 1@8");
+    assert_accepted("1 0-1 put 1 \n 1 2-3 get 1@5 \n 2 4-? cas 5 2 ? \n 3 6-7 get 1@5 \n 3 8-9 get 2@7");
+    assert_accepted(
         "1 0-1 put 1 \n 2 2-? delete \n 3 4-5 get 1@5 \n 3 6-7 get nothing \n 3 8-9 put 2 \n 3 10-11 get 2@9",
     );
     // An unanswered compare-and-set whose condition no longer holds has no effect.
-    explained(
+    assert_accepted(
         "1 0-1 put 1 \n 1 2-3 get 1@5 \n 2 4-? cas 5 2 ? \n 3 5-6 put 3 \n 3 7-8 get 3@6 \n 3 9-10 get 3@6",
     );
 }
 
 #[test]
-fn the_checker_refuses_reads_that_no_order_explains() {
-    // A confirmed write is lost, or appears too late.
-    refused("1 0-1 put 1 \n 2 2-3 get nothing");
-    refused("1 0-1 put 1 \n 1 2-3 put 2 \n 2 4-5 get 1@5");
-    refused("1 0-1 put 1 \n 1 2-3 put 2 \n 2 4-5 get 2@6 \n 2 6-7 get 1@5");
+fn checker_rejects_non_linearizable_reads() {
+    // An acknowledged write is lost, or becomes visible too late.
+    assert_rejected("1 0-1 put 1 \n 2 2-3 get nothing");
+    assert_rejected("1 0-1 put 1 \n 1 2-3 put 2 \n 2 4-5 get 1@5");
+    assert_rejected("1 0-1 put 1 \n 1 2-3 put 2 \n 2 4-5 get 2@6 \n 2 6-7 get 1@5");
     // A value disappears again, or a later reader does not see it.
-    refused("1 0-? put 1 \n 2 2-3 get 1@5 \n 2 4-5 get nothing");
-    refused("1 0-20 put 1 \n 2 2-3 get 1@5 \n 3 4-5 get nothing");
-    refused("1 0-1 put 1 \n 2 2-? put 2 \n 3 4-5 get 2@6 \n 3 6-7 get 1@5 \n 3 8-9 get 2@6");
+    assert_rejected("1 0-? put 1 \n 2 2-3 get 1@5 \n 2 4-5 get nothing");
+    assert_rejected("1 0-20 put 1 \n 2 2-3 get 1@5 \n 3 4-5 get nothing");
+    assert_rejected("1 0-1 put 1 \n 2 2-? put 2 \n 3 4-5 get 2@6 \n 3 6-7 get 1@5 \n 3 8-9 get 2@6");
     // A deleted key still exists.
-    refused("1 0-1 put 1 \n 1 2-3 delete \n 2 4-5 get 1@5");
+    assert_rejected("1 0-1 put 1 \n 1 2-3 delete \n 2 4-5 get 1@5");
     // A value that was never written, or is written later.
-    refused("1 0-1 get 9@5");
-    refused("1 0-1 get 1@5 \n 2 2-3 put 1");
+    assert_rejected("1 0-1 get 9@5");
+    assert_rejected("1 0-1 get 1@5 \n 2 2-3 put 1");
     // Two readers see concurrent writes in different orders.
-    refused("1 0-9 put 1 \n 2 0-9 put 2 \n 3 10-11 get 1@5 \n 4 12-13 get 2@6");
+    assert_rejected("1 0-9 put 1 \n 2 0-9 put 2 \n 3 10-11 get 1@5 \n 4 12-13 get 2@6");
 }
 
 #[test]
-fn the_checker_refuses_compare_and_sets_that_no_order_explains() {
+fn checker_rejects_non_linearizable_compare_and_sets() {
     // Both succeeded with the same expected index.
-    refused("1 0-1 put 1 \n 1 2-3 get 1@5 \n 2 4-9 cas 5 2 yes \n 3 4-9 cas 5 3 yes");
-    refused("1 0-9 cas 0 1 yes \n 2 0-9 cas 0 2 yes");
-    // Refused without a reason.
-    refused("1 0-1 put 1 \n 1 2-3 get 1@5 \n 1 4-5 cas 5 2 no");
-    refused("1 0-1 cas 0 1 no");
-    // Refused, but had an effect.
-    refused("1 0-1 put 1 \n 1 2-3 get 1@5 \n 1 4-5 put 2 \n 2 6-7 cas 5 3 no \n 2 8-9 get 3@9");
+    assert_rejected("1 0-1 put 1 \n 1 2-3 get 1@5 \n 2 4-9 cas 5 2 yes \n 3 4-9 cas 5 3 yes");
+    assert_rejected("1 0-9 cas 0 1 yes \n 2 0-9 cas 0 2 yes");
+    // Failed although its condition held.
+    assert_rejected("1 0-1 put 1 \n 1 2-3 get 1@5 \n 1 4-5 cas 5 2 no");
+    assert_rejected("1 0-1 cas 0 1 no");
+    // Failed, but had an effect.
+    assert_rejected("1 0-1 put 1 \n 1 2-3 get 1@5 \n 1 4-5 put 2 \n 2 6-7 cas 5 3 no \n 2 8-9 get 3@9");
     // Succeeded with an outdated index.
-    refused("1 0-1 put 1 \n 1 2-3 get 1@5 \n 1 4-5 put 2 \n 2 6-7 cas 5 3 yes");
-    refused("1 0-1 put 1 \n 1 2-3 get 1@5 \n 1 4-5 delete \n 2 6-7 cas 5 3 yes");
+    assert_rejected("1 0-1 put 1 \n 1 2-3 get 1@5 \n 1 4-5 put 2 \n 2 6-7 cas 5 3 yes");
+    assert_rejected("1 0-1 put 1 \n 1 2-3 get 1@5 \n 1 4-5 delete \n 2 6-7 cas 5 3 yes");
     // Unanswered, and visible although its condition never held.
-    refused("1 0-1 put 1 \n 1 2-3 get 1@5 \n 1 4-5 put 2 \n 2 6-? cas 5 3 ? \n 3 8-9 get 3@9");
+    assert_rejected("1 0-1 put 1 \n 1 2-3 get 1@5 \n 1 4-5 put 2 \n 2 6-? cas 5 3 ? \n 3 8-9 get 3@9");
 }
 
 #[test]
-fn the_checker_refuses_indexes_that_contradict_the_order() {
-    refused("1 0-1 put 1 \n 1 2-3 get 1@5 \n 1 4-5 get 1@6");
-    refused("1 0-1 put 1 \n 1 2-3 get 1@5 \n 1 4-5 put 2 \n 1 6-7 get 2@5");
-    refused("1 0-1 put 1 \n 1 2-3 get 1@5 \n 1 4-5 put 2 \n 1 6-7 get 2@4");
+fn checker_rejects_indexes_that_contradict_the_order() {
+    assert_rejected("1 0-1 put 1 \n 1 2-3 get 1@5 \n 1 4-5 get 1@6");
+    assert_rejected("1 0-1 put 1 \n 1 2-3 get 1@5 \n 1 4-5 put 2 \n 1 6-7 get 2@5");
+    assert_rejected("1 0-1 put 1 \n 1 2-3 get 1@5 \n 1 4-5 put 2 \n 1 6-7 get 2@4");
 }
 
 #[test]
-fn the_checker_verifies_stale_reads() {
+fn checker_verifies_stale_reads() {
     // Old values are allowed, including from another server or after a restart.
-    explained(
+    assert_accepted(
         "1 0-1 put 1 \n 1 2-3 put 2 \n 1 3-4 get 2@6 \n 2 5-6 stale 1.0 1@5 #5 \n 2 7-8 stale 1.0 2@6 #6",
     );
-    explained("1 0-1 put 1 \n 1 2-3 put 2 \n 2 4-5 stale 1.0 2@6 #6 \n 2 6-7 stale 2.0 1@5 #5");
-    explained("1 0-1 put 1 \n 1 2-3 put 2 \n 2 4-5 stale 1.0 2@6 #6 \n 2 6-7 stale 1.1 1@5 #5");
+    assert_accepted("1 0-1 put 1 \n 1 2-3 put 2 \n 2 4-5 stale 1.0 2@6 #6 \n 2 6-7 stale 2.0 1@5 #5");
+    assert_accepted("1 0-1 put 1 \n 1 2-3 put 2 \n 2 4-5 stale 1.0 2@6 #6 \n 2 6-7 stale 1.1 1@5 #5");
     // Goes backwards at one server without a restart.
-    refused("1 0-1 put 1 \n 1 2-3 put 2 \n 2 4-5 stale 1.0 2@6 #6 \n 2 6-7 stale 1.0 1@5 #6");
-    refused("1 0-1 put 1 \n 1 2-3 put 2 \n 2 4-5 stale 1.0 2@6 #6 \n 2 6-7 stale 1.0 nothing #4");
-    // Never written, refused, or written later.
-    refused("2 4-5 stale 1.0 2@6 #6");
-    refused("1 0-1 cas 3 2 no \n 2 4-5 stale 1.0 2@6 #6");
-    refused("1 8-9 put 2 \n 2 4-5 stale 1.0 2@6 #6");
+    assert_rejected("1 0-1 put 1 \n 1 2-3 put 2 \n 2 4-5 stale 1.0 2@6 #6 \n 2 6-7 stale 1.0 1@5 #6");
+    assert_rejected("1 0-1 put 1 \n 1 2-3 put 2 \n 2 4-5 stale 1.0 2@6 #6 \n 2 6-7 stale 1.0 nothing #4");
+    // The value was never written, its write failed, or it was written later.
+    assert_rejected("2 4-5 stale 1.0 2@6 #6");
+    assert_rejected("1 0-1 cas 3 2 no \n 2 4-5 stale 1.0 2@6 #6");
+    assert_rejected("1 8-9 put 2 \n 2 4-5 stale 1.0 2@6 #6");
     // Never committed: a value from a stale read must be in the order.
-    refused(
+    assert_rejected(
         "1 0-1 put 1 \n 1 2-3 get 1@5 \n 2 4-? cas 5 2 ? \n 1 5-6 put 3 \n 2 7-8 stale 1.0 2@7 #7 \n 1 9-10 get 3@6",
     );
 }
 
 #[test]
-fn the_checker_is_quick_with_many_clients_and_unanswered_writes() {
+fn checker_is_fast_with_many_clients_and_unanswered_writes() {
     let mut text = String::new();
     for round in 0..60_u64 {
         let begin = round * 100;
@@ -176,10 +180,10 @@ fn the_checker_is_quick_with_many_clients_and_unanswered_writes() {
         if round % 5 == 0 {
             writeln!(text, "9 {}-? put {}", begin + 5, round * 10 + 9).unwrap();
         }
-        // A client in the middle of the list succeeds.
+        // The write of a client in the middle of the list is the last to take effect.
         writeln!(text, "10 {}-{} get {}@{}", begin + 70, begin + 80, round * 10 + 4, begin + 60).unwrap();
     }
-    explained(&text);
+    assert_accepted(&text);
     let last = "10 6000-6010 get 14@160\n";
-    refused(&(text + last));
+    assert_rejected(&(text + last));
 }

@@ -16,21 +16,21 @@ use crate::support::{PATIENCE, eventually};
 
 /// Number of keys in use; few, so that clients conflict.
 const KEYS: usize = 5;
-/// Operations after which new keys are used, to keep the search for each key short.
+/// Number of operations after which the clients switch to new keys, to keep the search for each key short.
 const OPERATIONS_PER_KEYS: u64 = 1000;
-/// Timeout of a request; shorter than a server waits for a leader, so that many requests stay unanswered.
+/// Request timeout. It is shorter than a server's wait for a leader, so that many requests get no response.
 pub(super) const WAIT: Duration = Duration::from_millis(1500);
-/// Pause of a client that cannot reach any server.
+/// Delay after a failed request.
 const REST: Duration = Duration::from_millis(20);
 
 /// State shared by all clients.
 pub(super) struct Load {
     pub(super) servers: Vec<SocketAddr>,
-    /// Number of starts of each server.
+    /// The generation of each server, a counter that is incremented whenever its process is killed or started.
     pub(super) lives: Vec<AtomicU64>,
     /// Stops the clients.
     pub(super) stop: AtomicBool,
-    /// Operations that were answered or may have had an effect, including stale reads.
+    /// Number of operations that got a response or may have had an effect, including stale reads.
     pub(super) operations: AtomicU64,
     attempts: AtomicU64,
     began: Instant,
@@ -69,7 +69,7 @@ impl Load {
         worker.run();
     }
 
-    /// Reads every key of the last round after all faults have ended, to check that confirmed writes exist.
+    /// Reads every key after all faults have ended, to check that no acknowledged write was lost.
     pub(super) fn read_all(&self, server: usize) {
         let mut client = Client::new(self.servers[server], PATIENCE);
         let keys: Vec<String> = self.histories.lock().unwrap().keys().cloned().collect();
@@ -160,7 +160,7 @@ impl Worker<'_> {
         let Ok(answer) = self.clients[server].call("GET", &format!("/v1/kv/{key}?stale"), b"") else {
             return false;
         };
-        // If the server was restarted during the request, it is unknown which process answered.
+        // If the server restarted during the request, it is unknown which process responded.
         let same = self.load.lives[server].load(Ordering::Acquire) == life;
         let (Ok(found), Some(index), true) = (found(&answer), answer.index, same) else { return false };
         let read = StaleRead { client: self.client, server, life, found, index, returned: self.load.time() };
@@ -195,41 +195,41 @@ impl Worker<'_> {
         &self,
         key: &str,
         invoked: u64,
-        fate: Fate,
+        fate: WriteOutcome,
         action: impl FnOnce(Option<bool>) -> Action,
     ) -> bool {
         match fate {
-            Fate::Answered(done) => {
+            WriteOutcome::Answered(done) => {
                 self.load.record(key, self.client, action(Some(done)), invoked, Some(self.load.time()));
                 true
             }
-            Fate::Unknown => {
+            WriteOutcome::Unknown => {
                 self.load.record(key, self.client, action(None), invoked, None);
                 false
             }
-            Fate::NotDone => false,
+            WriteOutcome::NotDone => false,
         }
     }
 }
 
 /// The result of a write.
-enum Fate {
+enum WriteOutcome {
     Answered(bool),
     Unknown,
     NotDone,
 }
 
-fn fate(answer: Result<Answer, Lost>) -> Fate {
+fn fate(answer: Result<Answer, Lost>) -> WriteOutcome {
     match answer {
-        Ok(answer) if answer.status == 200 => Fate::Answered(answer.body == b"true"),
+        Ok(answer) if answer.status == 200 => WriteOutcome::Answered(answer.body == b"true"),
         // The only error that guarantees that nothing was written.
-        Ok(answer) if answer.status == 500 && answer.body == b"No cluster leader" => Fate::NotDone,
-        Ok(_) | Err(Lost::Unknown) => Fate::Unknown,
-        Err(Lost::NotSent) => Fate::NotDone,
+        Ok(answer) if answer.status == 500 && answer.body == b"No cluster leader" => WriteOutcome::NotDone,
+        Ok(_) | Err(Lost::Unknown) => WriteOutcome::Unknown,
+        Err(Lost::NotSent) => WriteOutcome::NotDone,
     }
 }
 
-/// The result of a read, if it was answered.
+/// Parses the response to a read. Fails unless the status is 200 or 404.
 fn found(answer: &Answer) -> Result<Option<Version>, Lost> {
     match answer.status {
         200 => {

@@ -1,4 +1,4 @@
-//! Fifty agents that start at the same time.
+//! Measures how long fifty agents that start at the same time take to join.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::support::{PATIENCE, eventually};
 
 /// Number of agents.
 const AGENTS: usize = 50;
-/// Time from the first start until every agent knows all others.
+/// Time limit from the first start until every agent lists all others as alive.
 const JOINED: Duration = Duration::from_secs(10);
 
 #[test]
@@ -25,14 +25,14 @@ fn fifty_agents_join_within_ten_seconds() {
     }
     let started = began.elapsed();
     let mut waiting: Vec<&Machine> = machines.iter().collect();
-    eventually(PATIENCE, "every agent knows all others", || {
+    eventually(PATIENCE, "every agent lists all others as alive", || {
         waiting.retain(|machine| !knows_all(machine));
         waiting.is_empty().then_some(())
     });
     let joined = Measured::new(began.elapsed(), &clock, Duration::ZERO);
     let text = format!(
-        "{AGENTS} agents were started within {started:.1?} and knew each other after {:.1?}, or {:.1?} without the \
-         {:.1?} that were lost",
+        "{AGENTS} agents were started within {started:.1?} and had joined after {:.1?}, or {:.1?} excluding \
+         {:.1?} of test machine stalls",
         joined.raw,
         joined.fair(),
         joined.lost

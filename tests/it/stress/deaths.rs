@@ -14,12 +14,12 @@ use crate::support::netns::{Network, turn};
 use crate::support::resolver::Resolver;
 use crate::support::soak::is_on;
 
-/// Number of kills in the short and in the long form.
+/// Number of kills in a short run and in a soak run.
 const KILLS_SHORT: usize = 8;
 const KILLS_LONG: usize = 100;
 /// Time within which a killed machine must disappear from DNS on all others.
 const OUT_OF_DNS: Duration = Duration::from_secs(3);
-/// Time after the leader's death within which a write must be confirmed.
+/// Time after the leader is killed within which a write must be acknowledged.
 const NEXT_WRITE: Duration = Duration::from_millis(1200);
 /// Timeout of a DNS query.
 const DNS_WAIT: Duration = Duration::from_millis(200);
@@ -30,7 +30,7 @@ fn kills() -> usize {
     if is_on() { KILLS_LONG } else { KILLS_SHORT }
 }
 
-/// Three servers and two clients, each with the service.
+/// A cluster of servers and clients, each of which runs the service.
 struct Cluster {
     machines: Vec<Machine>,
     network: Network,
@@ -108,7 +108,7 @@ fn out_of_dns(cluster: &Cluster, dead: &[usize], began: Instant) -> Duration {
                     let mut resolver = Resolver::new(server, DNS_WAIT);
                     eventually(PATIENCE, "the dead machine is out of DNS", || {
                         let found = resolver.addresses(SERVICE)?;
-                        assert!(!found.is_empty(), "DNS always has the living ones");
+                        assert!(!found.is_empty(), "DNS must still return the live machines");
                         found.is_disjoint(gone).then(|| began.elapsed())
                     })
                 })
@@ -165,7 +165,7 @@ fn a_killed_machine_disappears_from_dns_without_a_quorum() {
     assert_99_of_100_within(OUT_OF_DNS, "a killed machine is out of DNS without a quorum", &times);
 }
 
-/// Time until a write is confirmed that began after `began`, through the faster of the remaining servers.
+/// Time from `began` until a new write is acknowledged by the fastest of the remaining servers.
 fn next_write(cluster: &Cluster, dead: usize, began: Instant) -> Duration {
     std::thread::scope(|scope| {
         let others = (0..cluster.machines.len()).filter(|number| *number != dead);
@@ -187,7 +187,7 @@ fn next_write(cluster: &Cluster, dead: usize, began: Instant) -> Duration {
 }
 
 #[test]
-fn after_a_leaders_death_writes_work_within_1200_milliseconds() {
+fn writes_resume_within_1200_milliseconds_of_killing_the_leader() {
     let _turn = turn();
     let seed = fresh_seed();
     let mut cluster = Cluster::formed(3, 0, seed);

@@ -1,7 +1,8 @@
-//! Failure detection under load: dead machines are noticed in time, and slow ones are not declared dead.
+//! Tests failure detection under load: dead machines are detected in time, and slow machines are not declared
+//! dead.
 //!
-//! The short form of each test checks only the outcome. `make soak` runs the long form, which also enforces the time
-//! bounds. Its results are in docs/guarantees.md.
+//! By default each test is short and checks only the outcome. `make soak` runs longer versions that also
+//! enforce the time limits. Their results are in docs/guarantees.md.
 
 mod crowd;
 mod deaths;
@@ -16,16 +17,16 @@ use crate::support::soak::{at_most, is_on};
 
 /// Interval at which the test machine's own delays are measured.
 const PULSE: Duration = Duration::from_millis(20);
-/// Longest normal delay of a wake-up with a sync to disk, unless the test machine is overloaded.
+/// Longest normal time for a wake-up and a disk sync. Any excess counts as a stall of the test machine.
 const PULSE_LATE: Duration = Duration::from_millis(20);
-/// Largest share of time that may be subtracted for an overloaded test machine; with more, the result would be
-/// meaningless.
+/// Largest fraction of a measurement that may be subtracted for stalls of the test machine. With more, the
+/// result would be meaningless.
 const LOST_MAX: f64 = 0.2;
 
 /// A clock that stops while the test machine is overloaded, so that only the cluster's own delays are measured.
 struct FairClock {
     stop: Arc<AtomicBool>,
-    /// Milliseconds lost since the start.
+    /// Milliseconds lost to stalls since the start.
     lost: Arc<AtomicU64>,
 }
 
@@ -47,7 +48,7 @@ impl FairClock {
         Self { stop, lost }
     }
 
-    /// The time lost so far.
+    /// The time lost to stalls so far.
     fn lost(&self) -> Duration {
         Duration::from_millis(self.lost.load(Ordering::Relaxed))
     }
@@ -59,7 +60,7 @@ impl Drop for FairClock {
     }
 }
 
-/// A measured duration, and the part of it that was lost.
+/// A measured duration, and the part of it that was lost to stalls of the test machine.
 #[derive(Debug, Clone, Copy)]
 struct Measured {
     raw: Duration,
@@ -67,7 +68,7 @@ struct Measured {
 }
 
 impl Measured {
-    /// Subtracts the time that `clock` has lost since `before`.
+    /// Creates a measurement. `before` is the value of `clock.lost()` when the measurement began.
     fn new(raw: Duration, clock: &FairClock, before: Duration) -> Self {
         Self { raw, lost: clock.lost().saturating_sub(before).min(raw) }
     }
@@ -77,8 +78,8 @@ impl Measured {
     }
 }
 
-/// In a soak run, fails unless 99 of 100 times are within `bound`. With fewer than a hundred times, one may be longer,
-/// because a single delay may be caused by the test machine.
+/// In a soak run, fails unless 99% of the samples are within `bound`. With fewer than a hundred samples, one
+/// may exceed it, because the test machine may cause a single delay.
 #[track_caller]
 fn assert_99_of_100_within(bound: Duration, what: &str, times: &[Measured]) {
     let allowed = (times.len() / 100).max(1);
@@ -92,8 +93,8 @@ fn assert_99_of_100_within(bound: Duration, what: &str, times: &[Measured]) {
     let lost: Duration = times.iter().map(|time| time.lost).sum();
     let measured: Duration = raw.iter().sum();
     let text = format!(
-        "{what}, {} times: half within {:.2?}, all but {allowed} within {:.2?} ({:.2?} with the time that was lost), \
-         worst {:.2?}; {lost:.2?} of {measured:.2?} were lost",
+        "{what}, {} samples: median {:.2?}, all but {allowed} within {:.2?} ({:.2?} including stalls), \
+         worst {:.2?}; {lost:.2?} of {measured:.2?} were stalls",
         times.len(),
         fair[fair.len() / 2],
         counted(&fair),
@@ -105,15 +106,15 @@ fn assert_99_of_100_within(bound: Duration, what: &str, times: &[Measured]) {
     tell(&text);
 }
 
-/// The long form only counts measurements during which the test machine was not overloaded.
+/// In a soak run, fails if the test machine was too overloaded for the measurement to be valid.
 #[track_caller]
 fn assert_not_too_busy(lost: Duration, measured: Duration, text: &str) {
     let judged = !is_on() || lost <= measured.mul_f64(LOST_MAX);
-    assert!(judged, "this machine was too busy with other things to judge the cluster: {text}");
+    assert!(judged, "the test machine was too busy for a valid measurement: {text}");
 }
 
-/// Printed by `cargo test -- --nocapture`, and so by `make soak`.
-#[allow(clippy::print_stdout, reason = "the results of long runs are their output")]
+/// Prints a result, which `cargo test -- --nocapture` and `make soak` show.
+#[allow(clippy::print_stdout, reason = "soak runs print their results")]
 fn tell(text: &str) {
     println!("{text}");
 }

@@ -1,4 +1,4 @@
-//! A machine that gets too little processor time is slow, and must not be declared dead.
+//! Tests that a machine that is starved of CPU time is not declared dead.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,17 +13,17 @@ use crate::support::machine::{Machine, PATIENCE, deaths, formed};
 use crate::support::netns::turn;
 use crate::support::soak::is_on;
 
-/// Duration of the test in the short and the long form; half of it with each kind of starvation.
+/// Duration of a short run and of a soak run. Each kind of starvation gets half of it.
 const WATCHED_SHORT: Duration = Duration::from_secs(12);
 const WATCHED_LONG: Duration = Duration::from_mins(10);
-/// Longest time for which the machine is stopped, and shortest time for which it runs in between.
+/// Ranges for how long the process is stopped, and for how long it runs between stops.
 const BURST: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 const RUN: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(400));
-/// Processor time of its control group: 4 ms of every 100 ms.
+/// CPU quota of the process's cgroup: 4 ms of every 100 ms.
 const QUOTA: (u32, u32) = (4_000, 100_000);
 
 #[test]
-fn a_machine_starved_of_the_processor_is_not_declared_dead() {
+fn cpu_starved_machine_is_not_declared_dead() {
     let _turn = turn();
     let watched = if is_on() { WATCHED_LONG } else { WATCHED_SHORT };
     let mut chance = Chance::new(fresh_seed());
@@ -58,11 +58,13 @@ fn a_machine_starved_of_the_processor_is_not_declared_dead() {
     assert!(declared.is_empty() || !is_on(), "no machine may be declared dead: {declared:?}");
     formed(&machines.iter().collect::<Vec<_>>(), 5);
     let count = declared.len();
-    tell(&format!("{count} false deaths in {watched:?}, of which one machine was stopped for {stopped:.0?}"));
+    tell(&format!(
+        "{count} false deaths in {watched:?}, during which a machine was stopped for {stopped:.0?}"
+    ));
     // Check that a real death would be detected with the same method.
     let mut dead = machines.remove(3);
     dead.kill();
-    eventually(PATIENCE, "all others say that it is dead", || {
+    eventually(PATIENCE, "all other machines log the failure", || {
         let (deaths, subject) = (deaths(&machines), format!("member=\"{}\"", dead.name));
         let says = |machine: &Machine| {
             let teller = format!("{}: ", machine.name);
@@ -72,7 +74,7 @@ fn a_machine_starved_of_the_processor_is_not_declared_dead() {
     });
 }
 
-/// A control group with little processor time for one process; removed when dropped.
+/// A cgroup that limits the CPU time of one process. It is removed on drop.
 struct Quota {
     folder: PathBuf,
     home: PathBuf,
@@ -85,14 +87,14 @@ impl Quota {
         let (first, second) = (Path::new("/sys/fs/cgroup/cpu"), Path::new("/sys/fs/cgroup"));
         let quota = if first.join("cpu.cfs_quota_us").exists() || first.join("cgroup.procs").exists() {
             let quota = Self { folder: first.join(name), home: first.to_owned(), process };
-            fs::create_dir(&quota.folder).expect("a control group can be made: we are root");
+            fs::create_dir(&quota.folder).expect("cannot create a cgroup (requires root)");
             write(&quota.folder.join("cpu.cfs_period_us"), &QUOTA.1.to_string());
             write(&quota.folder.join("cpu.cfs_quota_us"), &QUOTA.0.to_string());
             quota
         } else {
             let quota = Self { folder: second.join(name), home: second.to_owned(), process };
             write(&second.join("cgroup.subtree_control"), "+cpu");
-            fs::create_dir(&quota.folder).expect("a control group can be made: we are root");
+            fs::create_dir(&quota.folder).expect("cannot create a cgroup (requires root)");
             write(&quota.folder.join("cpu.max"), &format!("{} {}", QUOTA.0, QUOTA.1));
             quota
         };
@@ -103,7 +105,8 @@ impl Quota {
 
 impl Drop for Quota {
     fn drop(&mut self) {
-        // The group can only be removed without its process; otherwise an empty group remains.
+        // A cgroup can only be removed when it is empty, so move the process out first. On failure the cgroup
+        // is left behind.
         drop(
             fs::OpenOptions::new().write(true).open(self.home.join("cgroup.procs")).and_then(|mut file| {
                 std::io::Write::write_all(&mut file, self.process.to_string().as_bytes())
@@ -118,6 +121,6 @@ fn write(path: &Path, text: &str) {
     let opened = fs::OpenOptions::new().write(true).open(path);
     let written = opened.and_then(|mut file| std::io::Write::write_all(&mut file, text.as_bytes()));
     written.unwrap_or_else(|error| {
-        panic!("{}: {error}; the test needs the processor's control groups", path.display())
+        panic!("{}: {error}; the test needs the cgroup CPU controller", path.display())
     });
 }

@@ -1,4 +1,4 @@
-//! Random numbers from a seed. The seed is printed, so that a run can be repeated.
+//! A seeded random number generator. The seed is printed so that a run can be reproduced.
 
 use std::io::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -19,22 +19,22 @@ pub(crate) fn fresh_seed() -> u64 {
     seed
 }
 
-/// Prints the seed even if `cargo test` captures output, so that it is known for every run, including interrupted
-/// ones.
+/// Prints the seed, bypassing the output capture of `cargo test`, so that it is visible even for interrupted
+/// runs.
 pub(crate) fn tell_seed(seed: u64) {
     let thread = std::thread::current();
     let test = thread.name().unwrap_or("a thread");
-    writeln!(std::io::stderr().lock(), "{test}: COREDISCOVER_SEED={seed}").expect("a screen");
+    writeln!(std::io::stderr().lock(), "{test}: COREDISCOVER_SEED={seed}").expect("stderr is writable");
 }
 
-/// Duration of the long forms of tests, set by `make soak MINUTES=…`; otherwise tests use their short form.
+/// Duration of soak runs, set by `make soak MINUTES=…`. `None` means that tests run their short versions.
 pub(crate) fn soak() -> Option<Duration> {
     let text = std::env::var("COREDISCOVER_SOAK_MINUTES").ok()?;
     let minutes: f64 = text.parse().expect("COREDISCOVER_SOAK_MINUTES is a number of minutes");
     Some(Duration::from_secs_f64(minutes * 60.0))
 }
 
-/// `SplitMix64` (Steele, Lea, Flood 2014).
+/// A `SplitMix64` random number generator (Steele, Lea, Flood 2014).
 #[derive(Debug, Clone)]
 pub(crate) struct Chance(u64);
 
@@ -57,7 +57,7 @@ impl Chance {
         usize::try_from(self.next() % u64::try_from(end).unwrap()).unwrap()
     }
 
-    /// True in `percent` of 100 cases.
+    /// Returns true with a probability of `percent`%.
     pub(crate) fn percent(&mut self, percent: usize) -> bool {
         self.below(100) < percent
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-/// An answer.
+/// An HTTP response.
 pub(crate) struct Answer {
     pub(crate) status: u16,
     /// The header `X-Consul-Index`, if present.
@@ -27,10 +27,10 @@ impl Answer {
     }
 }
 
-/// Why there is no answer.
+/// The reason why a request got no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lost {
-    /// Not connected, so the request was not sent.
+    /// The connection failed, so the request was not sent.
     NotSent,
     /// The request may have been or may still be executed.
     Unknown,
@@ -80,7 +80,7 @@ fn exchange(
         format!("{method} {path} HTTP/1.1\r\nHost: test\r\nContent-Length: {length}\r\n\r\n").into_bytes();
     request.extend_from_slice(body);
     connection.get_mut().write_all(&request)?;
-    let broken = || std::io::Error::other("not an HTTP answer");
+    let broken = || std::io::Error::other("not an HTTP response");
     let mut line = String::new();
     connection.read_line(&mut line)?;
     let status = line.split(' ').nth(1).and_then(|code| code.parse().ok()).ok_or_else(broken)?;

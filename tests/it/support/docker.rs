@@ -1,4 +1,4 @@
-//! Containers of the real Docker engine with static busybox, removed when the test ends.
+//! Busybox containers on the real Docker engine, which are removed when the test ends.
 //!
 //! Other programs on this machine use the same engine, so names are unique, and a test only uses its own containers.
 
@@ -73,7 +73,7 @@ impl Container {
         Self::run_command(word, options, &[])
     }
 
-    /// As [`Container::run`], with another command than the image's.
+    /// Like [`Container::run`], but overrides the image's command.
     #[track_caller]
     pub(crate) fn run_command(word: &str, options: &[&str], command: &[&str]) -> Self {
         let name = unique_name(word);

@@ -11,7 +11,8 @@ const NSSWITCH: &str = "passwd: compat\ngroup: compat\nhosts: compat hesiod myho
 const ENTER: &str = r#"hostname "$1" && mount -t tmpfs none /run && mkdir /run/systemd &&
     ln -s /etc/resolve /run/systemd/resolve && mount --bind "$0" /etc && shift && exec "$@""#;
 
-/// It starts without `hosts` and `resolv.conf`. Its subdirectory `resolve` is also `/run/systemd/resolve`.
+/// A private `/etc`, initially without `hosts` and `resolv.conf`. Its subdirectory `resolve` also appears as
+/// `/run/systemd/resolve`.
 pub(crate) struct Etc(tempfile::TempDir);
 
 impl Etc {
@@ -26,7 +27,7 @@ impl Etc {
         write_atomic(&self.0.path().join(name), content.as_bytes(), MODE_PUBLIC).unwrap();
     }
 
-    /// The command that runs its further arguments with this `/etc`.
+    /// A command prefix that runs a command with this `/etc`.
     pub(crate) fn launcher(&self) -> Vec<String> {
         let path = self.0.path().to_str().unwrap();
         ["unshare", "--mount", "--uts", "sh", "-c", ENTER, path, HOST_NAME].map(str::to_owned).to_vec()

@@ -12,7 +12,8 @@ use super::{PATIENCE, Running, eventually, loopback};
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 
-/// A free port of 127.0.0.1, below those that the kernel gives to connections and to listeners of other tests.
+/// Finds a free port on 127.0.0.1 below the ephemeral range, which connections and the listeners of other
+/// tests use.
 fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     // The process id separates concurrent runs.
@@ -29,23 +30,23 @@ pub(crate) struct Etcd {
     serves_v2: bool,
     /// Whether clients need a certificate. The server's certificate is for 127.0.0.1.
     encrypted: bool,
-    /// The names and peer URLs of all members, for `--initial-cluster`; empty for an etcd of one member.
+    /// The names and peer URLs of all members, for `--initial-cluster`. Empty for a single-member etcd.
     members: String,
     process: Option<Running>,
 }
 
 impl Etcd {
-    /// Starts an empty etcd and waits until it answers; fails if the package is missing.
+    /// Starts an empty etcd and waits until it responds. Panics if etcd is not installed.
     pub(crate) fn start() -> Self {
         Self::new(loopback(), CLIENT_PORT, false, false)
     }
 
-    /// The same with both APIs.
+    /// Like [`Etcd::start`], with both the v2 and the v3 API.
     pub(crate) fn start_with_v2() -> Self {
         Self::new(loopback(), CLIENT_PORT, true, false)
     }
 
-    /// With both APIs, only for clients with a certificate from `tests/fixtures/etcd-tls`.
+    /// Starts an etcd with both APIs that requires a client certificate from `tests/fixtures/etcd-tls`.
     pub(crate) fn start_encrypted() -> Self {
         Self::new(Ipv4Addr::LOCALHOST, free_port(), true, true)
     }
@@ -61,7 +62,7 @@ impl Etcd {
         Self { address, port, folder, serves_v2, encrypted, members, process: None }
     }
 
-    /// Three members of one etcd, with both APIs; returns when each of them answers.
+    /// Starts a three-member etcd cluster with both APIs and waits until every member responds.
     pub(crate) fn start_three() -> [Self; 3] {
         let mut three = [(); 3].map(|()| Self::prepared(loopback(), CLIENT_PORT, true, false));
         let peers = three.each_ref().map(|one| format!("{}=http://{}:{PEER_PORT}", one.address, one.address));
@@ -73,33 +74,33 @@ impl Etcd {
         three
     }
 
-    /// Its address for clients.
+    /// The client address.
     pub(crate) fn socket(&self) -> SocketAddr {
         SocketAddr::from((self.address, self.port))
     }
 
-    /// Its URL for clients.
+    /// The client URL.
     pub(crate) fn url(&self) -> String {
         format!("{}://{}", if self.encrypted { "https" } else { "http" }, self.socket())
     }
 
-    /// Kills it at once, as in a power failure.
+    /// Kills etcd with SIGKILL.
     pub(crate) fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill();
         }
     }
 
-    /// Restarts it with the same data.
+    /// Restarts etcd with the same data.
     pub(crate) fn restart(&mut self) {
         self.spawn();
         self.wait();
     }
 
-    /// Waits until it answers, which needs a majority of its members.
+    /// Waits until etcd serves a read, which requires a quorum.
     pub(crate) fn wait(&self) {
         eventually(PATIENCE, "etcd listens", || TcpStream::connect(self.socket()).ok());
-        eventually(PATIENCE, "etcd answers", || self.try_etcdctl(&["get", "ready"]));
+        eventually(PATIENCE, "etcd responds", || self.try_etcdctl(&["get", "ready"]));
     }
 
     fn spawn(&mut self) {
@@ -136,7 +137,7 @@ impl Etcd {
         self.process = Some(Running::start("etcd (Debian package `etcd`)", &mut command));
     }
 
-    /// Restarts it without data.
+    /// Deletes etcd's data and restarts it.
     pub(crate) fn restart_empty(&mut self) {
         self.kill();
         std::fs::remove_dir_all(self.folder.path().join("data")).unwrap();
@@ -155,7 +156,7 @@ impl Etcd {
             .args(if self.encrypted { tls_flags() } else { Vec::new() })
             .args(args)
             .output()
-            .expect("etcdctl is there (Debian package `etcd`)");
+            .expect("etcdctl is installed (Debian package `etcd`)");
         output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
     }
 
@@ -166,31 +167,31 @@ impl Etcd {
         lines.chunks(2).map(|pair| (pair[0].to_owned(), pair[1].to_owned())).collect()
     }
 
-    /// The same through the v2 API.
+    /// Like [`Etcd::pairs`], through the v2 API.
     pub(crate) fn pairs_v2(&self, prefix: &str) -> Vec<(String, String)> {
         let mut pairs = Vec::new();
         values(&self.get_v2(prefix)["node"], &mut pairs);
         pairs
     }
 
-    /// etcd's complete answer on a key and everything below it.
+    /// The full response to a recursive read of `key` through the v2 API.
     pub(crate) fn get_v2(&self, key: &str) -> Value {
         let path = format!("/v2/keys{key}?recursive=true&quorum=true");
-        let (_, _, body) = request(self.socket(), "GET", &path, b"").expect("etcd answers");
+        let (_, _, body) = request(self.socket(), "GET", &path, b"").expect("etcd responds");
         serde_json::from_slice(&body).unwrap()
     }
 
-    /// Writes through the v2 API, as `curl -d` does; returns status and answer.
+    /// Writes through the v2 API, as `curl -d` does. Returns the response's status and body.
     pub(crate) fn put_v2(&self, key: &str, query: &str) -> (u16, Value) {
         let path = format!("/v2/keys{key}?{query}");
-        let (status, _, body) = request(self.socket(), "PUT", &path, b"").expect("etcd answers");
+        let (status, _, body) = request(self.socket(), "PUT", &path, b"").expect("etcd responds");
         (status, serde_json::from_slice(&body).unwrap())
     }
 
     /// Removes a key or directory through the v2 API.
     pub(crate) fn remove_v2(&self, key: &str) {
         let path = format!("/v2/keys{key}?recursive=true");
-        let (status, ..) = request(self.socket(), "DELETE", &path, b"").expect("etcd answers");
+        let (status, ..) = request(self.socket(), "DELETE", &path, b"").expect("etcd responds");
         assert_eq!(status, 200);
     }
 }

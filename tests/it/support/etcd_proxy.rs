@@ -1,5 +1,5 @@
-//! A TCP proxy for etcd that recognises the steps of founding a cluster and can block all traffic at one of them. It
-//! can also report an older version of etcd. Parses HTTP/1 requests (v2 API) and HTTP/2 frames (v3 API).
+//! A TCP proxy for etcd that recognises the bootstrap steps and can block all traffic at one of them. It can
+//! also report an older etcd version. It parses HTTP/1 requests (v2 API) and HTTP/2 frames (v3 API).
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -14,14 +14,14 @@ const FRAME_HEAD_BYTES: usize = 9;
 /// The flag of a stream's last frame.
 const END_STREAM: u8 = 1;
 
-/// A write during the founding of a cluster.
+/// A write to etcd during cluster bootstrap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
     Claim,
     Freeze,
     /// The first machine binds itself to the certificate.
     Bind,
-    /// The second machine does, which gives a majority of three.
+    /// The second machine binds itself, which makes a majority of the three.
     BindSecond,
     Form,
 }
@@ -31,7 +31,7 @@ pub(crate) enum Step {
 pub(crate) enum Moment {
     /// etcd does not receive the write, and everything else continues.
     Before,
-    /// etcd has executed the write, but no client gets an answer.
+    /// etcd executes the write, but no client gets a response.
     After,
 }
 
@@ -42,19 +42,19 @@ struct State {
     /// Whether all traffic is blocked, in both directions.
     stopped: bool,
     streams: Vec<TcpStream>,
-    /// The requests that passed, as text.
+    /// The forwarded requests, as strings.
     seen: Vec<String>,
 }
 
 struct Shared {
     upstream: SocketAddr,
-    /// A false answer to `/version`; such an etcd has no v3 API either.
+    /// A fake response to `/version`. If it is set, the proxy also rejects the v3 API.
     version: Option<String>,
     state: Mutex<State>,
     changed: Condvar,
 }
 
-/// A running proxy; its threads end with their connections.
+/// A running proxy. Its threads exit when their connections close.
 pub(crate) struct Proxy {
     address: SocketAddr,
     shared: Arc<Shared>,
@@ -66,7 +66,7 @@ impl Proxy {
         Self::new(upstream, None)
     }
 
-    /// The same, reporting this version of etcd.
+    /// Like [`Proxy::start`], but reports `version` as the etcd version.
     pub(crate) fn start_as(upstream: SocketAddr, version: &str) -> Self {
         Self::new(upstream, Some(format!(r#"{{"etcdserver":"{version}","etcdcluster":"{version}"}}"#)))
     }
@@ -89,12 +89,12 @@ impl Proxy {
         format!("http://{}", self.address)
     }
 
-    /// Selects the step at which the traffic is blocked; an earlier block ends.
+    /// Sets the step at which traffic is blocked, and lifts any earlier block.
     pub(crate) fn stop_at(&self, step: Step, moment: Moment) {
         self.go_on(Some((step, moment)));
     }
 
-    /// Waits until the step was attempted.
+    /// Waits until a client has attempted the step.
     #[track_caller]
     pub(crate) fn wait_reached(&self, deadline: Duration) {
         let state = self.shared.lock();
@@ -117,7 +117,7 @@ impl Proxy {
         state.stopped = false;
     }
 
-    /// The requests that passed, percent-decoded.
+    /// The forwarded requests, percent-decoded.
     pub(crate) fn seen(&self) -> Vec<String> {
         self.shared.lock().seen.clone()
     }
@@ -128,7 +128,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Handles one connection; any error ends it.
+    /// Handles one connection until any error occurs.
     fn serve(self: Arc<Self>, client: TcpStream) -> Option<()> {
         let upstream = TcpStream::connect(self.upstream).ok()?;
         {
@@ -143,7 +143,7 @@ impl Shared {
         std::thread::spawn(move || {
             let mut buffer = vec![0; 1 << 16];
             while let Ok(length @ 1..) = from.read(&mut buffer) {
-                // Blocked connections stay open without answers until they are closed.
+                // While traffic is blocked, responses are dropped but connections stay open.
                 if !downward.lock().stopped && to.write_all(&buffer[..length]).is_err() {
                     break;
                 }
@@ -174,7 +174,7 @@ impl Shared {
                 let stream = |frame: &[u8]| frame[5..FRAME_HEAD_BYTES].to_vec();
                 let is_last = |frame: &[u8]| frame[4] & END_STREAM != 0;
                 match &half {
-                    // The rest of the last request that may pass.
+                    // Forward the remaining frames of the last request before the block.
                     Some(unfinished) if *unfinished == stream(&frame) => {
                         upstream.write_all(&frame).ok()?;
                         if is_last(&frame) {
@@ -218,8 +218,8 @@ impl Shared {
         }
     }
 
-    /// Forwards a request or frame unless the traffic is blocked; returns whether it was the last one to pass. `None`
-    /// if the traffic is blocked before it.
+    /// Forwards a request or frame unless traffic is blocked. Returns whether it was the last one before the
+    /// block, or `None` if it is the step to block before.
     fn pass(&self, bytes: &[u8], mut upstream: &TcpStream) -> Option<bool> {
         let text = decoded(bytes);
         let mut state = self.lock();

@@ -7,10 +7,10 @@ use std::process::Command;
 
 use corediscover::host::files::{MODE_PUBLIC, write_atomic};
 
-/// Debian installs the program outside of PATH.
+/// Debian installs the binary outside of PATH.
 const IGNITION: &str = "/usr/lib/dracut/modules.d/30ignition/ignition";
 
-/// Applies a config to an empty folder inside `work` and returns that folder.
+/// Applies a config to an empty directory inside `work` and returns that directory.
 #[track_caller]
 pub(crate) fn apply(work: &Path, config: &str) -> PathBuf {
     let put = |path: PathBuf, text: &str| {
@@ -34,7 +34,7 @@ pub(crate) fn apply(work: &Path, config: &str) -> PathBuf {
             .env("IGNITION_CONFIG_FILE", &config_path)
             .env("PATH", format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", tools.display()))
             .output()
-            .unwrap_or_else(|error| panic!("{IGNITION}, of Debian's package ignition: {error}"));
+            .unwrap_or_else(|error| panic!("{IGNITION} (Debian package `ignition`): {error}"));
         assert!(output.status.success(), "{stage}: {}", String::from_utf8_lossy(&output.stdout));
     }
     root

@@ -13,7 +13,7 @@ use serde_json::Value;
 pub(crate) use super::PATIENCE;
 use super::{Running, bare_command, binary, built, corediscover, eventually, loopback, said, shell};
 
-/// Timeout of an HTTP request. It is shorter than [`PATIENCE`], so that a request that hangs can be repeated.
+/// Timeout of an HTTP request. It is shorter than [`PATIENCE`], so that a hung request can be retried.
 const REQUEST_WAIT: Duration = Duration::from_mins(1);
 
 /// Lines of a machine's log that are shown when its test fails.
@@ -36,7 +36,7 @@ impl Machine {
         Self::agent_at(name, loopback(), Vec::new(), flags)
     }
 
-    /// As [`Machine::agent`], at this address and started through the command `launcher`.
+    /// Like [`Machine::agent`], but at `address` and started through the command `launcher`.
     pub(crate) fn agent_at(name: &str, address: Ipv4Addr, launcher: Vec<String>, flags: &[&str]) -> Self {
         let mut machine = Self::new(name, address);
         machine.launcher = launcher;
@@ -93,14 +93,14 @@ impl Machine {
         self
     }
 
-    /// Starts the process; its log is appended.
+    /// Starts the process, appending its output to the log.
     pub(crate) fn start(&mut self) {
         let log = File::options().append(true).create(true).open(self.log_path()).unwrap();
         let mut command = match self.launcher.split_first() {
             None => corediscover(),
             Some((program, words)) => {
                 let mut command = bare_command(program);
-                // Nothing can be preloaded into the released program, which is static.
+                // `LD_PRELOAD` has no effect on the release binary, which is statically linked.
                 let preloads = words.iter().any(|word| word.starts_with("LD_PRELOAD="));
                 command.args(words).arg(if preloads { built() } else { binary() });
                 command
@@ -110,22 +110,22 @@ impl Machine {
         self.process = Some(Running::start(&self.name, &mut command));
     }
 
-    /// SIGKILL.
+    /// Kills the process with SIGKILL.
     pub(crate) fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill();
         }
     }
 
-    /// Sends SIGTERM and waits until the process has ended.
+    /// Sends SIGTERM and waits until the process exits with status 0.
     pub(crate) fn stop(&mut self) {
         let mut process = self.process.take().unwrap();
         process.signal(Signal::SIGTERM);
         let code = process.exit_code(PATIENCE);
-        assert_eq!(code, Some(0), "{} stopped badly:\n{}", self.name, self.log());
+        assert_eq!(code, Some(0), "{} did not exit cleanly:\n{}", self.name, self.log());
     }
 
-    /// Waits until the process has ended by itself; returns its exit code.
+    /// Waits until the process exits by itself, and returns its exit code.
     pub(crate) fn ended(&mut self) -> Option<i32> {
         let mut process = self.process.take().unwrap();
         process.exit_code(PATIENCE)
@@ -137,12 +137,12 @@ impl Machine {
         new.clone_into(argument);
     }
 
-    /// Adds flags of the command for the next start.
+    /// Inserts flags directly after the subcommand, for the next start.
     pub(crate) fn insert_flags(&mut self, flags: &[&str]) {
         self.arguments.splice(1..1, words(flags));
     }
 
-    /// Adds flags of the agent for the next start.
+    /// Appends agent flags for the next start.
     pub(crate) fn append_flags(&mut self, flags: &[&str]) {
         self.arguments.extend(words(flags));
     }
@@ -162,7 +162,7 @@ impl Machine {
         self.process.as_ref().unwrap().signal(signal);
     }
 
-    /// Whether the process runs.
+    /// Whether the process is running.
     pub(crate) fn is_alive(&mut self) -> bool {
         self.process.as_mut().is_some_and(Running::is_alive)
     }
@@ -176,18 +176,20 @@ impl Machine {
         std::fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
-    /// Sends an HTTP request; returns status, headers in lower case, and body. `None` without an answer.
+    /// Sends an HTTP request. Returns the status, lower-cased headers and body, or `None` if there is no
+    /// response.
     pub(crate) fn request(&self, method: &str, path: &str, body: &[u8]) -> Option<(u16, String, Vec<u8>)> {
         request(SocketAddr::from((self.address, 8500)), method, path, body)
     }
 
-    /// The body of a GET with status 200.
+    /// The JSON body of a GET, or `None` unless the status is 200.
     pub(crate) fn get(&self, path: &str) -> Option<Value> {
         let (status, _, body) = self.request("GET", path, b"")?;
         (status == 200).then(|| serde_json::from_slice(&body).unwrap())
     }
 
-    /// Whether a PUT gets status 200. Repeated if it only failed because there was no leader.
+    /// Whether a PUT gets status 200. Retries on connection errors and 5xx responses, such as when there is
+    /// no leader.
     pub(crate) fn put(&self, path: &str, body: &str) -> bool {
         self.served("PUT", path, body).0 == 200
     }
@@ -197,7 +199,8 @@ impl Machine {
         self.request("PUT", path, body.as_bytes()).is_some_and(|(status, ..)| status == 200)
     }
 
-    /// Status and body of a GET. Repeated if it only failed because there was no leader.
+    /// The status and body of a GET. Retries on connection errors and 5xx responses, such as when there is no
+    /// leader.
     pub(crate) fn read(&self, path: &str) -> (u16, Vec<u8>) {
         self.served("GET", path, "")
     }
@@ -234,19 +237,19 @@ impl Machine {
         said(&command.output().unwrap())
     }
 
-    /// The folder in which people on this machine type.
+    /// The working directory of shell commands on this machine.
     pub(crate) fn home(&self) -> &Path {
         self.folder.path()
     }
 
-    /// A shell on this machine that runs a line of the manual.
+    /// Builds a shell command that runs a command line from the documentation on this machine.
     pub(crate) fn shell(&self, line: &str) -> Command {
         let mut command = shell(self.home(), line);
         command.env("CONSUL_HTTP_ADDR", self.socket(8500).to_string());
         command
     }
 
-    /// Types a line of the manual on this machine; returns exit code, stdout and stderr.
+    /// Runs a command line from the documentation on this machine. Returns the exit code, stdout and stderr.
     pub(crate) fn types(&self, line: &str) -> (i32, String, String) {
         said(&self.shell(line).output().unwrap())
     }
@@ -254,7 +257,7 @@ impl Machine {
 
 impl Drop for Machine {
     /// If the test fails, the end of the machine's log is shown.
-    #[allow(clippy::print_stdout, reason = "captured by `cargo test` until it is wanted")]
+    #[allow(clippy::print_stdout, reason = "`cargo test` captures it and shows it on failure")]
     fn drop(&mut self) {
         if std::thread::panicking() {
             let log = self.log();
@@ -281,7 +284,8 @@ pub(crate) fn formed(machines: &[&Machine], nodes: usize) -> String {
     })
 }
 
-/// All messages in the logs that a member was declared dead. `stress::starvation` checks that real deaths are logged.
+/// All log lines that report a failed member. `stress::starvation` checks that real failures produce such
+/// lines.
 pub(crate) fn deaths(machines: &[Machine]) -> Vec<String> {
     let told = machines.iter().flat_map(|machine| {
         let log = machine.log();
@@ -307,7 +311,8 @@ pub(crate) fn request(
     Some((status, head.to_lowercase(), body))
 }
 
-/// As [`request`], with the headers as they came, and with another timeout. `headers` are lines with their ends.
+/// Like [`request`], but takes a timeout and extra request headers, and preserves the case of the response
+/// headers. Each line of `headers` must end with CRLF.
 pub(crate) fn exchange(
     address: SocketAddr,
     method: &str,
@@ -323,7 +328,7 @@ pub(crate) fn exchange(
         "{method} {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n{headers}Content-Length: {length}\r\n\r\n"
     );
     stream.write_all(head.as_bytes()).ok()?;
-    // The server may answer and close the connection before it has read a body that is too large.
+    // The server may respond and close the connection before it has read a body that is too large.
     let _refused_early = stream.write_all(body).is_err();
     let mut answer = Vec::new();
     let _reset_after_answer = stream.read_to_end(&mut answer).is_err();

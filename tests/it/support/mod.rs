@@ -1,4 +1,5 @@
-//! Helpers for all tests: processes that end with the test, separate addresses, and waiting with a timeout.
+//! Helpers shared by all tests: child processes that are killed when the test ends, unique addresses, and
+//! polling with a timeout.
 
 pub(crate) mod chance;
 pub(crate) mod client;
@@ -24,12 +25,12 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
-/// The program that Cargo has built for these tests.
+/// The binary that Cargo built for these tests.
 pub(crate) fn built() -> PathBuf {
     PathBuf::from(env!("CARGO_BIN_EXE_corediscover"))
 }
 
-/// The program under test: that of `make test-it` is the released one.
+/// The binary under test. Under `make test-it` this is the release binary.
 pub(crate) fn binary() -> PathBuf {
     tell_failures_at_once();
     let given = std::env::var_os("COREDISCOVER_PROGRAM");
@@ -41,14 +42,14 @@ pub(crate) fn corediscover() -> Command {
     bare_command(&binary().display().to_string())
 }
 
-/// A command without input, with an environment that only has PATH.
+/// A command with no stdin and an environment that only has PATH.
 pub(crate) fn bare_command(program: &str) -> Command {
     let mut command = Command::new(program);
     command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default()).stdin(Stdio::null());
     command
 }
 
-/// A shell that runs this line of the manual in `folder`. It finds the binary under test by its name.
+/// A shell that runs a command line from the documentation in `folder`, with the binary under test on its PATH.
 pub(crate) fn shell(folder: &Path, line: &str) -> Command {
     let programs = binary().parent().unwrap().display().to_string();
     let system = std::env::var("PATH").unwrap();
@@ -63,7 +64,8 @@ pub(crate) fn said(output: &Output) -> (i32, String, String) {
     (output.status.code().unwrap_or(-1), text(&output.stdout), text(&output.stderr))
 }
 
-/// The library that gives a program another wall clock. The program must be [`built`]: the released one is static.
+/// The path of libfaketime, which fakes a process's wall clock. It only works with the [`built`] binary,
+/// because the release binary is statically linked.
 pub(crate) fn faketime_library() -> PathBuf {
     let folders = std::fs::read_dir("/usr/lib").unwrap().flatten().map(|entry| entry.path());
     folders
@@ -112,16 +114,16 @@ impl Running {
             .unwrap_or_else(|error| panic!("cannot signal {}: {error}", self.name));
     }
 
-    /// Kills the process (SIGKILL) and waits until it has ended.
+    /// Kills the process (SIGKILL) and waits until it has exited.
     pub(crate) fn kill(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// Waits until the process has ended and returns its exit code; fails after `deadline`.
+    /// Waits until the process exits and returns its exit code. Panics after `deadline`.
     pub(crate) fn exit_code(&mut self, deadline: Duration) -> Option<i32> {
         let name = self.name.clone();
-        eventually(deadline, &format!("{name} ends"), || {
+        eventually(deadline, &format!("{name} exits"), || {
             self.child.try_wait().unwrap().map(|status| status.code())
         })
     }
@@ -134,7 +136,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // Both only fail if the process has already ended.
+        // Both calls only fail if the process has already exited.
         drop(self.child.kill());
         drop(self.child.wait());
     }

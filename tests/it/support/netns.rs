@@ -1,4 +1,4 @@
-//! Machines with their own networks: one network namespace each, connected by a [`Wire`] that can simulate faults.
+//! Simulated networks: one network namespace per machine, connected by a [`Wire`] that can inject faults.
 //!
 //! The namespaces have no connection to the outside, so tests can use the same addresses. They are removed when the
 //! test ends; those of a killed test are removed by the next one.
@@ -15,7 +15,7 @@ use nix::sched::{CloneFlags, setns};
 
 use super::wire::{INTERFACE, Links, Wire, tunnel};
 
-/// The folder of `ip netns`.
+/// The directory in which `ip netns` keeps named namespaces.
 const FOLDER: &str = "/run/netns";
 /// Prefix of our namespaces' names, before the process id.
 const PREFIX: &str = "cdtest";
@@ -32,7 +32,7 @@ impl Network {
         Self::with(machines, seed, |number| (address(number).into(), 24))
     }
 
-    /// As [`Network::new`], with IPv6 and no IPv4 but on loopback.
+    /// Like [`Network::new`], but IPv6-only, except on loopback.
     pub(crate) fn of_ipv6(machines: usize, seed: u64) -> Self {
         Self::with(machines, seed, |number| (address_v6(number).into(), 64))
     }
@@ -41,9 +41,9 @@ impl Network {
     fn with(machines: usize, seed: u64, address: fn(usize) -> (IpAddr, u8)) -> Self {
         assert!(
             nix::unistd::geteuid().is_root(),
-            "this test makes network namespaces, which only root may: run the tests as root"
+            "this test creates network namespaces: run the tests as root"
         );
-        remove_what_killed_tests_left();
+        remove_stale_namespaces();
         let spaces: Vec<Namespace> = (0..=machines).map(|_| Namespace::new()).collect();
         let ports = spaces.iter().enumerate().map(|(number, space)| {
             let device = {
@@ -76,18 +76,18 @@ impl Network {
         self.spaces[machine].path()
     }
 
-    /// Moves this thread into the clients' namespace until the guard is dropped; processes that it starts are there
-    /// too.
+    /// Moves this thread into the client namespace until the guard is dropped. Processes that the thread
+    /// starts inherit the namespace.
     pub(crate) fn enter(&self) -> Inside {
         self.spaces[self.clients()].enter()
     }
 
-    /// As [`Network::enter`], for a machine's namespace.
+    /// Like [`Network::enter`], for a machine's namespace.
     pub(crate) fn enter_machine(&self, machine: usize) -> Inside {
         self.spaces[machine].enter()
     }
 
-    /// The number of the clients' namespace in [`Links`].
+    /// The index of the client namespace in [`Links`].
     pub(crate) fn clients(&self) -> usize {
         self.spaces.len() - 1
     }
@@ -99,12 +99,21 @@ impl Network {
 }
 
 fn address(number: usize) -> Ipv4Addr {
-    Ipv4Addr::new(10, 77, 0, u8::try_from(number + 1).expect("few machines"))
+    Ipv4Addr::new(10, 77, 0, u8::try_from(number + 1).expect("the machine number fits in 8 bits"))
 }
 
-/// The address of a machine in a network with IPv6 alone.
+/// The address of a machine in an IPv6-only network.
 pub(crate) fn address_v6(number: usize) -> Ipv6Addr {
-    Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, u16::try_from(number + 1).expect("few machines"))
+    Ipv6Addr::new(
+        0xfd77,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        u16::try_from(number + 1).expect("the machine number fits in 16 bits"),
+    )
 }
 
 /// A named network namespace.
@@ -135,8 +144,8 @@ impl Namespace {
 
 impl Drop for Namespace {
     fn drop(&mut self) {
-        // Running processes are killed by their owners. After an error the name remains, and the next test removes
-        // it.
+        // Processes in the namespace are killed by their owners. If the deletion fails, a later test run
+        // removes the namespace.
         drop(Command::new("ip").args(["netns", "del", &self.name]).output());
     }
 }
@@ -149,18 +158,19 @@ pub(crate) struct Inside {
 
 impl Drop for Inside {
     fn drop(&mut self) {
-        setns(&self.back, CloneFlags::CLONE_NEWNET).expect("the way back is open");
+        setns(&self.back, CloneFlags::CLONE_NEWNET).expect("the original namespace can be re-entered");
     }
 }
 
 static TURN: RwLock<()> = RwLock::new(());
 
-/// Reserves the machine for a test that measures time or causes load; keep the guard until the test ends.
+/// Takes the exclusive lock for tests that measure time or generate load. Keep the guard until the test ends.
 pub(crate) fn turn() -> RwLockWriteGuard<'static, ()> {
     TURN.write().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// For tests that mostly wait: they may run at the same time, but not together with those that use [`turn`].
+/// Takes the shared lock for tests that mostly wait. They may run concurrently with each other, but not with
+/// tests that use [`turn`].
 pub(crate) fn beside() -> RwLockReadGuard<'static, ()> {
     TURN.read().unwrap_or_else(PoisonError::into_inner)
 }
@@ -172,7 +182,7 @@ fn ip(arguments: &[&str]) {
     assert!(output.status.success(), "ip {}: {errors}", arguments.join(" "));
 }
 
-fn remove_what_killed_tests_left() {
+fn remove_stale_namespaces() {
     let Ok(folder) = std::fs::read_dir(FOLDER) else { return };
     for entry in folder.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();

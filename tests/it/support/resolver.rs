@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
-/// The largest UDP answer that we announce to accept.
+/// The maximum UDP payload size advertised through EDNS.
 const ANSWER_BYTES_MAX: u16 = 4096;
 
 /// A client for one server.
@@ -23,7 +23,7 @@ impl Resolver {
         Self { socket, last: 0 }
     }
 
-    /// The addresses of a name; empty if it has none, `None` without an answer.
+    /// Resolves a name. Returns an empty set if it has no addresses, and `None` if no answer arrives.
     pub(crate) fn addresses(&mut self, name: &str) -> Option<BTreeSet<Ipv4Addr>> {
         self.last = self.last.wrapping_add(1);
         self.socket.send(&question(self.last, name)).ok()?;

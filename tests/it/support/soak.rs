@@ -1,4 +1,4 @@
-//! Bounds on wall-clock time. Only `make soak` checks them, because a busy machine can exceed any bound.
+//! Wall-clock time limits. Only `make soak` enforces them, because a busy machine can exceed any limit.
 
 use std::time::Duration;
 
@@ -10,5 +10,5 @@ pub(crate) fn is_on() -> bool {
 /// Under `make soak`, fails if `what` took longer than `bound`. Otherwise it checks nothing.
 #[track_caller]
 pub(crate) fn at_most(what: &str, took: Duration, bound: Duration) {
-    assert!(!is_on() || took <= bound, "{what} took {took:?}, and the bound is {bound:?}");
+    assert!(!is_on() || took <= bound, "{what} took {took:?}; the limit is {bound:?}");
 }

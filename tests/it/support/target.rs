@@ -1,4 +1,5 @@
-//! A server for HTTP checks: `/503` answers 503, and every body names the request.
+//! A target server for HTTP checks. The path selects the status (`/503` returns 503), and the body echoes the
+//! request.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};

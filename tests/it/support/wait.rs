@@ -4,10 +4,10 @@ use std::io::Write as _;
 use std::sync::Once;
 use std::time::{Duration, Instant};
 
-/// Timeout of a test's step on a busy machine.
+/// Timeout for one step of a test, long enough for a heavily loaded machine.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(2);
 /// Polling interval.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Polls `probe` until it returns a value; panics with `what` after `deadline`.
 #[track_caller]
@@ -18,7 +18,7 @@ pub(crate) fn eventually<T>(deadline: Duration, what: &str, mut probe: impl FnMu
             return value;
         }
         assert!(Instant::now() < end, "not within {deadline:?}: {what}");
-        std::thread::park_timeout(LOOK_INTERVAL);
+        std::thread::park_timeout(POLL_INTERVAL);
     }
 }
 

@@ -22,19 +22,19 @@ use super::chance::Chance;
 pub(crate) const INTERFACE: &str = "eth0";
 /// Longest packet; the interfaces have the default MTU of 1,500.
 const PACKET_BYTES_MAX: usize = 2048;
-/// Packets read from one machine before the next one.
+/// Maximum number of packets read from one machine before moving on to the next.
 const PACKETS_PER_TURN: usize = 64;
 /// Interval for checking whether to stop.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Faults on the way from one machine to another.
+/// The faults applied to packets from one machine to another.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct Link {
     /// Whether all packets are dropped.
     pub(crate) cut: bool,
-    /// Share of packets that are dropped, 0 to 1.
+    /// Fraction of packets that are dropped, 0 to 1.
     pub(crate) loss: f64,
-    /// Share of packets that are duplicated, 0 to 1.
+    /// Fraction of packets that are duplicated, 0 to 1.
     pub(crate) double: f64,
     /// Delay of all packets.
     pub(crate) delay: Duration,
@@ -72,7 +72,7 @@ impl Links {
     }
 }
 
-/// The thread that transports packets; ends when dropped.
+/// The thread that forwards packets. It stops on drop.
 pub(crate) struct Wire {
     links: Links,
     stop: Arc<AtomicBool>,
@@ -80,7 +80,7 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    /// Connects machines, given by address and the other end of their interface.
+    /// Connects machines, each given by its address and the file of its TUN device.
     pub(crate) fn new(ports: Vec<(IpAddr, File)>, seed: u64) -> Self {
         let rules = vec![vec![Link::default(); ports.len()]; ports.len()];
         let links = Links { rules: Arc::new(Mutex::new(rules)), passed: Arc::default() };
@@ -116,32 +116,29 @@ impl Drop for Wire {
     }
 }
 
-/// Creates a tunnel interface in this thread's network namespace.
+/// Creates a TUN interface in this thread's network namespace.
 pub(crate) fn tunnel() -> File {
     let device = OpenOptions::new()
         .read(true)
         .write(true)
         .custom_flags(libc::O_NONBLOCK)
         .open("/dev/net/tun")
-        .expect("/dev/net/tun can be opened: the kernel has tunnels and we are root");
+        .expect("cannot open /dev/net/tun (requires root and TUN support in the kernel)");
     let mut name = [0; libc::IFNAMSIZ];
     for (place, byte) in name.iter_mut().zip(INTERFACE.bytes()) {
         *place = libc::c_char::try_from(byte).expect("ASCII");
     }
-    let flags = libc::c_short::try_from(libc::IFF_TUN | libc::IFF_NO_PI).expect("two small bits");
+    let flags = libc::c_short::try_from(libc::IFF_TUN | libc::IFF_NO_PI).expect("the flags fit in a short");
     let request =
         libc::ifreq { ifr_name: name, ifr_ifru: libc::__c_anonymous_ifr_ifru { ifru_flags: flags } };
-    attach(&device, &request).expect("a tunnel interface can be made");
+    attach(&device, &request).expect("cannot create a TUN interface");
     device
 }
 
-#[allow(
-    unsafe_code,
-    reason = "no safe wrapper of this one ioctl exists; it reads `request` and keeps nothing"
-)]
+#[allow(unsafe_code, reason = "this ioctl has no safe wrapper; it reads `request` and does not retain it")]
 fn attach(device: &File, request: &libc::ifreq) -> nix::Result<()> {
     nix::ioctl_write_ptr_bad!(set_interface, libc::TUNSETIFF, libc::ifreq);
-    // SAFETY: the descriptor is open, and the structure is whole and outlives the call.
+    // SAFETY: the descriptor is open, and the struct is fully initialised and outlives the call.
     unsafe { set_interface(device.as_raw_fd(), request) }.map(drop)
 }
 
@@ -181,7 +178,8 @@ impl Carrier {
     /// Waits until a machine has sent something or a packet is due; returns the machines with packets.
     fn ready(&self) -> Vec<usize> {
         let due = self.waiting.peek().map(|Reverse((at, ..))| at.saturating_duration_since(Instant::now()));
-        let wait = Timespec::try_from(due.unwrap_or(LOOK).min(LOOK)).expect("a short time");
+        let wait = Timespec::try_from(due.unwrap_or(POLL_INTERVAL).min(POLL_INTERVAL))
+            .expect("the timeout fits in a timespec");
         let mut polled: Vec<PollFd<'_>> =
             self.ports.iter().map(|(_, device)| PollFd::new(device, PollFlags::IN)).collect();
         // An interrupted wait just ends early.
@@ -191,7 +189,7 @@ impl Carrier {
     }
 
     fn route(&mut self, from: usize, packet: &[u8]) {
-        // What the kernel sends by itself, such as the search for a router, is for nobody here.
+        // Drop packets that are not addressed to a machine, such as the kernel's router solicitations.
         let Some(to) = destination(packet) else { return };
         let Some(to) = self.ports.iter().position(|(address, _)| *address == to) else { return };
         let link = self.links.rules.lock().unwrap()[from][to];
@@ -218,7 +216,7 @@ impl Carrier {
     }
 }
 
-/// Where a packet of IPv4 or IPv6 goes.
+/// The destination address of an IPv4 or IPv6 packet.
 fn destination(packet: &[u8]) -> Option<IpAddr> {
     match packet.first()? >> 4 {
         4 => Some(Ipv4Addr::from(*packet.get(16..)?.first_chunk::<4>()?).into()),
