@@ -1,4 +1,5 @@
-//! What the real Consul has answered, asked again: the scenarios in `tests/fixtures/consul-answers`.
+//! Replays the scenarios in `tests/fixtures/consul-answers` and compares our responses with those recorded
+//! from Consul.
 
 mod differences;
 mod placeholders;
@@ -7,8 +8,8 @@ mod scenario;
 
 use std::path::Path;
 
-use self::differences::{ANY_STEP, BY_CHANCE, Difference, ON_PURPOSE};
-use self::placeholders::Seen;
+use self::differences::{ANY_STEP, Difference, INTENTIONAL, INTERMITTENT};
+use self::placeholders::Bindings;
 use self::progress::{MANAGEMENT, until_synced};
 use self::scenario::Scenario;
 use crate::support::loopback;
@@ -17,7 +18,8 @@ use crate::support::{PATIENCE, eventually, target};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/consul-answers");
 
-/// Plays the scenarios whose names begin so, each with an agent of its own and all at once, because most of it is waiting.
+/// Replays the scenarios whose names start with one of these prefixes. Each gets its own agent, and they run
+/// in parallel because they mostly wait.
 fn play(beginnings: &[&str]) {
     let files = std::fs::read_dir(FOLDER).unwrap().map(|file| file.unwrap().path());
     let is_wanted = |file: &Path| {
@@ -33,7 +35,8 @@ fn play(beginnings: &[&str]) {
     assert!(wrong.is_empty(), "{} steps differ:\n\n{}", wrong.len(), wrong.join("\n\n"));
 }
 
-/// Plays a scenario; returns a text for each step that is wrong, and for each difference that is gone.
+/// Replays a scenario. Returns a message for each step that fails, and for each listed difference that did
+/// not occur.
 fn play_one(file: &Path) -> Vec<String> {
     let address = loopback();
     let scenario = Scenario::read(&std::fs::read_to_string(file).unwrap(), address);
@@ -44,24 +47,25 @@ fn play_one(file: &Path) -> Vec<String> {
         flags.drain(place..place + 2).next_back()
     };
     let node = own("-node").unwrap();
-    // The machine has an address and a folder of its own.
+    // The test machine has its own address and data directory.
     let _replaced = (own("-bind"), own("-data-dir"));
     if scenario.target {
         target::serve(address);
     }
     let machine = Machine::agent_at(node, address, Vec::new(), &flags).started();
     if scenario.has_acls() {
-        has_tokens(&machine);
+        wait_for_acl_setup(&machine);
     } else {
         formed(&[&machine], 1);
     }
-    // A new leader writes its servers and then its protocol number. Between two steps they would raise the index of a snapshot.
-    eventually(PATIENCE, "the last write of a new cluster", || {
-        machine.log().contains("the cluster uses another protocol number").then_some(())
+    // A new leader writes the server table and then the protocol version. If these writes happened between
+    // two steps, they would raise the index of a snapshot.
+    eventually(PATIENCE, "the new cluster finishes its initial writes", || {
+        machine.log().contains("raised the cluster's protocol version").then_some(())
     });
 
-    let mut missing: Vec<&Difference> = ON_PURPOSE.iter().filter(|(of, ..)| *of == name).collect();
-    let (mut seen, mut wrong) = (Seen::default(), Vec::new());
+    let mut missing: Vec<&Difference> = INTENTIONAL.iter().filter(|(of, ..)| *of == name).collect();
+    let (mut seen, mut wrong) = (Bindings::default(), Vec::new());
     for (position, step) in scenario.steps.iter().enumerate() {
         let number = position + 1;
         if position > 0 && scenario.steps[position - 1].registers() {
@@ -72,7 +76,7 @@ fn play_one(file: &Path) -> Vec<String> {
             let is_here = |one: &&Difference| one.0 == name && [number, ANY_STEP].contains(&one.1);
             let is_it = |one: &&Difference| is_here(one) && difference.starts_with(one.2);
             missing.retain(|one| !is_it(one));
-            !ON_PURPOSE.iter().chain(BY_CHANCE).any(|one| is_it(&one))
+            !INTENTIONAL.iter().chain(INTERMITTENT).any(|one| is_it(&one))
         });
         if !played.differences.is_empty() {
             let differences = played.differences.join("\n  ");
@@ -80,23 +84,23 @@ fn play_one(file: &Path) -> Vec<String> {
         }
     }
     let gone = missing.iter().map(|(_, number, difference, why)| {
-        format!("{name}, step {number}: a difference is gone, so it leaves the list: `{difference}` ({why})")
+        format!("{name}, step {number}: this difference did not occur; remove it from the list: `{difference}` ({why})")
     });
     wrong.extend(gone);
     wrong
 }
 
-/// Waits until the leader has written what every cluster with ACLs has, and its own node. One recorded agent has no management
-/// token, and only its tokens matter.
-fn has_tokens(machine: &Machine) {
+/// Waits until the leader has written the built-in ACL data and its own node. One recorded agent has no
+/// management token; for that one, only the tokens are awaited.
+fn wait_for_acl_setup(machine: &Machine) {
     let asked = |path: &str, token: &str| {
         let headers = format!("X-Consul-Token: {token}\r\n");
         let (status, _, body) = exchange(machine.socket(8500), "GET", path, &headers, b"", PATIENCE)?;
         (status == 200).then_some(body)
     };
-    eventually(PATIENCE, "the anonymous token", || asked("/v1/acl/token/self", "anonymous"));
+    eventually(PATIENCE, "the anonymous token exists", || asked("/v1/acl/token/self", "anonymous"));
     if asked("/v1/acl/token/self", MANAGEMENT).is_some() {
-        eventually(PATIENCE, "the agent's node", || {
+        eventually(PATIENCE, "the agent's node is registered", || {
             let checks = asked("/v1/health/state/passing", MANAGEMENT)?;
             String::from_utf8_lossy(&checks).contains("serfHealth").then_some(())
         });
@@ -104,68 +108,69 @@ fn has_tokens(machine: &Machine) {
 }
 
 #[test]
-fn acls_answer_as_consul_has() {
+fn acl_endpoints_match_consul() {
     let names =
         ["acl", "bootstrap", "disabled", "policies", "roles", "token"].map(|name| format!("acl-{name}"));
     play(&names.each_ref().map(String::as_str));
 }
 
 #[test]
-fn acls_protect_what_they_protect_in_consul() {
+fn acl_enforcement_matches_consul() {
     let names = ["catalog", "config", "event", "identities", "kv", "query", "session"];
     let names = names.map(|name| format!("acl-{name}"));
     play(&names.each_ref().map(String::as_str));
 }
 
 #[test]
-fn sessions_and_locks_answer_as_consul_has() {
+fn sessions_and_locks_match_consul() {
     play(&["session-"]);
 }
 
 #[test]
-fn keys_answer_as_consul_has() {
+fn kv_endpoints_match_consul() {
     play(&["kv-"]);
 }
 
 #[test]
-fn transactions_answer_as_consul_has() {
+fn transactions_match_consul() {
     play(&["txn-"]);
 }
 
 #[test]
-fn an_agents_services_answer_as_consul_has() {
+fn agent_endpoints_match_consul() {
     play(&["agent-"]);
 }
 
 #[test]
-fn checks_answer_as_consul_has() {
+fn checks_match_consul() {
     let names =
         ["alias", "errors", "http", "script", "thresholds", "ttl"].map(|name| format!("check-{name}"));
     play(&names.each_ref().map(String::as_str));
 }
 
-/// Up to two minutes of waiting, because a token lives for one at least, and a service may be critical for one.
+/// Takes up to two minutes, because the minimum token lifetime and the minimum deregistration timeout are one
+/// minute each.
 #[test]
-fn tokens_and_critical_services_go_when_consul_removes_them() {
+fn token_expiry_and_critical_service_deregistration_match_consul() {
     play(&["acl-expiration", "check-deregister-after"]);
 }
 
 #[test]
-fn events_queries_and_snapshots_answer_as_consul_has() {
+fn events_queries_and_snapshots_match_consul() {
     play(&["event-", "query-", "snapshot"]);
 }
 
 #[test]
-fn the_catalog_and_its_filters_answer_as_consul_has() {
+fn catalog_and_filters_match_consul() {
     play(&["catalog-", "filter-"]);
 }
 
 #[test]
-fn operators_and_configuration_entries_get_consuls_answers() {
+fn config_entries_operator_endpoints_and_http_rules_match_consul() {
     play(&["config-", "operator-", "http-rules"]);
 }
 
 #[test]
-fn an_agent_repairs_what_others_change_on_its_node_as_consul_does() {
+fn anti_entropy_matches_consul() {
     play(&["anti-entropy"]);
 }

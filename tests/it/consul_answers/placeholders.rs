@@ -1,4 +1,4 @@
-//! Compares texts and JSON in which placeholders stand for values that change.
+//! Compares strings and JSON with recordings in which placeholders stand for values that vary between runs.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -8,10 +8,10 @@ use serde_json::{Map, Number, Value};
 
 /// `{{index:3}}`, or `{{num}}` without a number.
 static MARK: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\{\{(\w+)(?::(\d+))?\}\}").unwrap());
-/// Longest part of a value in a message.
+/// Maximum number of characters of a value in a failure message.
 const SHOWN_MAX: usize = 300;
 
-/// Stands for a whole value of which nothing is expected.
+/// Matches any value.
 const ANY: &str = "{{any}}";
 
 /// The kind and the number of a placeholder.
@@ -22,13 +22,13 @@ fn mark_of<'a>(found: &Captures<'a>) -> Mark<'a> {
     (found.get(1).unwrap().as_str(), number)
 }
 
-/// The placeholder that is the whole text.
+/// Returns the placeholder if it is the entire string.
 fn only_mark(text: &str) -> Option<Mark<'_>> {
     let found = MARK.captures(text)?;
     (found[0].len() == text.len()).then(|| mark_of(&found))
 }
 
-/// What a placeholder can stand for in a text.
+/// The regular expression for the values of a placeholder kind.
 fn form(kind: &str) -> &'static str {
     match kind {
         "uuid" => "[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}",
@@ -36,27 +36,28 @@ fn form(kind: &str) -> &'static str {
         "hash" => r#"[^\s"]+"#,
         "num" => r"-?[0-9]+(?:\.[0-9]+)?",
         "time" => r"[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:]{8}(?:\.[0-9]+)?Z",
-        _ => panic!("there is no placeholder {kind}"),
+        _ => panic!("unknown placeholder kind {kind}"),
     }
 }
 
-/// The beginning of a value, for a message.
+/// Truncates a value for a failure message.
 fn shown(value: &Value) -> String {
     value.to_string().chars().take(SHOWN_MAX).collect()
 }
 
-/// Differences with their place.
+/// Prefixes each difference with its location.
 pub(super) fn at(place: &str, differences: impl IntoIterator<Item = String>) -> Vec<String> {
     differences.into_iter().map(|difference| format!("{place}: {difference}")).collect()
 }
 
-/// What the placeholders stand for in one run.
+/// The values of the placeholders in one run.
 #[derive(Clone, Default)]
-pub(super) struct Seen(BTreeMap<(String, u32), Vec<u8>>);
+pub(super) struct Bindings(BTreeMap<(String, u32), Vec<u8>>);
 
-impl Seen {
-    /// Takes the value of a placeholder; returns what is wrong with it. The same placeholder has one value, two of a kind have
-    /// two, and greater numbers of indexes are greater indexes.
+impl Bindings {
+    /// Binds a placeholder to a value, or returns the conflict. A placeholder always has the same value,
+    /// different placeholders of one kind have different values, and index placeholders are ordered by their
+    /// numbers.
     fn bind(&mut self, (kind, number): Mark<'_>, value: &[u8]) -> Option<String> {
         let number = number?;
         let name = |number: u32| format!("{{{{{kind}:{number}}}}}");
@@ -84,7 +85,7 @@ impl Seen {
         self.0.get(&(kind.to_owned(), number?))
     }
 
-    /// A text of a request, with the values of this run.
+    /// Replaces the placeholders in part of a request with the values of this run.
     pub(super) fn fill(&self, text: &str) -> String {
         let value = |found: &Captures<'_>| match self.value(mark_of(found)) {
             Some(value) => String::from_utf8_lossy(value).into_owned(),
@@ -93,7 +94,7 @@ impl Seen {
         MARK.replace_all(text, value).into_owned()
     }
 
-    /// The body of a request: a text, or JSON to send.
+    /// Builds a request body from a string or JSON, replacing its placeholders.
     pub(super) fn fill_body(&self, body: &Value) -> Vec<u8> {
         match body {
             Value::Null => Vec::new(),
@@ -119,12 +120,12 @@ impl Seen {
         }
     }
 
-    /// What differs between bytes, for which `wanted` is a placeholder, and those that came.
+    /// Compares the received bytes with the placeholder `wanted`.
     pub(super) fn compare_bytes(&mut self, wanted: &str, got: &[u8]) -> Option<String> {
         self.bind(only_mark(wanted).unwrap(), got)
     }
 
-    /// What differs between a text and the one that came.
+    /// Returns the differences between the expected and the received string.
     pub(super) fn compare_text(&mut self, wanted: &str, got: &str) -> Vec<String> {
         let wrong = || vec![format!("expected {wanted:?}, got {got:?}")];
         let (mut pattern, mut marks, mut end) = (vec![r"\A".to_owned()], Vec::new(), 0);
@@ -143,7 +144,7 @@ impl Seen {
         marks.into_iter().zip(values).filter_map(|(mark, value)| self.bind(mark, value.as_bytes())).collect()
     }
 
-    /// What differs between a JSON value at `place` and the one that came.
+    /// Returns the differences between the expected and the received JSON value at `place`.
     pub(super) fn compare(
         &mut self,
         wanted: &Value,
@@ -207,7 +208,7 @@ impl Seen {
         }
         let mut got: Vec<&Value> = got.iter().collect();
         if any_order {
-            // In each place stands the first element that fits, or else one that fits nowhere.
+            // Pair each expected element with the first received one that matches, or else with a leftover one.
             let mut places = Vec::new();
             for value in wanted {
                 let fitting = got.iter().enumerate().find_map(|(other, found)| {
@@ -231,7 +232,7 @@ impl Seen {
     }
 }
 
-/// Whether two numbers are the same, as in `0` and `0.0`.
+/// Whether two numbers are equal, treating `0` and `0.0` as the same.
 fn is_same_number(one: &Number, two: &Number) -> bool {
     one == two || ((one.is_f64() || two.is_f64()) && one.as_f64() == two.as_f64())
 }

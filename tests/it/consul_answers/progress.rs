@@ -1,4 +1,4 @@
-//! Reads an agent's gauges, which show how far it has come with the work that a step began.
+//! Reads an agent's gauges to track the background work that a step started.
 
 use std::net::SocketAddr;
 

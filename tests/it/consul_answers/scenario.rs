@@ -1,4 +1,4 @@
-//! Plays a recorded scenario: asks an agent what the real one was asked, and compares the answers.
+//! Replays a recorded scenario: sends its requests to an agent and compares the responses with Consul's.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,12 +10,12 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use super::differences;
-use super::placeholders::{Seen, at};
+use super::placeholders::{Bindings, at};
 use super::progress::has_blocked_query;
 use crate::support::machine::exchange;
 use crate::support::{PATIENCE, eventually, soak};
 
-/// The header fields that are compared. One of them that was not recorded must be absent.
+/// The headers that are compared. Any of them that is missing from the recording must be absent.
 const HEADERS: [&str; 16] = [
     "Content-Type",
     "Allow",
@@ -38,19 +38,19 @@ const HEADERS: [&str; 16] = [
 const ANSWER_WAIT: Duration = Duration::from_secs(90);
 /// Replaces the `wait` of a query that must not time out. It is longer than [`ANSWER_WAIT`], so any response proves that.
 const LONG_WAIT: &str = "wait=600s";
-/// How long a blocking query waits when it does not say.
+/// The default `wait` of a blocking query, in seconds.
 const WAIT_DEFAULT: u64 = 300;
-/// Pause before a step that has to fit in time is asked again.
+/// Delay before a step with `within_s` is retried.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Longest part of a body in a message.
+/// Maximum number of characters of a body in a failure message.
 const SHOWN_MAX: usize = 2000;
 
-/// A file of `tests/fixtures/consul-answers`, which describes the format.
+/// A file in `tests/fixtures/consul-answers`. The format is documented in that directory.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Scenario {
     pub(super) name: String,
-    /// The arguments of the agent.
+    /// The agent's command-line arguments.
     pub(super) agent: Vec<String>,
     /// Whether the agent's HTTP checks need a server.
     #[serde(default)]
@@ -73,7 +73,7 @@ pub(super) struct Step {
     sleep_s: f64,
     #[serde(default)]
     within_s: f64,
-    /// The beginnings of differences that are no reason to ask again.
+    /// Prefixes of the allowed differences, which do not cause a retry.
     #[serde(skip)]
     named: Vec<&'static str>,
 }
@@ -100,7 +100,7 @@ fn present<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Value>, D::Erro
 struct Answer {
     status: u16,
     headers: BTreeMap<String, String>,
-    /// `null` is an answer too.
+    /// A `null` body is `Some(Value::Null)`.
     #[serde(default, deserialize_with = "present")]
     json: Option<Value>,
     text: Option<String>,
@@ -124,15 +124,15 @@ fn cut(text: &str) -> String {
     text.chars().take(SHOWN_MAX).collect()
 }
 
-/// What came back; status 0 without an answer.
-struct Got {
+/// The received response. The status is 0 if there was none.
+struct Received {
     status: u16,
     head: String,
     body: Vec<u8>,
     took: Duration,
 }
 
-impl Got {
+impl Received {
     fn ask(
         begin: Instant,
         address: SocketAddr,
@@ -157,16 +157,16 @@ impl Got {
     }
 }
 
-/// A step that was played.
+/// The result of replaying a step.
 pub(super) struct Played {
-    /// What differs: its place, and what is wrong there.
+    /// Each difference, prefixed with its location.
     pub(super) differences: Vec<String>,
-    /// The request, and both answers.
+    /// The request with the expected and the actual response, for failure messages.
     pub(super) story: String,
 }
 
 impl Scenario {
-    /// Reads a file for an agent at `address`; the recorded one was at 127.0.0.1.
+    /// Parses a scenario, replacing the recorded agent's address 127.0.0.1 with `address`.
     pub(super) fn read(text: &str, address: Ipv4Addr) -> Self {
         let runs = Regex::new(r"\{\{(\w{1,4})\*(\d+)\}\}").unwrap();
         let text = runs.replace_all(text, |found: &Captures<'_>| found[1].repeat(found[2].parse().unwrap()));
@@ -178,20 +178,21 @@ impl Scenario {
         scenario
     }
 
-    /// Whether the agent has ACLs, so that it shows little to those without a token.
+    /// Whether ACLs are enabled, in which case requests without a token see little.
     pub(super) fn has_acls(&self) -> bool {
         self.agent.iter().any(|argument| argument.starts_with("acl {"))
     }
 }
 
 impl Step {
-    /// Whether it changes what is registered at the agent, which writes that to the catalog after its answer.
+    /// Whether the step changes the agent's registrations, which the agent syncs to the catalog after it
+    /// responds.
     pub(super) fn registers(&self) -> bool {
         self.request.method == "PUT" && self.request.path.starts_with("/v1/agent/")
     }
 
-    /// Plays the step, again and again while it has time to fit.
-    pub(super) fn play(&self, address: SocketAddr, seen: &mut Seen) -> Played {
+    /// Replays the step, and retries it until it matches or its `within_s` has passed.
+    pub(super) fn play(&self, address: SocketAddr, seen: &mut Bindings) -> Played {
         // Only `make soak` treats the recorded time as a bound.
         let margin = if self.within_s > 0.0 && !soak::is_on() { PATIENCE } else { Duration::ZERO };
         let end = Instant::now() + Duration::from_secs_f64(self.within_s) + margin;
@@ -211,7 +212,7 @@ impl Step {
     }
 
     /// The path of the request, with [`LONG_WAIT`] if the recorded query returned before its timeout.
-    fn path(&self, seen: &Seen) -> String {
+    fn path(&self, seen: &Bindings) -> String {
         let path = seen.fill(&self.request.path);
         if !matches!(self.answer.took.as_deref(), Some("at once" | "woken")) {
             return path;
@@ -219,7 +220,7 @@ impl Step {
         Regex::new(r"wait=\d+s").unwrap().replace(&path, LONG_WAIT).into_owned()
     }
 
-    fn once(&self, address: SocketAddr, seen: &mut Seen) -> Played {
+    fn once(&self, address: SocketAddr, seen: &mut Bindings) -> Played {
         let method = &self.request.method;
         let (path, body) = (self.path(seen), seen.fill_body(&self.request.body));
         let headers = self.request.headers.iter();
@@ -227,7 +228,7 @@ impl Step {
             headers.map(|(name, value)| format!("{name}: {}\r\n", seen.fill(value))).collect();
         let begin = Instant::now();
         let (got, was_blocked, mut differences) = std::thread::scope(|scope| {
-            let asking = scope.spawn(|| Got::ask(begin, address, method, &path, &headers, &body));
+            let asking = scope.spawn(|| Received::ask(begin, address, method, &path, &headers, &body));
             let was_blocked = !self.meanwhile.is_empty()
                 && eventually(PATIENCE, "the query blocks or returns", || {
                     if asking.is_finished() {
@@ -252,18 +253,18 @@ impl Step {
         Played { differences, story }
     }
 
-    fn compare(&self, path: &str, got: &Got, was_blocked: bool, seen: &mut Seen) -> Vec<String> {
+    fn compare(&self, path: &str, got: &Received, was_blocked: bool, seen: &mut Bindings) -> Vec<String> {
         let wanted = &self.answer;
-        // The real one dropped the connection, so any error is right.
+        // Consul dropped the connection, so any error is accepted.
         if wanted.status == 0 && (got.status == 0 || got.status >= 400) {
             return Vec::new();
         }
-        // With another status everything else is different too.
+        // If the status differs, comparing the rest would only add noise.
         if wanted.status != got.status {
             return vec![format!("status: expected {}, got {}", wanted.status, got.status)];
         }
         let mut all = Vec::new();
-        let took = Self::how_long(path, got.took, was_blocked);
+        let took = Self::blocking_outcome(path, got.took, was_blocked);
         if wanted.took.as_ref().is_some_and(|wanted| wanted != took) {
             all.push(format!("took: expected {:?}, got {took:?}: {:?}", wanted.took, got.took));
         }
@@ -278,7 +279,7 @@ impl Step {
         all
     }
 
-    fn compare_body(&self, got: &Got, seen: &mut Seen) -> Vec<String> {
+    fn compare_body(&self, got: &Received, seen: &mut Bindings) -> Vec<String> {
         const PLACE: &str = "body";
         if let Some(wanted) = &self.answer.bytes {
             return match got.text() {
@@ -294,12 +295,12 @@ impl Step {
             (None, None, Some(found)) => {
                 at(PLACE, seen.compare_text(self.answer.text.as_deref().unwrap(), found))
             }
-            _ => vec![format!("{PLACE}: the content is of another kind")],
+            _ => vec![format!("{PLACE}: the content type differs")],
         }
     }
 
-    /// Whether a blocking query came back at once, was woken by what happened meanwhile, or waited its time out.
-    fn how_long(path: &str, took: Duration, was_blocked: bool) -> &'static str {
+    /// Classifies a blocking query: it returned immediately, was woken by the `meanwhile` steps, or timed out.
+    fn blocking_outcome(path: &str, took: Duration, was_blocked: bool) -> &'static str {
         let seconds = |part: &str| part.strip_prefix("wait=")?.strip_suffix('s')?.parse().ok();
         let wait = Duration::from_secs(path.split(['?', '&']).find_map(seconds).unwrap_or(WAIT_DEFAULT));
         if took >= wait {

@@ -1,5 +1,5 @@
-//! The calls of Traefik 2, Fabio and Prometheus' `consul_sd_configs` as their sources document them, and what they make of the
-//! answers.
+//! Sends the requests that Traefik 2, Fabio and Prometheus' `consul_sd_configs` send according to their
+//! sources, and checks the parts of the responses that they rely on.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed};
 
 #[test]
-fn traefik_finds_the_same_instance_at_each_place_of_both_lists() {
+fn traefik_gets_catalog_and_health_instances_in_the_same_order() {
     let machine = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
     for (node, id) in [("z", "web-2"), ("a", "web-9"), ("z", "web-10"), ("k", "web-1"), ("a", "web-3")] {
@@ -33,7 +33,7 @@ fn traefik_finds_the_same_instance_at_each_place_of_both_lists() {
 }
 
 #[test]
-fn fabio_hears_of_checks_by_the_ids_that_it_knows_and_of_its_configuration() {
+fn fabio_gets_the_check_ids_it_expects_and_its_kv_configuration() {
     let machine = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
     let myself = machine.get("/v1/agent/self").unwrap();
@@ -48,7 +48,7 @@ fn fabio_hears_of_checks_by_the_ids_that_it_knows_and_of_its_configuration() {
     let wanted = ["_node_maintenance", "_service_maintenance:fabio-m1", "serfHealth", "service:fabio-m1"];
     let wanted = BTreeSet::from(wanted.map(str::to_owned));
     let mut index = "0".to_owned();
-    eventually(PATIENCE, "fabio hears of all checks", || {
+    eventually(PATIENCE, "Fabio receives all checks", || {
         let path = format!("/v1/health/state/any?consistent=&wait=1s&index={index}");
         let (status, head, body) = machine.request("GET", &path, b"")?;
         let found = head.lines().find_map(|line| line.strip_prefix("x-consul-index: "));
@@ -66,7 +66,7 @@ fn fabio_hears_of_checks_by_the_ids_that_it_knows_and_of_its_configuration() {
 }
 
 #[test]
-fn prometheus_hears_of_services_with_its_tags_and_nodes_with_its_metadata() {
+fn prometheus_watches_services_filtered_by_tags_and_node_metadata() {
     let machine = Machine::agent("m1", &["-server", "-bootstrap", "-node-meta", "rack:a"]).started();
     formed(&[&machine], 1);
     assert_eq!(machine.get("/v1/agent/self").unwrap()["Config"]["Datacenter"], "dc1");
@@ -74,10 +74,10 @@ fn prometheus_hears_of_services_with_its_tags_and_nodes_with_its_metadata() {
         let service = json!({ "Name": name, "Port": 80, "Tags": tags });
         assert!(machine.put("/v1/agent/service/register", &service.to_string()));
     }
-    // It takes any other index than its own for news.
+    // Prometheus treats any index that differs from its last one as a change.
     let (mut index, mut known) = ("0".to_owned(), json!({}));
     let mut hears_of = |wanted: &[&str]| {
-        eventually(PATIENCE, &format!("Prometheus hears of {wanted:?}"), || {
+        eventually(PATIENCE, &format!("Prometheus receives {wanted:?}"), || {
             let path = format!("/v1/catalog/services?index={index}&wait=1s&stale=&node-meta=rack%3Aa");
             let (status, head, body) = machine.request("GET", &path, b"")?;
             index = head.lines().find_map(|line| line.strip_prefix("x-consul-index: ")).unwrap().to_owned();

@@ -1,4 +1,4 @@
-//! HAProxy takes the servers of a service from our SRV records, configured as for Consul.
+//! HAProxy, configured as for Consul, discovers a service's instances from our SRV records.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -12,10 +12,10 @@ use crate::support::{Running, bare_command, eventually, loopback, target};
 
 /// Where HAProxy listens on its machine.
 const PORT: u16 = 8080;
-/// After so many requests each server had its turn.
+/// Enough requests for round robin to reach every server.
 const ROUND: usize = 6;
 
-/// A header field of each answer has the address of the server that gave it.
+/// The HAProxy configuration. It adds the address of the responding server to each response as `X-Instance`.
 fn configuration(machine: &Machine) -> String {
     let (web, dns) = (machine.socket(PORT), machine.socket(8600));
     format!(
@@ -61,7 +61,7 @@ fn haproxy_follows_a_service_by_its_srv_records() {
     };
     let answer = |instances: &[Ipv4Addr]| {
         let wanted: BTreeSet<String> = instances.iter().map(ToString::to_string).collect();
-        eventually(PATIENCE, &format!("HAProxy asks {wanted:?}"), || {
+        eventually(PATIENCE, &format!("HAProxy routes to {wanted:?}"), || {
             let seen: Option<BTreeSet<String>> = (0..ROUND).map(|_| answering()).collect();
             (seen? == wanted).then_some(())
         });

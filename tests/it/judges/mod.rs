@@ -1,5 +1,5 @@
-//! Programs that were written for Consul judge our agents: py-consul with its own tests, Patroni with a failover, HAProxy,
-//! Prometheus and Traefik while services come and go.
+//! Compatibility tests with programs written for Consul: py-consul's test suite, a Patroni failover, and
+//! HAProxy, Prometheus and Traefik while services are registered and deregistered.
 
 mod calls;
 mod haproxy;

@@ -1,4 +1,4 @@
-//! Patroni with PostgreSQL, and our agents as its store: a machine dies, and another one takes over its databases.
+//! Patroni with PostgreSQL uses our agents as its store, and fails over when the primary's machine dies.
 
 use std::fs::{self, File};
 use std::os::unix::fs::chown;
@@ -11,13 +11,13 @@ use crate::support::machine::{Machine, PATIENCE, formed, request};
 use crate::support::netns::beside;
 use crate::support::{Running, bare_command, eventually};
 
-/// PostgreSQL refuses to run as root. Debian's package has made this user.
+/// PostgreSQL refuses to run as root. Debian's package creates this user.
 const USER: &str = "postgres";
 const POSTGRES_PORT: u16 = 5432;
-/// Patroni's own API, which tells the role of its machine.
+/// The port of Patroni's REST API, which reports the machine's role.
 const PATRONI_PORT: u16 = 8008;
 
-/// The folder with the programs of the newest PostgreSQL.
+/// The `bin` directory of the newest installed PostgreSQL.
 fn programs() -> PathBuf {
     let servers = glob::glob("/usr/lib/postgresql/*/bin/postgres").unwrap();
     let newest = servers.flatten().last().expect("PostgreSQL is installed (postgresql)");
@@ -26,7 +26,7 @@ fn programs() -> PathBuf {
 
 /// A machine with an agent, Patroni and PostgreSQL.
 struct Database {
-    /// The first process of a process namespace, so that PostgreSQL ends with it.
+    /// Runs in its own PID namespace, so that killing it also kills PostgreSQL.
     patroni: Option<Running>,
     agent: Machine,
     folder: TempDir,
@@ -49,7 +49,7 @@ impl Database {
         self.folder.path().join("patroni.yml")
     }
 
-    /// JSON, which every reader of YAML reads.
+    /// Patroni's configuration as JSON, which is valid YAML.
     fn settings(&self) -> serde_json::Value {
         let address = self.agent.address;
         let anybody = |database: &str| format!("host {database} all 127.0.0.0/8 trust");
@@ -60,7 +60,7 @@ impl Database {
                 "host": self.agent.socket(8500).to_string(),
                 "register_service": true,
                 "service_check_interval": "1s",
-                // The session ends as soon as gossip misses the machine, and not only when its time is over.
+                // Invalidate the session as soon as gossip detects the failure, without waiting for the TTL.
                 "checks": ["serfHealth"],
             },
             "restapi": {
@@ -95,8 +95,8 @@ impl Database {
 
     fn start_patroni(&mut self) {
         let log = File::options().append(true).create(true).open(self.log_path()).unwrap();
-        // The shell must stay the first process: with `patroni` as its last command it could become it, and the kernel
-        // forgets `--kill-child` when a process changes its user.
+        // The shell must remain PID 1. If `patroni` were its last command, the shell could exec it, and the
+        // kernel clears the parent-death signal of `--kill-child` when a process changes its user.
         let script = "setpriv --reuid=\"$0\" --regid=\"$0\" --clear-groups patroni \"$1\"; exit";
         let mut command = bare_command("unshare");
         command.args(["--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", script, USER]);
@@ -104,16 +104,16 @@ impl Database {
         self.patroni = Some(Running::start("patroni", &mut command));
     }
 
-    /// Cuts the machine's power.
+    /// Simulates a power failure.
     fn kill(&mut self) {
         self.agent.kill();
         if let Some(mut patroni) = self.patroni.take() {
             patroni.kill();
         }
-        eventually(PATIENCE, "PostgreSQL is gone", || self.query("SELECT 1").is_none().then_some(()));
+        eventually(PATIENCE, "PostgreSQL has stopped", || self.query("SELECT 1").is_none().then_some(()));
     }
 
-    /// Waits until Patroni says that PostgreSQL runs as `primary` or `replica`.
+    /// Waits until Patroni reports the role, `primary` or `replica`.
     #[track_caller]
     fn becomes(&self, role: &str) {
         let address = self.agent.socket(PATRONI_PORT);
@@ -123,7 +123,7 @@ impl Database {
         });
     }
 
-    /// PostgreSQL's answer, one line for each row; `None` if there is none.
+    /// Runs an SQL statement and returns one line per row, or `None` if it fails.
     fn query(&self, statement: &str) -> Option<String> {
         let address = self.agent.address.to_string();
         let mut psql = bare_command(&programs().join("psql").display().to_string());
@@ -132,7 +132,7 @@ impl Database {
         output.status.success().then(|| String::from_utf8(output.stdout).unwrap().trim_end().to_owned())
     }
 
-    /// Waits until the orders are these.
+    /// Waits until the `orders` table has exactly these rows.
     #[track_caller]
     fn has(&self, orders: &str) {
         eventually(PATIENCE, &format!("{} has the orders {orders:?}", self.agent.name), || {
@@ -146,8 +146,8 @@ impl Database {
 }
 
 impl Drop for Database {
-    /// If the test fails, the log of Patroni and PostgreSQL is shown.
-    #[allow(clippy::print_stdout, reason = "captured by `cargo test` until it is wanted")]
+    /// Prints the log of Patroni and PostgreSQL if the test failed.
+    #[allow(clippy::print_stdout, reason = "`cargo test` captures the output and shows it on failure")]
     fn drop(&mut self) {
         if std::thread::panicking() {
             let log = fs::read_to_string(self.log_path()).unwrap_or_default();
@@ -157,10 +157,10 @@ impl Drop for Database {
 }
 
 #[test]
-fn patroni_moves_the_primary_when_its_machine_dies() {
+fn patroni_fails_over_when_the_primary_machine_dies() {
     assert!(
         nix::unistd::geteuid().is_root(),
-        "only root may make a process namespace: run the tests as root"
+        "creating a PID namespace requires root: run the tests as root"
     );
     let _turn = beside();
     let server = Machine::agent("m1", &["-server", "-bootstrap"]).started();
@@ -172,14 +172,16 @@ fn patroni_moves_the_primary_when_its_machine_dies() {
     let names_follow = |primary: &Database, replica: &Database| {
         for (tag, database) in [("primary", primary), ("replica", replica)] {
             let name = format!("{tag}.orders.service.consul");
-            eventually(PATIENCE, &format!("{name} is {}", database.agent.name), || {
+            eventually(PATIENCE, &format!("{name} resolves to {}", database.agent.name), || {
                 (server.dig(&[&name]) == [database.agent.address.to_string()]).then_some(())
             });
         }
     };
 
     old.start_patroni();
-    eventually(PATIENCE, "one Patroni makes the database", || server.get("/v1/kv/service/orders/initialize"));
+    eventually(PATIENCE, "Patroni initializes the database", || {
+        server.get("/v1/kv/service/orders/initialize")
+    });
     new.start_patroni();
     old.becomes("primary");
     new.becomes("replica");
@@ -190,7 +192,9 @@ fn patroni_moves_the_primary_when_its_machine_dies() {
     old.kill();
     new.becomes("primary");
     new.has("before");
-    eventually(PATIENCE, "the new primary writes", || new.query("INSERT INTO orders VALUES ('later')"));
+    eventually(PATIENCE, "the new primary accepts writes", || {
+        new.query("INSERT INTO orders VALUES ('later')")
+    });
 
     old.agent.start();
     formed(&[&server, &old.agent, &new.agent], 3);

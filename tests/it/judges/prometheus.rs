@@ -1,4 +1,4 @@
-//! Prometheus finds what it watches by DNS and by the catalog while services come and go, and reads the agent's own metrics.
+//! Prometheus discovers changing targets through DNS and the catalog, and scrapes the agent's metrics.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -13,10 +13,10 @@ use crate::manual::page;
 use crate::support::machine::{Machine, PATIENCE, formed, request};
 use crate::support::{Running, bare_command, eventually};
 
-/// Where Prometheus listens on its machine; its package may have one at the usual port.
+/// Not Prometheus' default port, which an instance started by its package may be using.
 const PORT: u16 = 19090;
 
-/// JSON, which every reader of YAML reads.
+/// The Prometheus configuration as JSON, which is valid YAML.
 fn settings(agent: &str) -> Value {
     json!({
         "global": { "scrape_interval": "1s" },
@@ -37,7 +37,7 @@ fn settings(agent: &str) -> Value {
     })
 }
 
-/// Prometheus beside an agent.
+/// A Prometheus process on an agent's machine.
 struct Prometheus<'a> {
     machine: &'a Machine,
     _process: Running,
@@ -68,7 +68,7 @@ impl<'a> Prometheus<'a> {
     /// Waits until the targets of the job `services` have these ports; returns the targets.
     #[track_caller]
     fn watches(&self, ports: &[&str]) -> Vec<Value> {
-        eventually(PATIENCE, &format!("Prometheus watches {ports:?}"), || {
+        eventually(PATIENCE, &format!("Prometheus has targets on the ports {ports:?}"), || {
             let mut targets = self.ask("/api/v1/targets?state=active")?["activeTargets"].as_array()?.clone();
             targets.retain(|target| target["labels"]["job"] == "services");
             let instances: BTreeSet<&str> = targets
@@ -154,7 +154,7 @@ fn prometheus_follows_services_and_reads_the_agents_metrics() {
     assert!(machine.put("/v1/agent/service/deregister/web", ""));
     prometheus.watches(&["8003"]);
 
-    eventually(PATIENCE, "Prometheus has read that this server leads", || {
+    eventually(PATIENCE, "Prometheus has scraped that this server is the leader", || {
         let found = prometheus.ask("/api/v1/query?query=consul_server_isLeader")?;
         (found["result"][0]["value"][1] == "1").then_some(())
     });
@@ -166,8 +166,8 @@ fn prometheus_follows_services_and_reads_the_agents_metrics() {
     assert_eq!(graphs.len(), 5, "{graphs:?}");
     for graph in graphs {
         let encoded: String = graph.bytes().map(|byte| format!("%{byte:02X}")).collect();
-        eventually(PATIENCE, &format!("Prometheus draws {graph}"), || {
-            // Times are those of the last minute.
+        eventually(PATIENCE, &format!("Prometheus has a value for {graph}"), || {
+            // Timings cover only the last minute, so cause a new write.
             assert!(machine.put("/v1/kv/drawn", "x"));
             let found = prometheus.ask(&format!("/api/v1/query?query={encoded}"))?;
             let value: f64 = found["result"][0]["value"][1].as_str()?.parse().ok()?;

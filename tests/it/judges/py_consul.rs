@@ -1,4 +1,4 @@
-//! py-consul's own tests. Only its `conftest.py`, which starts Consul in containers, is ours.
+//! Runs py-consul's test suite. Only its `conftest.py`, which starts Consul in containers, is replaced.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -10,9 +10,9 @@ use tempfile::TempDir;
 use crate::support::netns::beside;
 use crate::support::{Running, bare_command, binary};
 
-/// Processes that share the tests, most of whose time is waiting.
+/// The number of processes that the suite is split across. The tests mostly wait.
 const PARTS: usize = 3;
-/// Longest run of a part on a busy machine: dozens of tests, each with new agents.
+/// Timeout for one part on a busy machine. A part has dozens of tests, each of which starts new agents.
 const PART_TIME_MAX: Duration = Duration::from_mins(6);
 
 fn repository() -> &'static Path {
@@ -41,16 +41,17 @@ impl Part {
             fs::copy(fixture(name), suite.join(name)).unwrap();
         }
         let log = File::create(folder.path().join("log")).unwrap();
-        // In a namespace of its own the agents can have Consul's ports at 127.0.0.1, which the tests take for granted.
+        // The tests assume Consul's default ports on 127.0.0.1, so each part gets its own network namespace.
         let mut command = bare_command("unshare");
         command
             .args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc"])
             .args(["sh", "-c", "ip link set lo up && exec \"$@\"", "sh"])
-            // Debian's, for which the packages of `make test-tools` are.
+            // Use Debian's Python, for which `make test-tools` installs the packages.
             .args(["/usr/bin/python3", "-m", "pytest", "tests"])
-            // As upstream runs them, because they give an agent as little as 40 ms.
+            // Upstream also reruns failed tests, because some give an agent as little as 40 ms.
             .arg("--reruns=3")
-            // Without upstream's coverage; and Python 3.11 fails to show a long traceback in pytest's own way.
+            // Disable upstream's coverage options. Python 3.11 cannot print a long traceback in pytest's
+            // format.
             .args(["--override-ini=addopts=", "--tb=native"])
             .env("COREDISCOVER_PROGRAM", binary())
             .env("SERVERS", servers.to_string())
@@ -71,10 +72,10 @@ impl Part {
 }
 
 #[track_caller]
-fn judge(servers: usize) {
+fn run_suite(servers: usize) {
     assert!(
         nix::unistd::geteuid().is_root(),
-        "only root may make a network namespace: run the tests as root"
+        "creating a network namespace requires root: run the tests as root"
     );
     let _turn = beside();
     let parts: Vec<Part> = (0..PARTS).map(|number| Part::start(servers, number)).collect();
@@ -85,20 +86,19 @@ fn judge(servers: usize) {
 
 #[test]
 fn py_consuls_tests_pass_on_one_agent() {
-    judge(1);
+    run_suite(1);
 }
 
 #[test]
 fn py_consuls_tests_pass_on_three_servers() {
-    judge(3);
+    run_suite(3);
 }
 
 #[test]
-fn the_documentation_tells_which_of_py_consuls_tests_are_left_out_and_why() {
+fn docs_list_the_skipped_py_consul_tests_with_reasons() {
     let list = fs::read_to_string(fixture("left-out.txt")).unwrap();
     let documentation = fs::read_to_string(repository().join("docs/compatibility.md")).unwrap();
-    let (_, table) =
-        documentation.split_once("| skipped tests | reason |\n|---|---|\n").unwrap();
+    let (_, table) = documentation.split_once("| skipped tests | reason |\n|---|---|\n").unwrap();
     let told: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).collect();
     let reasons = list.lines().filter(|line| !line.starts_with(' '));
     assert_eq!(told, reasons.map(|reason| format!("| {reason} |")).collect::<Vec<_>>());

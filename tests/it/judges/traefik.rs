@@ -1,4 +1,4 @@
-//! Traefik routes requests by the catalog and by keys, configured as for Consul.
+//! Traefik, configured as for Consul, routes requests using its catalog and KV providers.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -11,11 +11,11 @@ use super::conda_program;
 use crate::support::machine::{Machine, PATIENCE, formed, request};
 use crate::support::{Running, bare_command, eventually, loopback, target};
 
-/// Where Traefik listens on its machine, for requests and for its own API.
+/// Traefik's ports for proxied requests and for its own API.
 const PORT: u16 = 8080;
 const API_PORT: u16 = 8081;
 
-/// Traefik beside an agent.
+/// A Traefik process on an agent's machine.
 struct Traefik<'a> {
     machine: &'a Machine,
     _process: Running,
@@ -39,7 +39,7 @@ impl<'a> Traefik<'a> {
         Self { machine, _process: Running::start("traefik", &mut command), _folder: folder }
     }
 
-    /// Waits until a service has these servers, and a request for `/web` is answered by one of them.
+    /// Waits until the service has exactly these servers and one of them responds to a request for `/web`.
     #[track_caller]
     fn routes_to(&self, service: &str, instances: &[Ipv4Addr]) {
         let wanted: BTreeSet<String> = instances.iter().map(|address| url(*address)).collect();
@@ -68,7 +68,7 @@ fn url(address: Ipv4Addr) -> String {
     format!("http://{address}:{}", target::PORT)
 }
 
-/// A server and a client, and the addresses of two instances that answer.
+/// Starts a server, a client and two HTTP service instances. Returns the machines and the instances' addresses.
 fn cluster() -> ([Machine; 2], [Ipv4Addr; 2]) {
     let server = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     let client = Machine::agent("m2", &["-retry-join", &server.address.to_string()]).started();
@@ -116,7 +116,7 @@ fn traefik_follows_the_catalog_by_blocking_queries() {
 
 #[test]
 #[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
-fn traefik_follows_its_configuration_in_keys() {
+fn traefik_follows_its_configuration_in_the_kv_store() {
     let ([server, client], [one, two]) = cluster();
     let put = |key: &str, value: &str| assert!(server.put(&format!("/v1/kv/traefik/http/{key}"), value));
     put("services/web/loadbalancer/servers/0/url", &url(one));

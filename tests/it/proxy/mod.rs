@@ -1,4 +1,4 @@
-//! `corediscover proxy` with the real HAProxy: who answers at which URL, and what happens to clients when something changes.
+//! Tests `corediscover proxy` with the real HAProxy: routing, and the effect of changes on clients.
 
 mod peers;
 mod ports;
@@ -16,7 +16,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
-use self::peers::{REQUEST_WAIT, Visitor, head, instance, serve};
+use self::peers::{HttpClient, REQUEST_WAIT, head, instance, serve};
 use crate::docs::shell_lines;
 use crate::support::docker::{docker, unique_name};
 use crate::support::etcd::tls_file;
@@ -29,7 +29,7 @@ const HTTP: u16 = 8080;
 const HTTPS: u16 = 8443;
 const STATISTICS: u16 = 1936;
 
-/// A proxy and the agent that it asks.
+/// A proxy and its agent.
 struct Proxy {
     machine: Machine,
     process: Running,
@@ -60,7 +60,7 @@ impl Proxy {
         fs::read_to_string(self.folder.path().join("log")).unwrap()
     }
 
-    /// Registers an instance that runs on the machine; `more` has further fields.
+    /// Registers an instance at the machine's address. `more` has additional fields for the registration.
     #[track_caller]
     fn register(&self, id: &str, name: &str, port: u16, more: Value) {
         let mut body = json!({ "ID": id, "Name": name, "Port": port, "Address": self.machine.address });
@@ -74,30 +74,30 @@ impl Proxy {
     }
 
     fn get(&self, host: &str, path: &str) -> Option<(u16, String)> {
-        Visitor::new(self.machine.socket(HTTP)).get("", host, path)
+        HttpClient::new(self.machine.socket(HTTP)).get("", host, path)
     }
 
-    /// Waits until an instance with this name answers; returns the request that it got.
+    /// Waits until the instance `name` responds, and returns the request that it received.
     #[track_caller]
     fn answers(&self, host: &str, path: &str, name: &str) -> String {
-        eventually(PATIENCE, &format!("{name} answers at http://{host}{path}: {}", self.log()), || {
+        eventually(PATIENCE, &format!("{name} responds at http://{host}{path}: {}", self.log()), || {
             let (status, body) = self.get(host, path)?;
             let request = body.strip_prefix(name)?.strip_prefix('\n')?;
             (status == 200).then(|| request.to_owned())
         })
     }
 
-    /// Waits until HAProxy answers with this status by itself.
+    /// Waits until HAProxy itself responds with this status and a body that contains `text`.
     #[track_caller]
     fn refuses(&self, host: &str, status: u16, text: &str) {
-        eventually(PATIENCE, &format!("http://{host}/ is answered with {status}"), || {
+        eventually(PATIENCE, &format!("http://{host}/ returns {status}"), || {
             self.get(host, "/").filter(|(found, body)| *found == status && body.contains(text))
         });
     }
 
-    /// The process that was started to run HAProxy.
+    /// The PID of the proxy's child process, which runs HAProxy.
     fn haproxy(&self) -> Option<Pid> {
-        // Each thread has its own children.
+        // /proc lists children per thread.
         let tasks = fs::read_dir(format!("/proc/{}/task", self.process.id())).ok()?;
         let children =
             tasks.flatten().filter_map(|task| fs::read_to_string(task.path().join("children")).ok());
@@ -105,7 +105,7 @@ impl Proxy {
     }
 }
 
-/// `curl` with these arguments; returns the body.
+/// Runs `curl` and returns the response body.
 #[track_caller]
 fn curl(arguments: &[&str]) -> String {
     let (code, text, errors) = said(&bare_command("curl").args(["-sSk"]).args(arguments).output().unwrap());
@@ -128,7 +128,7 @@ fn services_are_reached_by_name_port_and_tags_in_any_domain() {
     }
     proxy.refuses("other.example.com", 404, "No service has this name");
 
-    // A second instance on the same node gets its share.
+    // A second instance on the same node also receives requests.
     proxy.register("m1:web-2:80", "Web", instance(address, "two"), json!({}));
     proxy.answers("web.example.com", "/", "two");
     proxy.answers("web.example.com", "/", "one");
@@ -142,9 +142,9 @@ fn services_are_reached_by_name_port_and_tags_in_any_domain() {
     proxy.register("shop", "shop", instance(address, "shop"), json!({ "Tags": tags }));
     let request = proxy.answers("shop.example.com", "/api/cart", "shop");
     assert!(request.starts_with("GET /cart HTTP/1.1\r\n"), "{request}");
-    let (_, body) = Visitor::new((address, port).into()).get("", "any", "/").unwrap();
+    let (_, body) = HttpClient::new((address, port).into()).get("", "any", "/").unwrap();
     assert!(body.starts_with("shop\nGET / "), "{body}");
-    eventually(PATIENCE, "what is not carried out is named", || {
+    eventually(PATIENCE, "the unsupported option is logged", || {
         proxy.log().contains("`allow=ip:10.0.0.0/8` is not supported").then_some(())
     });
 
@@ -167,7 +167,7 @@ fn no_request_fails_while_instances_and_services_come_and_go() {
     let address = proxy.machine.address;
     let ports: Vec<u16> = (0..4).map(|number| instance(address, &format!("web-{number}"))).collect();
     let name = |change: usize| format!("web-{}", change % ports.len());
-    // One that is registered although nothing listens there.
+    // Register an instance on a port where nothing listens.
     let nobody = TcpListener::bind((address, 0)).unwrap().local_addr().unwrap().port();
     proxy.register("dead", "web", nobody, json!({}));
     proxy.register(&name(0), "web", ports[0], json!({}));
@@ -175,7 +175,7 @@ fn no_request_fails_while_instances_and_services_come_and_go() {
 
     let (stop, requests) = (AtomicBool::new(false), AtomicUsize::new(0));
     let visit = |keeps: bool| {
-        let mut visitor = Visitor::new(proxy.machine.socket(HTTP));
+        let mut visitor = HttpClient::new(proxy.machine.socket(HTTP));
         while !stop.load(Ordering::Relaxed) {
             let answer = visitor.get("", "web.example.com", "/");
             assert_eq!(answer.as_ref().map(|(status, _)| *status), Some(200), "{answer:?}");
@@ -205,16 +205,16 @@ fn no_request_fails_while_instances_and_services_come_and_go() {
         let changed = changes.join();
         stop.store(true, Ordering::Relaxed);
         for visitor in visitors {
-            visitor.join().expect("every request is answered");
+            visitor.join().expect("every request succeeds");
         }
-        changed.expect("the changes arrive");
+        changed.expect("the proxy applies all changes");
     });
     let configurations = proxy.log().matches("(configuration ").count();
-    assert!((3..=6).contains(&configurations), "only new services need one: {}", proxy.log());
+    assert!((3..=6).contains(&configurations), "only new services need a reload: {}", proxy.log());
 }
 
 #[test]
-fn a_get_that_an_instance_drops_is_sent_to_another_one_unless_that_is_turned_off() {
+fn dropped_get_is_retried_on_another_instance_unless_disabled() {
     for (flags, wanted) in [(&[][..], &[200][..]), (&["--no-resend"], &[200, 502])] {
         let proxy = Proxy::start(flags);
         let address = proxy.machine.address;
@@ -239,7 +239,7 @@ fn a_get_that_an_instance_drops_is_sent_to_another_one_unless_that_is_turned_off
 }
 
 #[test]
-fn a_configuration_that_haproxy_refuses_never_replaces_one_that_works() {
+fn rejected_configuration_does_not_replace_the_working_one() {
     let folder = tempfile::tempdir().unwrap();
     let certificate = folder.path().join("web.pem");
     let good =
@@ -255,8 +255,8 @@ fn a_configuration_that_haproxy_refuses_never_replaces_one_that_works() {
 
     write_atomic(&certificate, b"not a certificate\n", MODE_PRIVATE).unwrap();
     proxy.register("new", "new", instance(address, "new"), json!({}));
-    eventually(PATIENCE, "HAProxy refuses it", || {
-        proxy.log().contains("HAProxy refuses its configuration").then_some(())
+    eventually(PATIENCE, "HAProxy rejects the configuration", || {
+        proxy.log().contains("HAProxy rejected its configuration").then_some(())
     });
     assert!(proxy.log().contains("web.pem"), "{}", proxy.log());
     proxy.answers("web", "/", "web");
@@ -270,18 +270,19 @@ fn a_configuration_that_haproxy_refuses_never_replaces_one_that_works() {
 }
 
 #[test]
-fn connections_outlive_a_new_configuration_and_http_2_goes_all_the_way() {
+fn websockets_survive_a_reload_and_http2_works_end_to_end() {
     let proxy = Proxy::start(&["--accept-proxy"]);
     let address = proxy.machine.address;
     proxy.register("web", "web", instance(address, "web"), json!({}));
     let from = "PROXY TCP4 192.0.2.7 192.0.2.1 1234 80\r\n";
-    let visit = |host: &str| Visitor::new(proxy.machine.socket(HTTP)).get(from, host, "/");
-    let (_, body) = eventually(PATIENCE, "web answers", || visit("web").filter(|(status, _)| *status == 200));
+    let visit = |host: &str| HttpClient::new(proxy.machine.socket(HTTP)).get(from, host, "/");
+    let (_, body) =
+        eventually(PATIENCE, "web responds", || visit("web").filter(|(status, _)| *status == 200));
     assert!(body.contains("x-forwarded-for: 192.0.2.7\r\n"), "{body}");
 
     let mut socket = BufReader::new(TcpStream::connect(proxy.machine.socket(HTTP)).unwrap());
     socket.get_ref().set_read_timeout(Some(REQUEST_WAIT)).unwrap();
-    // The key and its answer are the example of RFC 6455.
+    // The key and its accept value are the example from RFC 6455.
     let upgrade = "GET / HTTP/1.1\r\nHost: web\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
         Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n";
     socket.get_mut().write_all(format!("{from}{upgrade}").as_bytes()).unwrap();
@@ -295,7 +296,7 @@ fn connections_outlive_a_new_configuration_and_http_2_goes_all_the_way() {
     };
     echo(b"ping");
 
-    // An instance that speaks HTTP/2 alone.
+    // Start an instance that only supports HTTP/2.
     let port = TcpListener::bind((address, 0)).unwrap().local_addr().unwrap().port();
     let config = format!(
         "defaults\n  mode http\n  timeout client 2m\nfrontend greeter\n  bind {address}:{port} proto h2\n  \
@@ -306,7 +307,7 @@ fn connections_outlive_a_new_configuration_and_http_2_goes_all_the_way() {
     let _greeter =
         Running::start("an instance", bare_command("haproxy").args(["-q", "-db", "-f"]).arg(&file));
     proxy.register("greeter", "greeter", port, json!({ "Tags": ["grpc"] }));
-    eventually(PATIENCE, "the new service answers", || visit("greeter").filter(|(_, body)| body == "2.0"));
+    eventually(PATIENCE, "the new service responds", || visit("greeter").filter(|(_, body)| body == "2.0"));
     let url = format!("http://{}/", proxy.machine.socket(HTTP));
     let line = [
         "--http2-prior-knowledge",
@@ -322,33 +323,34 @@ fn connections_outlive_a_new_configuration_and_http_2_goes_all_the_way() {
 }
 
 #[test]
-fn haproxy_is_started_again_and_ends_with_the_proxy() {
+fn haproxy_is_restarted_after_a_crash_and_exits_with_the_proxy() {
     let mut proxy = Proxy::start(&[]);
     let port = instance(proxy.machine.address, "web");
     proxy.register("web", "web", port, json!({}));
     proxy.answers("web", "/", "web");
-    // HAProxy answers a moment before the proxy has seen it start, and a first start that fails is fatal.
-    eventually(PATIENCE, "the proxy has seen the start", || {
+    // HAProxy responds slightly before the proxy notices that it has started, and a failed first start is
+    // fatal.
+    eventually(PATIENCE, "the proxy logs that HAProxy has started", || {
         proxy.log().contains("HAProxy serves").then_some(())
     });
     let first = proxy.haproxy().unwrap();
     nix::sys::signal::kill(first, Signal::SIGKILL).unwrap();
-    eventually(PATIENCE, "there is another one", || proxy.haproxy().filter(|pid| *pid != first));
+    eventually(PATIENCE, "HAProxy is restarted", || proxy.haproxy().filter(|pid| *pid != first));
     proxy.answers("web", "/", "web");
 
     let address = proxy.machine.socket(HTTP);
     let is_free = || TcpListener::bind(address).ok();
     proxy.process.kill();
-    eventually(PATIENCE, "nobody listens after a SIGKILL", is_free);
+    eventually(PATIENCE, "the port is free after SIGKILL", is_free);
     let mut proxy = Proxy::start(&[]);
     let address = proxy.machine.socket(HTTP);
     proxy.refuses("web", 404, "");
     proxy.process.signal(Signal::SIGTERM);
     assert_eq!(proxy.process.exit_code(PATIENCE), Some(0), "{}", proxy.log());
-    TcpListener::bind(address).expect("nobody listens after a SIGTERM");
+    TcpListener::bind(address).expect("the port is free after SIGTERM");
 }
 
-/// Runs the proxy without an agent until it ends; returns what it says.
+/// Runs a command that must exit with status 1, and returns its stderr.
 #[track_caller]
 fn refused(command: &mut Command) -> String {
     let (code, _, errors) = said(&command.output().unwrap());
@@ -357,15 +359,15 @@ fn refused(command: &mut Command) -> String {
 }
 
 #[test]
-fn what_is_missing_or_in_use_is_named_with_the_remedy() {
-    // Programs in the system's folders are found without a PATH, so HAProxy is hidden.
+fn startup_errors_name_the_cause_and_give_a_hint() {
+    // The proxy searches the system directories even without PATH, so hide the HAProxy binary.
     let script = "/bin/mount --bind /dev/null /usr/sbin/haproxy && PATH=/none exec \"$0\" proxy";
     let program = binary().display().to_string();
     let errors = refused(bare_command("unshare").args(["--mount", "/bin/sh", "-c", script, &program]));
     assert!(errors.contains("HAProxy is missing") && errors.contains("hint: install HAProxy"), "{errors}");
 
     let errors = refused(corediscover().args(["proxy", "--certificate", "/no/such.pem"]));
-    assert!(errors.contains("/no/such.pem") && errors.contains("hint: --certificate names"), "{errors}");
+    assert!(errors.contains("/no/such.pem") && errors.contains("hint: --certificate takes"), "{errors}");
 
     let machine = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
@@ -382,7 +384,7 @@ struct Image(String);
 
 impl Image {
     fn build() -> Self {
-        // Links are followed: /lib is one on this machine, and would not be in the image.
+        // Follow symlinks: /lib is a symlink on this machine, but not in the image.
         let script =
             r#"tar -ch /usr/sbin/haproxy $(ldd /usr/sbin/haproxy | grep -o '/[^ ]*') | docker import - "$0""#;
         let name = unique_name("haproxy");
@@ -394,13 +396,13 @@ impl Image {
 
 impl Drop for Image {
     fn drop(&mut self) {
-        // Only fails if a test has left a container, which is reported by itself.
+        // Only fails if a test left a container behind, which is reported separately.
         drop(Command::new("docker").args(["image", "rm", &self.0]).output());
     }
 }
 
 #[test]
-fn haproxy_runs_from_its_image_too() {
+fn haproxy_runs_from_a_docker_image() {
     let image = Image::build();
     let mut proxy = Proxy::start(&["--image", &image.0]);
     let address = proxy.machine.address;
@@ -415,12 +417,12 @@ fn haproxy_runs_from_its_image_too() {
 }
 
 #[test]
-fn the_first_lines_of_the_manual_lead_to_a_service() {
+fn quick_start_in_the_manual_reaches_a_service() {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/proxy.md")).unwrap();
     let (first, _) = page.split_once("\n## ").unwrap();
     let lines: Vec<String> = shell_lines(first).into_iter().filter(|line| !line.is_empty()).collect();
-    let [run, register, ask] = &lines[..] else { panic!("three lines: {lines:?}") };
-    // A machine of its own, on which all ports are free.
+    let [run, register, ask] = &lines[..] else { panic!("expected three lines: {lines:?}") };
+    // Use a separate network namespace, in which all ports are free.
     let network = Network::new(1, 1);
     let _inside = network.enter_machine(0);
     serve(TcpListener::bind("127.0.0.1:8000").unwrap(), "a first service");

@@ -1,13 +1,13 @@
-//! What is on both sides of the proxy: instances of services, and clients.
+//! Service instances and clients for the proxy tests.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-/// Timeout of a request. HAProxy answers by itself after the timeouts of its configuration.
+/// The request timeout. HAProxy sends its own response when one of its configured timeouts expires.
 pub(super) const REQUEST_WAIT: Duration = Duration::from_mins(1);
 
-/// The lines up to an empty one; `None` at the end of the connection.
+/// Reads an HTTP head, up to the empty line. Returns `None` if the connection is closed first.
 pub(super) fn head(reader: &mut BufReader<TcpStream>) -> Option<String> {
     let mut head = String::new();
     loop {
@@ -19,7 +19,7 @@ pub(super) fn head(reader: &mut BufReader<TcpStream>) -> Option<String> {
     }
 }
 
-/// Starts an instance of a service, which answers with its name and the request; returns its port.
+/// Starts a service instance that responds with its name and the request. Returns its port.
 pub(super) fn instance(address: Ipv4Addr, name: &str) -> u16 {
     let listener = TcpListener::bind((address, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -37,7 +37,7 @@ pub(super) fn serve(listener: TcpListener, name: &str) {
     });
 }
 
-/// Answers the requests of a connection. After an upgrade it sends back what it gets.
+/// Serves the requests on one connection. After a WebSocket upgrade, echoes all bytes.
 fn answer(mut stream: TcpStream, name: &str) -> Option<()> {
     let mut reader = BufReader::new(stream.try_clone().ok()?);
     loop {
@@ -58,18 +58,19 @@ fn answer(mut stream: TcpStream, name: &str) -> Option<()> {
     }
 }
 
-/// A client that keeps its connection until the server closes it.
-pub(super) struct Visitor {
+/// An HTTP client that reuses its connection until the server closes it.
+pub(super) struct HttpClient {
     address: SocketAddr,
     pub(super) connection: Option<BufReader<TcpStream>>,
 }
 
-impl Visitor {
+impl HttpClient {
     pub(super) fn new(address: SocketAddr) -> Self {
         Self { address, connection: None }
     }
 
-    /// Sends a GET, with `first` before it on a new connection; returns status and body.
+    /// Sends a GET request and returns the status and body. On a new connection, `first` is sent before the
+    /// request.
     pub(super) fn get(&mut self, first: &str, host: &str, path: &str) -> Option<(u16, String)> {
         let mut connection = if let Some(connection) = self.connection.take() {
             connection

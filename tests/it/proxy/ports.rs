@@ -1,4 +1,4 @@
-//! TCP routes: their sections in the configuration, and instances that are at the proxy's own listeners.
+//! Tests TCP routes: their configuration sections, and instances whose address is one of the proxy's listeners.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,14 +6,14 @@ use std::net::TcpListener;
 
 use serde_json::json;
 
-use super::peers::{Visitor, instance, serve};
+use super::peers::{HttpClient, instance, serve};
 use super::{HTTP, Proxy, STATISTICS, curl};
 use crate::support::eventually;
 use crate::support::machine::PATIENCE;
 
-/// HAProxy 3.3 and later refuse two sections with one name, even a frontend and a backend.
+/// HAProxy 3.3 and later reject two sections with the same name, even a frontend and a backend.
 #[test]
-fn all_sections_have_different_names_and_a_port_keeps_its_name_in_the_metrics() {
+fn section_names_are_unique_and_tcp_ports_keep_their_metric_names() {
     let directory = tempfile::tempdir().unwrap();
     let proxy = Proxy::start(&["--run-dir", directory.path().to_str().unwrap()]);
     let address = proxy.machine.address;
@@ -29,7 +29,9 @@ fn all_sections_have_different_names_and_a_port_keeps_its_name_in_the_metrics() 
         "urlprefix-/rpc proto=grpc",
     ];
     proxy.register("db", "db", instance(address, "db"), json!({ "Tags": tags }));
-    eventually(PATIENCE, "the port is served", || Visitor::new((address, 5432).into()).get("", "any", "/"));
+    eventually(PATIENCE, "the port is served", || {
+        HttpClient::new((address, 5432).into()).get("", "any", "/")
+    });
     let mut ports = 0;
     for file in fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().path()) {
         if file.extension().is_some_and(|extension| extension == "cfg") {
@@ -45,7 +47,7 @@ fn all_sections_have_different_names_and_a_port_keeps_its_name_in_the_metrics() 
         }
     }
     assert!(ports > 0, "no configuration has the port");
-    eventually(PATIENCE, "the metrics have both sides of the port", || {
+    eventually(PATIENCE, "the metrics include the port's frontend and backend", || {
         let metrics = curl(&[&format!("http://{}/metrics", proxy.machine.socket(STATISTICS))]);
         let has =
             |side: &str| metrics.contains(&format!("haproxy_{side}_sessions_total{{proxy=\"tcp:5432\"}}"));
@@ -60,7 +62,9 @@ fn the_proxy_never_connects_to_its_own_listeners() {
     let logs = |part: &str| eventually(PATIENCE, part, || proxy.log().contains(part).then_some(()));
     let tags = json!({ "Tags": ["urlprefix-:5432 proto=tcp"] });
     proxy.register("db-1", "db", instance(address, "db"), tags.clone());
-    eventually(PATIENCE, "the port is served", || Visitor::new((address, 5432).into()).get("", "any", "/"));
+    eventually(PATIENCE, "the port is served", || {
+        HttpClient::new((address, 5432).into()).get("", "any", "/")
+    });
     proxy.register("web", "web", instance(address, "web"), json!({}));
     proxy.answers("web", "/", "web");
 
@@ -76,7 +80,7 @@ fn the_proxy_never_connects_to_its_own_listeners() {
         assert_eq!(body.matches("x-forwarded-for").count(), 1, "{body}");
     }
 
-    // The proxy gives the port up, so that the instance can start.
+    // The proxy releases the port so that the instance can bind it.
     proxy.register("db-2", "db", 5432, tags);
     let message = "port 5432 is not served on this machine";
     logs(message);

@@ -1,4 +1,4 @@
-//! A mock agent that answers a registrator's requests as Consul does.
+//! A mock agent that responds to a registrator's requests as Consul does.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read, Write};
@@ -30,7 +30,7 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    /// Listens on its own address.
+    /// Starts a mock agent on a unique loopback address.
     pub(crate) fn start() -> Self {
         let listener = TcpListener::bind((loopback(), 0)).unwrap();
         let agent = Self { address: listener.local_addr().unwrap(), state: Arc::default() };
@@ -52,7 +52,7 @@ impl Agent {
                     state.connections.push(connection);
                 }
                 let state = Arc::clone(&state);
-                std::thread::spawn(move || converse(stream.try_clone().unwrap(), stream, &state));
+                std::thread::spawn(move || serve_connection(stream.try_clone().unwrap(), stream, &state));
             }
         });
     }
@@ -64,7 +64,7 @@ impl Agent {
         std::thread::spawn(move || {
             for stream in listener.incoming() {
                 let (stream, state) = (stream.unwrap(), Arc::clone(&state));
-                std::thread::spawn(move || converse(stream.try_clone().unwrap(), stream, &state));
+                std::thread::spawn(move || serve_connection(stream.try_clone().unwrap(), stream, &state));
             }
         });
     }
@@ -107,12 +107,12 @@ impl Agent {
         state.checks.clear();
     }
 
-    /// Answers every request with status 500, or works again.
+    /// Sets whether every request fails with status 500.
     pub(crate) fn set_failing(&self, is_failing: bool) {
         self.state.lock().is_failing = is_failing;
     }
 
-    /// Refuses registrations with this id.
+    /// Rejects registrations with this ID.
     pub(crate) fn refuse(&self, id: &str) {
         self.state.lock().refused_ids.push(id.to_owned());
     }
@@ -132,7 +132,7 @@ impl Agent {
         self.state.lock().services.get(id).cloned()
     }
 
-    /// The ids of services that contain `text`.
+    /// The IDs of the registered services, filtered by the substring `text`.
     pub(crate) fn ids_with(&self, text: &str) -> Vec<String> {
         self.state.lock().services.keys().filter(|id| id.contains(text)).cloned().collect()
     }
@@ -162,14 +162,14 @@ impl Agent {
 
     /// Waits until `id` is deregistered.
     #[track_caller]
-    pub(crate) fn wait_for_end_of(&self, id: &str) {
+    pub(crate) fn wait_for_removal(&self, id: &str) {
         eventually(PATIENCE, &format!("{id} is gone"), || self.service(id).is_none().then_some(()));
     }
 
-    /// Waits until DNS would return `id`, or would no longer.
+    /// Waits until [`Self::is_passing`] returns `passing` for `id`.
     #[track_caller]
     pub(crate) fn wait_for_passing(&self, id: &str, passing: bool) {
-        let what = format!("passing of {id} is {passing}");
+        let what = format!("is_passing({id}) returns {passing}");
         eventually(PATIENCE, &what, || (self.is_passing(id) == passing).then_some(()));
     }
 }
@@ -181,8 +181,8 @@ impl Drop for Agent {
     }
 }
 
-/// Answers the requests on one connection until it ends.
-fn converse(reader: impl Read, mut writer: impl Write, state: &Mutex<State>) {
+/// Serves the requests on one connection until it is closed.
+fn serve_connection(reader: impl Read, mut writer: impl Write, state: &Mutex<State>) {
     let mut reader = BufReader::new(reader);
     loop {
         let Some((request, body)) = read_request(&mut reader) else { return };

@@ -1,4 +1,5 @@
-//! Hundreds of containers that start and die at random, while the engine, the agent and the registrator are killed too.
+//! Starts and kills hundreds of containers at random, while the Docker engine, the agent and the registrator
+//! are also killed.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
@@ -10,7 +11,7 @@ use crate::support::netns::beside;
 use crate::support::{Running, corediscover, eventually};
 
 const CONTAINERS: usize = 500;
-/// Changes of containers before and after each death of a process.
+/// The number of container changes before and after each process is killed.
 const CHANGES: usize = 40;
 
 fn registrator(engine: &Engine, machine: &Machine) -> Running {
@@ -20,7 +21,7 @@ fn registrator(engine: &Engine, machine: &Machine) -> Running {
     Running::start("registrator", &mut command)
 }
 
-/// Starts, kills and restarts containers. Returns one that runs afterwards.
+/// Starts, kills and restarts containers at random. Returns the ID of a running container.
 fn change(engine: &Engine, chance: &mut Chance) -> String {
     for _ in 0..CHANGES {
         let running = engine.running();
@@ -46,7 +47,7 @@ fn registered(machine: &Machine) -> Option<BTreeMap<String, u16>> {
 }
 
 #[test]
-fn after_random_deaths_exactly_the_running_containers_are_registered() {
+fn registrations_match_running_containers_after_random_crashes() {
     let _turn = beside();
     let mut chance = Chance::new(fresh_seed());
     let engine = Engine::start();
@@ -78,13 +79,13 @@ fn after_random_deaths_exactly_the_running_containers_are_registered() {
             registrator_process = registrator(&engine, &machine);
         }
         let id = engine.service_of(&newest);
-        eventually(PATIENCE, &format!("work goes on after the death of: {victim}"), || {
+        eventually(PATIENCE, &format!("new containers are registered after killing: {victim}"), || {
             registered(&machine)?.contains_key(&id).then_some(())
         });
     }
     let running = engine.services();
     assert!(running.len() > CONTAINERS / 2 && running.keys().all(|id| id.starts_with(HOSTNAME)));
-    eventually(PATIENCE, "what runs is registered, and nothing else", || {
+    eventually(PATIENCE, "exactly the running containers are registered", || {
         (registered(&machine)? == running).then_some(())
     });
     assert!(registrator_process.is_alive());

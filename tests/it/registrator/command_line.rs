@@ -1,4 +1,4 @@
-//! The command line of gliderlabs/registrator: exit codes and error texts.
+//! Tests command-line compatibility with gliderlabs/registrator: exit codes and error messages.
 
 use std::process::Output;
 
@@ -50,12 +50,12 @@ fn other_errors_have_exit_code_one() {
     check(&["consul://a:b:c"], 1, "use host:port");
     check(&["-ip", "0.0.0.0", "consul:"], 1, "no other machine can reach this address");
     check(&["-ip", "0.0.0.0/0", "consul:"], 1, "no other machine can reach this address");
-    check(&["-ip", "10.0.0.1 172.17.0.1 ", "consul:"], 1, "this is more than one address");
+    check(&["-ip", "10.0.0.1 172.17.0.1 ", "consul:"], 1, "expected a single address");
     check(&["-compat", "all", "consul:"], 1, "the possible values are `tags-reversed` and `network-address`");
 }
 
 #[test]
-fn an_unreachable_agent_gives_exit_code_one_after_all_attempts() {
+fn exits_with_code_one_if_the_agent_stays_unreachable() {
     let output = run(&["-retry-attempts", "2", "-retry-interval", "1", "consul://127.0.0.1:1"]);
     let errors = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1));
@@ -64,12 +64,12 @@ fn an_unreachable_agent_gives_exit_code_one_after_all_attempts() {
 }
 
 #[test]
-fn a_log_that_nobody_reads_any_more_does_not_end_the_registrator() {
+fn closed_stderr_does_not_kill_the_registrator() {
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     let mut command = corediscover();
     command.args(["registrator", "-retry-attempts", "1", "-retry-interval", "1", "consul://127.0.0.1:1"]);
-    // It ends by itself, after its attempts, and not by a signal.
+    // The process exits normally after its last attempt, and is not killed by a signal.
     assert_eq!(command.stderr(writer).status().unwrap().code(), Some(1));
 }
 

@@ -1,5 +1,5 @@
-//! Real containers start, stop, pause and fail, and agents, engines and registrators fail too. The registrations must
-//! always become correct again.
+//! Tests that registrations converge while real containers start, stop, pause and fail, and while the agent,
+//! the Docker engine or the registrator fails.
 
 use corediscover::client::Client;
 use corediscover::model::acl::Secret;
@@ -34,11 +34,11 @@ fn a_plain_container_is_registered_while_it_runs() {
         })
     );
     web.tell(&["stop", "-t", "0"]);
-    agent.wait_for_end_of(&id);
+    agent.wait_for_removal(&id);
     web.tell(&["start"]);
     agent.wait_for(&id);
     web.tell(&["kill"]);
-    agent.wait_for_end_of(&id);
+    agent.wait_for_removal(&id);
     web.tell(&["start"]);
     agent.wait_for(&id);
     web.tell(&["restart", "-t", "0"]);
@@ -48,12 +48,12 @@ fn a_plain_container_is_registered_while_it_runs() {
     };
     eventually(PATIENCE, "the port after a restart is registered", port_is_right);
     web.tell(&["rm", "-f"]);
-    agent.wait_for_end_of(&id);
+    agent.wait_for_removal(&id);
     assert_eq!(agent.ids_with(&web.name), [""; 0]);
 }
 
 #[test]
-fn variables_labels_and_flags_shape_the_registration() {
+fn environment_labels_and_flags_configure_the_registration() {
     let agent = Agent::start();
     let _registrator = registrator(&agent, &["-ip", "10.1.2.3", "-tags=common"]);
     let own_id = unique_name("id");
@@ -95,7 +95,7 @@ fn renaming_a_container_changes_its_service_id() {
     docker(&["rename", &web.name, &new_name]);
     web.name = new_name;
     agent.wait_for(&id_of(&web));
-    agent.wait_for_end_of(&old);
+    agent.wait_for_removal(&old);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn internal_registers_the_containers_own_address() {
 }
 
 #[test]
-fn a_paused_container_is_hidden_until_it_continues() {
+fn paused_container_is_hidden_until_unpaused() {
     let agent = Agent::start();
     let _registrator = registrator(&agent, &[]);
     let web = Container::run("pause", &["-P"]);
@@ -121,7 +121,7 @@ fn a_paused_container_is_hidden_until_it_continues() {
     agent.wait_for_passing(&id, true);
     web.tell(&["pause"]);
     agent.wait_for_passing(&id, false);
-    assert!(agent.service(&id).is_some(), "it stays registered");
+    assert!(agent.service(&id).is_some(), "a paused container stays registered");
     web.tell(&["unpause"]);
     agent.wait_for_passing(&id, true);
 }
@@ -158,10 +158,10 @@ fn a_restarted_registrator_corrects_missed_changes() {
     let comes = Container::run("comes", &["-P"]);
     let _second = registrator(&agent, &[]);
     agent.wait_for(&id_of(&comes));
-    agent.wait_for_end_of(&id_of(&goes));
+    agent.wait_for_removal(&id_of(&goes));
     assert!(agent.service(&id_of(&stays)).is_some());
     for container in [&comes, &stays] {
-        assert_eq!(agent.ids_with(&container.name).len(), 1, "nothing doubled");
+        assert_eq!(agent.ids_with(&container.name).len(), 1, "no service is registered twice");
     }
 }
 
@@ -175,15 +175,17 @@ fn failed_requests_to_the_agent_are_retried() {
     goes.tell(&["rm", "-f"]);
     let comes = Container::run("comes", &["-P"]);
     let requests = agent.requests_with("").len();
-    eventually(PATIENCE, "more attempts", || (agent.requests_with("").len() > requests + 3).then_some(()));
+    eventually(PATIENCE, "the registrator retries", || {
+        (agent.requests_with("").len() > requests + 3).then_some(())
+    });
     assert!(agent.service(&id_of(&comes)).is_none());
     agent.set_failing(false);
     agent.wait_for(&id_of(&comes));
-    agent.wait_for_end_of(&id_of(&goes));
+    agent.wait_for_removal(&id_of(&goes));
 }
 
 #[test]
-fn one_refused_service_does_not_block_the_others() {
+fn rejected_service_does_not_block_other_services() {
     let agent = Agent::start();
     let refused = unique_name("refused");
     agent.refuse(&refused);
@@ -192,11 +194,12 @@ fn one_refused_service_does_not_block_the_others() {
     let good = Container::run("good", &["-P"]);
     agent.wait_for(&id_of(&good));
     good.tell(&["rm", "-f"]);
-    agent.wait_for_end_of(&id_of(&good));
+    agent.wait_for_removal(&id_of(&good));
     agent.refuse_none();
-    // A refused service is tried again when the agent may have changed: here it fails for a while.
+    // A rejected service is retried when the agent may have changed. Simulate that with a temporary failure.
     agent.set_failing(true);
-    // Only a failed read counts as such a change. The registrator also sends commands, for the containers of other tests.
+    // Only a failed read counts as such a change. The registrator also sends writes, for other tests'
+    // containers.
     let reads = || agent.requests_with("GET /v1/agent/services").len();
     let before = reads();
     eventually(PATIENCE, "the registrator sees the failure", || (reads() > before).then_some(()));
@@ -232,7 +235,7 @@ fn a_registrator_waits_for_an_agent_that_starts_later() {
 }
 
 #[test]
-fn after_a_lost_docker_connection_missed_changes_are_found() {
+fn catches_up_after_losing_the_docker_connection() {
     let agent = Agent::start();
     let proxy = SocketProxy::start("/var/run/docker.sock");
     let mut registrator = registrator_with(&agent, &[], &[("DOCKER_HOST", &proxy.host())]);
@@ -243,17 +246,18 @@ fn after_a_lost_docker_connection_missed_changes_are_found() {
     let comes = Container::run("comes", &["-P"]);
     proxy.mend();
     agent.wait_for(&id_of(&comes));
-    agent.wait_for_end_of(&id_of(&goes));
+    agent.wait_for_removal(&id_of(&goes));
     comes.tell(&["kill"]);
-    agent.wait_for_end_of(&id_of(&comes));
+    agent.wait_for_removal(&id_of(&comes));
     assert!(registrator.is_alive());
 }
 
 #[test]
-fn on_success_keeps_the_services_of_a_container_that_failed_by_itself() {
+fn deregister_on_success_keeps_services_of_failed_containers() {
     let agent = Agent::start();
     let _registrator = registrator(&agent, &["-deregister", "on-success"]);
-    // The container outlives the process that ends it. Otherwise that process could be killed, and `docker exec` would fail.
+    // The container waits for the `docker exec` process that triggers its exit. Otherwise that process could
+    // be killed, and `docker exec` would fail.
     let end = ["/bin/sh", "-c", "echo $$ >/end"];
     let wait = |code: u8| {
         format!(
@@ -271,15 +275,15 @@ fn on_success_keeps_the_services_of_a_container_that_failed_by_itself() {
     docker(&["wait", &fails.name]);
     succeeds.execute(&end);
     killed.tell(&["kill"]);
-    agent.wait_for_end_of(&id_of(&succeeds));
-    agent.wait_for_end_of(&id_of(&killed));
+    agent.wait_for_removal(&id_of(&succeeds));
+    agent.wait_for_removal(&id_of(&killed));
     assert!(agent.service(&id_of(&fails)).is_some());
     fails.tell(&["rm"]);
-    agent.wait_for_end_of(&id_of(&fails));
+    agent.wait_for_removal(&id_of(&fails));
 }
 
 #[test]
-fn services_of_an_earlier_engine_id_go_when_no_container_stands_for_them() {
+fn removes_orphaned_services_of_a_previous_engine_id() {
     let agent = Agent::start();
     let left = format!("{}:{}:80", hostname(), unique_name("left"));
     for (id, owner) in [(left.as_str(), "OLD:ID"), ("other-host:web:80", "THEIRS")] {
@@ -287,12 +291,12 @@ fn services_of_an_earlier_engine_id_go_when_no_container_stands_for_them() {
         agent.put_service(id, json!({ "Name": "x", "Port": 1, "Address": "10.0.0.9", "Meta": meta }));
     }
     let _registrator = registrator(&agent, &[]);
-    agent.wait_for_end_of(&left);
+    agent.wait_for_removal(&left);
     assert!(agent.service("other-host:web:80").is_some());
 }
 
 #[test]
-fn an_image_given_by_its_id_does_not_name_the_service() {
+fn image_id_is_not_used_as_the_service_name() {
     let agent = Agent::start();
     let _registrator = registrator(&agent, &[]);
     let web = Container::run("named", &["-P"]);
@@ -313,15 +317,15 @@ fn cleanup_only_removes_services_of_the_original_registrator() {
         agent.put_service(id, json!({ "Name": "x", "Port": 1, "Address": "10.0.0.9" }));
     }
     let _registrator = registrator(&agent, &["-cleanup"]);
-    agent.wait_for_end_of(&left);
+    agent.wait_for_removal(&left);
     agent.wait_for(&id_of(&web));
     for id in [running.as_str(), "by-hand", "other-host:web:80"] {
-        assert!(agent.service(id).is_some(), "{id} stays");
+        assert!(agent.service(id).is_some(), "{id} must stay registered");
     }
 }
 
 #[test]
-fn an_operators_maintenance_survives_a_new_registrator() {
+fn maintenance_set_by_an_operator_survives_a_registrator_restart() {
     let agent = Agent::start();
     let mut first = registrator(&agent, &[]);
     let web = Container::run("maintained", &["-P"]);
@@ -334,12 +338,12 @@ fn an_operators_maintenance_survives_a_new_registrator() {
     let registrations = || agent.requests_with("/service/register").len();
     let before = registrations();
     let _second = registrator(&agent, &[]);
-    eventually(PATIENCE, "it is registered again", || (registrations() > before).then_some(()));
+    eventually(PATIENCE, "the service is registered again", || (registrations() > before).then_some(()));
     assert!(!agent.is_passing(&id));
 }
 
 #[test]
-fn the_agent_may_listen_on_a_unix_socket() {
+fn connects_to_an_agent_on_a_unix_socket() {
     let agent = Agent::start();
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("agent.sock");

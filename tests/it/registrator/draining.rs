@@ -1,4 +1,4 @@
-//! `-drain`: a container that is told to stop leaves DNS while it still runs.
+//! Tests `-drain`, which removes a stopping container from DNS while it is still running.
 
 use std::process::Command;
 
@@ -9,7 +9,7 @@ use crate::support::Running;
 use crate::support::docker::Container;
 
 #[test]
-fn a_stopping_container_is_hidden_or_deregistered_until_it_is_started_again() {
+fn stopping_container_is_hidden_or_deregistered_until_restarted() {
     for how in ["maintenance", "deregister"] {
         let (agent, engine) = (Agent::start(), Engine::start());
         let _registrator = registrator_with(&agent, &["-drain", how], &[("DOCKER_HOST", &engine.host())]);
@@ -26,16 +26,16 @@ fn a_stopping_container_is_hidden_or_deregistered_until_it_is_started_again() {
 }
 
 #[test]
-fn docker_stop_deregisters_before_the_container_ends() {
+fn docker_stop_deregisters_before_the_container_exits() {
     let agent = Agent::start();
     let _registrator = registrator(&agent, &[]);
-    // The container's process ignores SIGTERM, like every first process that does not handle it.
+    // The container's process ignores SIGTERM, like any PID 1 without a handler for it.
     let web = Container::run("drain", &["-P", "-l", "SERVICE_DRAIN=deregister"]);
     let id = format!("{}:{}:80", hostname(), web.name);
     agent.wait_for(&id);
     let mut stop = Command::new("docker");
     let _stop = Running::start("docker stop", stop.args(["stop", "--time", "600", &web.name]));
-    agent.wait_for_end_of(&id);
+    agent.wait_for_removal(&id);
     assert_eq!(web.tell(&["inspect", "-f", "{{.State.Running}}"]), "true");
     web.tell(&["kill"]);
 }

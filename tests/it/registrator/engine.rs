@@ -1,5 +1,5 @@
-//! A mock Docker engine with containers in memory, which answers a registrator's requests on a unix socket. It is for tests with
-//! more containers than a machine can run.
+//! A mock Docker engine on a Unix socket that keeps its containers in memory, for tests that need more
+//! containers than a machine can run.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, Write as _};
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::agent::read_request;
 
-/// The engine's name of its machine. It may be looked up, and every machine knows this one without asking a server.
+/// The host name that the engine reports. The registrator may resolve it, and `localhost` needs no DNS server.
 pub(crate) const HOSTNAME: &str = "localhost";
 /// The first published port.
 const FIRST_PORT: u16 = 10_000;
@@ -26,9 +26,9 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    /// The running containers: by id, the name and the published port; 0 if there is none.
+    /// The name and published port (0 for none) of each running container, by ID.
     containers: BTreeMap<String, (String, u16)>,
-    /// How many containers and published ports there have been.
+    /// The number of ports allocated so far. Container IDs are derived from the ports.
     count: u16,
     /// The events since the last start, with their times.
     events: Vec<(u64, String)>,
@@ -44,7 +44,7 @@ impl State {
         FIRST_PORT + self.count
     }
 
-    fn tell(&mut self, id: &str, action: &str, attributes: &Value) {
+    fn emit(&mut self, id: &str, action: &str, attributes: &Value) {
         if self.is_down {
             return;
         }
@@ -68,7 +68,7 @@ impl Engine {
         Self::start_in(tempfile::tempdir().unwrap())
     }
 
-    /// The same with its socket in this folder, as `docker.sock`.
+    /// Starts an engine whose socket is `docker.sock` in this directory.
     pub(crate) fn start_in(folder: tempfile::TempDir) -> Self {
         let engine = Self { folder, shared: Arc::default() };
         let listener = UnixListener::bind(engine.folder.path().join("docker.sock")).unwrap();
@@ -84,7 +84,7 @@ impl Engine {
                 drop(state);
                 let shared = Arc::clone(&shared);
                 // Ends when either side closes the connection.
-                std::thread::spawn(move || drop(converse(&stream, &shared)));
+                std::thread::spawn(move || drop(serve_connection(&stream, &shared)));
             }
         });
         engine
@@ -117,7 +117,7 @@ impl Engine {
             let id = format!("{port:012x}{:052x}", 0);
             let published = if publishes { port } else { 0 };
             state.containers.insert(id.clone(), (format!("{image}-{port}"), published));
-            state.tell(&id, "start", &json!({}));
+            state.emit(&id, "start", &json!({}));
             id
         })
     }
@@ -126,23 +126,23 @@ impl Engine {
     pub(crate) fn kill(&self, id: &str) {
         self.change(|state| {
             state.containers.remove(id);
-            state.tell(id, "die", &json!({}));
+            state.emit(id, "die", &json!({}));
         });
     }
 
-    /// Restarts a container, whose port is then another one.
+    /// Restarts a container, which gets a new published port.
     pub(crate) fn restart(&self, id: &str) {
         self.change(|state| {
             let port = state.publish();
             state.containers.get_mut(id).unwrap().1 = port;
-            state.tell(id, "die", &json!({}));
-            state.tell(id, "start", &json!({}));
+            state.emit(id, "die", &json!({}));
+            state.emit(id, "start", &json!({}));
         });
     }
 
-    /// Sends a signal to a container, which goes on running.
+    /// Sends a signal to a container, which keeps running.
     pub(crate) fn signal(&self, id: &str, signal: i32) {
-        self.change(|state| state.tell(id, "kill", &json!({ "signal": signal.to_string() })));
+        self.change(|state| state.emit(id, "kill", &json!({ "signal": signal.to_string() })));
     }
 
     /// Ids of the running containers.
@@ -162,7 +162,7 @@ impl Engine {
         format!("{HOSTNAME}:{}:80", self.shared.state.lock().containers[id].0)
     }
 
-    /// Closes all connections and accepts no new ones; the containers go on.
+    /// Closes all connections and refuses new ones. The containers keep running.
     pub(crate) fn die(&self) {
         self.change(|state| {
             state.is_down = true;
@@ -187,14 +187,14 @@ impl Drop for Engine {
     }
 }
 
-/// Answers the requests on one connection until it ends.
-fn converse(mut stream: &UnixStream, shared: &Shared) -> std::io::Result<()> {
+/// Serves the requests on one connection until it is closed.
+fn serve_connection(mut stream: &UnixStream, shared: &Shared) -> std::io::Result<()> {
     let mut reader = BufReader::new(stream);
     while let Some((request, _)) = read_request(&mut reader) {
         let (path, query) = request.split_once('?').unwrap_or((request.as_str(), ""));
         let parts: Vec<&str> = path.split('/').skip(1).filter(|part| !part.starts_with("v1.")).collect();
         if parts[..] == ["events"] {
-            return tell_events(stream, query, shared);
+            return stream_events(stream, query, shared);
         }
         let (code, answer) = answer(&parts, &shared.state.lock());
         let text = answer.to_string();
@@ -240,8 +240,8 @@ fn inspected(id: &str, name: &str, port: u16) -> Value {
     })
 }
 
-/// Sends the events since the time in the query, and all that follow until the engine dies.
-fn tell_events(mut stream: &UnixStream, query: &str, shared: &Shared) -> std::io::Result<()> {
+/// Streams events, starting at the query's `since` time, until the engine is killed.
+fn stream_events(mut stream: &UnixStream, query: &str, shared: &Shared) -> std::io::Result<()> {
     stream.write_all(
         b"HTTP/1.1 200 X\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n",
     )?;

@@ -1,4 +1,5 @@
-//! Registries beside the agent's plain HTTP: keys in a real etcd through both of its APIs, keys of Consul, an agent over HTTPS.
+//! Tests the other registry backends: a real etcd through both of its APIs, Consul's KV store, and an agent
+//! over HTTPS.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -8,16 +9,16 @@ use crate::support::etcd::Etcd;
 use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::{Running, corediscover, eventually};
 
-/// Starts a registrator at 10.0.0.1.
+/// Starts a registrator with `-ip 10.0.0.1`.
 fn registrator(engine: &Engine, options: &[&str], uri: &str) -> Running {
     let mut command = corediscover();
     command.args(["registrator", "-ip", "10.0.0.1"]).args(options).arg(uri);
-    // Nobody vouches for the certificate of the agent in the test.
+    // The test agent's certificate is not signed by a trusted CA.
     command.env("DOCKER_HOST", engine.host()).env("CONSUL_HTTP_SSL_VERIFY", "false");
     Running::start("registrator", command.stdout(Stdio::null()))
 }
 
-/// The only container's service: its id, its address with the port, and the port.
+/// Returns the ID, `address:port` and port of the only container's service.
 fn service(engine: &Engine) -> (String, String, u16) {
     let (id, port) = engine.services().into_iter().next().unwrap();
     (id, format!("10.0.0.1:{port}"), port)
@@ -29,7 +30,7 @@ fn wait_for(wanted: &[(String, String)], read: impl Fn() -> Vec<(String, String)
 }
 
 #[test]
-fn etcd_has_the_keys_of_the_original_through_either_api() {
+fn writes_the_same_etcd_keys_as_gliderlabs_through_both_apis() {
     let (engine, etcd) = (Engine::start(), Etcd::start_with_v2());
     let container = engine.run();
     let (id, address, port) = service(&engine);
@@ -52,7 +53,7 @@ fn etcd_has_the_keys_of_the_original_through_either_api() {
 }
 
 #[test]
-fn with_a_lifetime_keys_expire_after_the_end_of_their_registrator() {
+fn keys_with_a_ttl_expire_after_the_registrator_is_killed() {
     let (engine, etcd) = (Engine::start(), Etcd::start_with_v2());
     engine.run();
     let (id, address, _) = service(&engine);
@@ -67,7 +68,7 @@ fn with_a_lifetime_keys_expire_after_the_end_of_their_registrator() {
     wait_for(&pairs, || etcd.pairs_v2("/services"));
     // The keys expire on etcd's clock, so real time must pass. This is a lower bound, which a slow machine cannot break.
     let later = Instant::now() + Duration::from_secs(4);
-    eventually(PATIENCE, "the keys are there after their first lifetime", || {
+    eventually(PATIENCE, "the keys outlive their first TTL", || {
         let are_there = etcd.pairs("/services/") == pairs && etcd.pairs_v2("/services") == pairs;
         (Instant::now() > later && are_there).then_some(())
     });
@@ -77,7 +78,7 @@ fn with_a_lifetime_keys_expire_after_the_end_of_their_registrator() {
 }
 
 #[test]
-fn consuls_keys_and_an_agent_over_https_are_registries_too() {
+fn registers_in_consul_kv_and_with_an_agent_over_https() {
     let engine = Engine::start();
     let machine = Machine::agent("m0", &["-server", "-bootstrap", "-https-port", "8501"]).started();
     formed(&[&machine], 1);
@@ -92,9 +93,11 @@ fn consuls_keys_and_an_agent_over_https_are_registries_too() {
         (status == 200).then(|| String::from_utf8(value).unwrap())
     };
     let instances = || machine.get("/v1/catalog/service/web")?.as_array().map(Vec::len);
-    eventually(PATIENCE, "the service is in both places", || {
+    eventually(PATIENCE, "the service is in the KV store and the catalog", || {
         (key()? == address && instances()? == 1).then_some(())
     });
     engine.kill(&container);
-    eventually(PATIENCE, "and in none", || (key().is_none() && instances()? == 0).then_some(()));
+    eventually(PATIENCE, "the service is removed from both", || {
+        (key().is_none() && instances()? == 0).then_some(())
+    });
 }

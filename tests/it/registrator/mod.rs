@@ -1,5 +1,5 @@
-//! The registrator: transcripts of the pure model, and the real binary between a real Docker engine and a mock agent, or the other
-//! way round.
+//! Registrator tests: transcripts of the pure model, and the real binary with a real Docker engine and a mock
+//! agent, or with a mock engine and a real agent.
 
 mod agent;
 mod churn;
@@ -27,7 +27,7 @@ fn registrator_with(agent: &agent::Agent, options: &[&str], environment: &[(&str
     Running::start("registrator", command.stdout(Stdio::null()))
 }
 
-/// Docker's name of this machine, the first part of every service id.
+/// The host name that Docker reports, which is the first part of every service ID.
 fn hostname() -> String {
     crate::support::docker::docker(&["info", "--format", "{{.Name}}"])
 }

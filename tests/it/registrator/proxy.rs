@@ -13,7 +13,7 @@ struct State {
     streams: Vec<UnixStream>,
 }
 
-/// Forwards connections until it is cut.
+/// Forwards connections until [`Self::cut`] is called.
 pub(crate) struct SocketProxy {
     folder: tempfile::TempDir,
     state: Arc<Mutex<State>>,

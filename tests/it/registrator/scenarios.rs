@@ -25,7 +25,7 @@ fn registrations_match_the_transcripts() {
     }
 }
 
-/// The test case with the model's answers filled in.
+/// Returns the test case with the model's output filled in.
 fn replay(case: &str) -> String {
     let input = case.split("\n----").next().unwrap();
     let mut rules = Rules {

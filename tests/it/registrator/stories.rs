@@ -1,4 +1,5 @@
-//! The same sequence of changes with the real engine and with the engine in memory must give the same registrations.
+//! Checks that the same container lifecycle gives the same registrations with the real and the in-memory
+//! engine.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use corediscover::tasks::Tasks;
 use super::agent::Agent;
 use crate::support::docker::{Container, IMAGE, IMAGE_NAME, unique_name};
 
-/// The operations on containers that a sequence uses.
+/// The container operations that the lifecycle test uses.
 trait Machine {
     fn engine(&self) -> Arc<dyn Engine>;
     fn hostname(&self) -> String;
@@ -110,7 +111,7 @@ impl Machine for TwinMachine {
     }
 }
 
-fn tell(machine: &mut dyn Machine) {
+fn run_lifecycle(machine: &mut dyn Machine) {
     let agent = Agent::start();
     let engine = machine.engine();
     let client = Client::new(agent.address().parse().unwrap(), Secret::default()).unwrap();
@@ -136,20 +137,20 @@ fn tell(machine: &mut dyn Machine) {
     agent.forget();
     agent.wait_for_passing(&id, true);
     machine.remove();
-    agent.wait_for_end_of(&id);
+    agent.wait_for_removal(&id);
 
     stop.cancel();
     registrator.join().unwrap().unwrap();
 }
 
 #[test]
-fn one_containers_life_with_the_real_engine() {
+fn container_lifecycle_with_the_real_engine() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let engine = Arc::new(runtime.block_on(DockerEngine::connect(None)).unwrap());
-    tell(&mut RealMachine { engine, container: None });
+    run_lifecycle(&mut RealMachine { engine, container: None });
 }
 
 #[test]
-fn one_containers_life_with_the_engine_in_memory() {
-    tell(&mut TwinMachine::default());
+fn container_lifecycle_with_the_in_memory_engine() {
+    run_lifecycle(&mut TwinMachine::default());
 }

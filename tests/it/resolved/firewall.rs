@@ -1,4 +1,4 @@
-//! A machine whose firewall drops incoming packets, as after `ufw enable`.
+//! Tests `resolved apply --docker` on a machine whose firewall drops incoming packets, as after `ufw enable`.
 
 use super::machine::Machine;
 use super::put;
@@ -7,7 +7,7 @@ use crate::support::machine::PATIENCE;
 
 const DAEMON: &str = "/etc/docker/daemon.json";
 
-/// Output of `apply --docker`, and whether it succeeded.
+/// Runs `apply --docker`, and returns whether it succeeded and its output.
 fn apply(machine: &Machine) -> (bool, String) {
     let output = machine.output(&["corediscover", "resolved", "apply", "--docker"]);
     let told = [output.stdout, output.stderr].concat();
@@ -25,10 +25,10 @@ fn firewall(machine: &Machine, rules: &[&str]) {
     }
 }
 
-/// The command in the error's hint.
+/// Extracts the command from the error's hint.
 #[track_caller]
 fn hint(told: &str) -> &str {
-    let (_, hint) = told.split_once("hint: `").unwrap_or_else(|| panic!("no hint: {told}"));
+    let (_, hint) = told.split_once("hint: run `").unwrap_or_else(|| panic!("no hint: {told}"));
     hint.split_once('`').unwrap().0
 }
 
@@ -49,7 +49,7 @@ fn bridge(machine: &Machine) {
 }
 
 #[test]
-fn docker_does_not_get_a_resolver_that_a_firewall_blocks() {
+fn docker_is_not_configured_if_a_firewall_blocks_the_resolver() {
     let (machine, _elsewhere) = Machine::boot();
     let _agent = machine.start_agent();
     firewall(&machine, &["-A INPUT -i lo -j ACCEPT", "-P INPUT DROP"]);
@@ -59,7 +59,7 @@ fn docker_does_not_get_a_resolver_that_a_firewall_blocks() {
     // If Docker's default bridge does not exist, user-defined networks are tested.
     let (done, told) = apply(&machine);
     assert!(
-        !done && told.contains("traffic that comes over br-…") && told.contains("hint: `iptables -I "),
+        !done && told.contains("traffic that arrives on br-…") && told.contains("hint: run `iptables -I "),
         "{told}"
     );
     bridge(&machine);
@@ -67,16 +67,20 @@ fn docker_does_not_get_a_resolver_that_a_firewall_blocks() {
     assert!(!done, "{told}");
     for part in [
         "containers cannot reach the resolver at 169.254.53.1:53, so Docker was not configured to use it",
-        "a firewall on this machine blocks traffic that comes over docker0",
-        "hint: `iptables -I INPUT -i docker0 -d 169.254.53.1 ",
+        "a firewall on this machine blocks traffic that arrives on docker0",
+        "hint: run `iptables -I INPUT -i docker0 -d 169.254.53.1 ",
     ] {
         assert!(told.contains(part), "`{part}` is not in {told}");
     }
     assert_eq!(machine.text(DAEMON).unwrap(), daemon);
-    assert_eq!(machine.run(&["dig", "+short", "@169.254.53.1", "web.service.consul"]), "10.1.2.3", "over lo");
-    assert_eq!(links(&machine), ["lo", "up0", "cdns0", "docker0"], "what asked is gone");
+    assert_eq!(
+        machine.run(&["dig", "+short", "@169.254.53.1", "web.service.consul"]),
+        "10.1.2.3",
+        "the resolver answers on loopback"
+    );
+    assert_eq!(links(&machine), ["lo", "up0", "cdns0", "docker0"], "the probe's links are removed");
 
-    // The hint for ufw, if that is enabled.
+    // If ufw is enabled, the hint has ufw commands.
     put(&machine, "/etc/ufw/ufw.conf", "ENABLED=yes\nLOGLEVEL=low\n");
     let (_, with_ufw) = apply(&machine);
     assert_eq!(
@@ -90,7 +94,7 @@ fn docker_does_not_get_a_resolver_that_a_firewall_blocks() {
     let (for_docker0, _) = rules.split_once(" && iptables -I INPUT -i br-+ ").unwrap();
     machine.run(&["sh", "-ec", for_docker0]);
     let (done, only_docker0) = apply(&machine);
-    assert!(!done && only_docker0.contains("traffic that comes over br-…"), "{only_docker0}");
+    assert!(!done && only_docker0.contains("traffic that arrives on br-…"), "{only_docker0}");
     assert_eq!(machine.text(DAEMON).unwrap(), daemon);
     assert_eq!(hint(&only_docker0), rules);
     machine.run(&["sh", "-ec", rules]);
@@ -100,7 +104,7 @@ fn docker_does_not_get_a_resolver_that_a_firewall_blocks() {
         machine.text(DAEMON).unwrap(),
         daemon.replace("[\"10.0.0.2\"]", "[\"169.254.53.1\", \"10.0.0.2\"]")
     );
-    assert_eq!(links(&machine), ["lo", "up0", "cdns0", "docker0"], "what asked is gone");
+    assert_eq!(links(&machine), ["lo", "up0", "cdns0", "docker0"], "the probe's links are removed");
     assert_eq!(machine.resolved(&["apply", "--docker"]), "");
 }
 
@@ -126,7 +130,7 @@ fn the_hint_for_nftables_uses_the_blocking_chain() {
 }
 
 #[test]
-fn the_firewall_test_does_not_use_a_containers_address() {
+fn firewall_probe_does_not_take_a_container_address() {
     let (machine, _elsewhere) = Machine::boot();
     let _agent = machine.start_agent();
     bridge(&machine);
@@ -140,7 +144,7 @@ fn the_firewall_test_does_not_use_a_containers_address() {
         machine.run(&line.split(' ').collect::<Vec<_>>());
     }
     let neighbour = ["ip", "-4", "neighbour", "show", "172.17.255.254"];
-    eventually(PATIENCE, "the machine knows the container", || {
+    eventually(PATIENCE, "the container is in the neighbour table", || {
         machine.output(&[
             "ip",
             "netns",
@@ -158,5 +162,5 @@ fn the_firewall_test_does_not_use_a_containers_address() {
     let before = hardware();
     let (done, told) = apply(&machine);
     assert!(done, "{told}");
-    assert_eq!(hardware(), before, "no other machine may have claimed the address");
+    assert_eq!(hardware(), before, "the probe must not claim the container's address");
 }

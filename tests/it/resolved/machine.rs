@@ -1,6 +1,6 @@
-//! A machine in namespaces, with the real systemd as its first process and the real systemd-resolved.
+//! A test machine in Linux namespaces that runs the real systemd as PID 1 and the real systemd-resolved.
 //!
-//! It only shares programs with the host, whose own resolver is not affected. See `machine.sh`.
+//! It shares only binaries with the host, whose resolver is not affected. See `machine.sh`.
 
 use std::fs::File;
 use std::net::{SocketAddr, UdpSocket};
@@ -20,9 +20,9 @@ use crate::support::{Running, bare_command, binary, eventually};
 const PACKAGES: &[&str] = &["systemd-resolved", "libnss-resolve"];
 /// Locations of control groups: the unified hierarchy, or two parts of the hybrid one.
 const CONTROL_GROUPS: &[&str] = &["/sys/fs/cgroup", "/sys/fs/cgroup/systemd", "/sys/fs/cgroup/unified"];
-/// Address of the DNS server for all other names, on the machine's network.
+/// The address of the upstream DNS server, on the machine's network.
 pub(super) const UPSTREAM: &str = "10.99.0.53";
-/// That server's answer for every name outside the domain.
+/// The upstream server's answer for every name outside the `consul` domain.
 pub(super) const ELSEWHERE: &str = "192.0.2.1";
 
 /// A machine that is stopped when the test ends.
@@ -30,18 +30,19 @@ pub(super) struct Machine {
     booted: Running,
     /// The name of its control group.
     group: String,
-    /// The process id of its first process on the host.
+    /// The PID of its init process, as seen from the host.
     init: u32,
     agent: Mutex<Option<Running>>,
     _folder: tempfile::TempDir,
 }
 
 impl Machine {
-    /// Starts a machine, and a DNS server for other names on its network.
-    pub(super) fn boot() -> (Self, Asked) {
+    /// Boots a machine and starts an upstream DNS server on its network. Returns the machine and that
+    /// server's query log.
+    pub(super) fn boot() -> (Self, QueryLog) {
         assert!(
             nix::unistd::geteuid().is_root(),
-            "this test boots systemd in namespaces, which only root may: run the tests as root"
+            "this test boots systemd in namespaces, which requires root: run the tests as root"
         );
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path().join("root");
@@ -57,55 +58,56 @@ impl Machine {
             .stdout(log.try_clone().unwrap())
             .stderr(log);
         let mut booted = Running::start("unshare (util-linux)", &mut command);
-        let init = eventually(PATIENCE, "the machine has a first process", || child_of(booted.id()));
+        let init = eventually(PATIENCE, "the machine's init process starts", || child_of(booted.id()));
         let release = format!("/proc/{init}/root/etc/os-release");
-        eventually(PATIENCE, "the machine has a root of its own", || {
+        eventually(PATIENCE, "the machine switches to its own root", || {
             let said = std::fs::read_to_string(folder.path().join("log")).unwrap();
-            assert!(booted.is_alive(), "the machine does not boot: {said}");
+            assert!(booted.is_alive(), "the machine failed to boot: {said}");
             (std::fs::read_to_string(&release).ok()? == "ID=test\n").then_some(())
         });
         let machine = Self { booted, group, init, agent: Mutex::new(None), _folder: folder };
         eventually(PATIENCE, "systemd-resolved runs", || {
             machine.output(&["systemctl", "is-active", "systemd-resolved"]).status.success().then_some(())
         });
-        let asked = machine.listen(&format!("{UPSTREAM}:53"), answer_from_elsewhere);
+        let asked = machine.listen(&format!("{UPSTREAM}:53"), answer_as_upstream);
         machine.run(&["resolvectl", "dns", "up0", UPSTREAM]);
         (machine, asked)
     }
 
-    /// Starts an agent with the service `web` at 10.1.2.3. Returns the queries that the resolver sends to it.
-    pub(super) fn start_agent(&self) -> Asked {
+    /// Starts an agent with the service `web` at 10.1.2.3. Returns the log of the queries that the resolver
+    /// sends to it.
+    pub(super) fn start_agent(&self) -> QueryLog {
         let configuration = self.path("/tmp/agent.json");
         let service = r#"{"services": [{"name": "web", "address": "10.1.2.3", "port": 80}]}"#;
         File::create(configuration)
             .and_then(|mut file| std::io::Write::write_all(&mut file, service.as_bytes()))
             .unwrap();
-        // The agent is a child of nsenter, and has to end with it.
+        // The agent is a child of nsenter and must exit with it.
         let mut command = self.command(&["setpriv", "--pdeathsig", "KILL"]);
         command.args(["corediscover", "agent", "-dev", "-node", "m1", "-dns-port", "8601"]);
         command.args(["-config-file", "/tmp/agent.json"]).stdout(Stdio::null()).stderr(Stdio::null());
         *self.agent.lock().unwrap() = Some(Running::start("the agent", &mut command));
-        eventually(PATIENCE, "the agent knows its service", || {
+        eventually(PATIENCE, "the agent resolves its service", || {
             let answer = self.output(&["dig", "+short", "-p", "8601", "@127.0.0.1", "web.service.consul"]);
             (answer.stdout == b"10.1.2.3\n").then_some(())
         });
-        self.listen("127.0.0.1:8600", ask_the_agent)
+        self.listen("127.0.0.1:8600", forward_to_agent)
     }
 
-    /// Kills the agent; the recording proxy before it no longer answers.
+    /// Kills the agent. The recording proxy in front of it then stops answering.
     pub(super) fn kill_agent(&self) {
         *self.agent.lock().unwrap() = None;
-        eventually(PATIENCE, "the agent is gone", || {
+        eventually(PATIENCE, "the agent has stopped", || {
             (!self.output(&["corediscover", "members"]).status.success()).then_some(())
         });
     }
 
-    /// The path of a machine's file on the host.
+    /// Translates a path on the machine to a path on the host.
     pub(super) fn path(&self, path: &str) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root{path}", self.init))
     }
 
-    /// The text of a file on the machine.
+    /// Reads a file on the machine.
     pub(super) fn text(&self, path: &str) -> Option<String> {
         std::fs::read_to_string(self.path(path)).ok()
     }
@@ -156,14 +158,14 @@ impl Machine {
     }
 
     /// Opens a UDP socket on the machine that records the queries and answers them.
-    fn listen(&self, at: &str, answer: fn(&[u8], &str) -> Option<Vec<u8>>) -> Asked {
-        let asked = Asked::default();
+    fn listen(&self, at: &str, answer: fn(&[u8], &str) -> Option<Vec<u8>>) -> QueryLog {
+        let asked = QueryLog::default();
         let (names, at) = (asked.names.clone(), at.parse::<SocketAddr>().unwrap());
         let network = File::open(format!("/proc/{}/ns/net", self.init)).unwrap();
         let (ready, started) = std::sync::mpsc::channel();
         // The thread ends with the test process.
         std::thread::spawn(move || {
-            setns(network, CloneFlags::CLONE_NEWNET).expect("the machine's network can be entered");
+            setns(network, CloneFlags::CLONE_NEWNET).expect("cannot enter the machine's network namespace");
             let socket = UdpSocket::bind(at).unwrap();
             ready.send(()).unwrap();
             let mut buffer = [0; 2048];
@@ -176,7 +178,7 @@ impl Machine {
                 }
             }
         });
-        started.recv_timeout(PATIENCE).expect("a socket on the machine");
+        started.recv_timeout(PATIENCE).expect("the DNS socket is bound on the machine");
         asked
     }
 }
@@ -187,7 +189,7 @@ impl Drop for Machine {
         for tree in CONTROL_GROUPS {
             let path = Path::new(tree).join(&self.group);
             let end = Instant::now() + PATIENCE;
-            // The killed processes may need a moment to end.
+            // The killed processes may need a moment to exit.
             while path.exists() && Instant::now() < end {
                 remove_group(&path);
                 std::thread::park_timeout(Duration::from_millis(20));
@@ -207,21 +209,21 @@ fn remove_group(path: &Path) {
     drop(std::fs::remove_dir(path));
 }
 
-/// The names that were queried.
+/// The names that a DNS server was queried for.
 #[derive(Default)]
-pub(super) struct Asked {
+pub(super) struct QueryLog {
     names: Arc<Mutex<Vec<String>>>,
 }
 
-impl Asked {
-    /// The recorded names of the domain, and all others.
+impl QueryLog {
+    /// Clears the log, and returns the names in the `consul` domain and all other names.
     pub(super) fn take(&self) -> (Vec<String>, Vec<String>) {
         let names = std::mem::take(&mut *self.names.lock().unwrap());
         names.into_iter().partition(|name| name == "consul" || name.ends_with(".consul"))
     }
 }
 
-/// The unpacked packages, downloaded once and kept in the build folder.
+/// The directory with the unpacked packages, which are downloaded once and cached in the build directory.
 fn packages() -> &'static Path {
     static FOLDER: OnceLock<PathBuf> = OnceLock::new();
     FOLDER.get_or_init(|| {
@@ -270,8 +272,8 @@ fn name_in(question: &[u8]) -> String {
     labels.join(".")
 }
 
-/// Answers every name with the same address, except names of our domain.
-fn answer_from_elsewhere(question: &[u8], name: &str) -> Option<Vec<u8>> {
+/// The upstream server: answers NXDOMAIN for the `consul` domain, and [`ELSEWHERE`] for every other name.
+fn answer_as_upstream(question: &[u8], name: &str) -> Option<Vec<u8>> {
     let end = 12 + name.len() + 2 + 4;
     let mut answer = question.get(..end)?.to_vec();
     let is_address = answer[end - 3] == 1;
@@ -287,7 +289,7 @@ fn answer_from_elsewhere(question: &[u8], name: &str) -> Option<Vec<u8>> {
 }
 
 /// Forwards the query to the agent in the machine's network.
-fn ask_the_agent(question: &[u8], _name: &str) -> Option<Vec<u8>> {
+fn forward_to_agent(question: &[u8], _name: &str) -> Option<Vec<u8>> {
     let socket = UdpSocket::bind("127.0.0.1:0").ok()?;
     socket.set_read_timeout(Some(Duration::from_secs(5))).ok()?;
     socket.connect("127.0.0.1:8601").ok()?;

@@ -1,11 +1,11 @@
-# Boots a test machine with the real systemd, dbus and systemd-resolved. Must run in new mount, network, PID, UTS and IPC
-# namespaces. Arguments: an empty folder for the machine's root, a folder with unpacked packages that the host lacks, the
-# folder of the binary under test, and a name for the machine's control groups. The caller removes the control groups;
-# nothing else is visible outside of the namespaces.
+# Boots a test machine with the real systemd, dbus and systemd-resolved. Must run in new mount, network, PID,
+# UTS and IPC namespaces. Arguments: an empty directory for the machine's root, a directory with unpacked
+# packages that the host lacks, the directory of the binary under test, and a name for the machine's control
+# groups. The caller removes the control groups; nothing else is visible outside the namespaces.
 set -eu
 root=$1 packages=$2 binaries=$3 group=$4
 if [ "${5:-}" != inside ]; then
-  # Each machine needs its own control groups: systemd waits until all processes in its group have ended.
+  # Each machine needs its own control groups: systemd waits until all processes in its group have exited.
   for tree in /sys/fs/cgroup /sys/fs/cgroup/systemd /sys/fs/cgroup/unified; do
     [ -e "$tree/cgroup.procs" ] || continue
     mkdir "$tree/$group"
@@ -19,7 +19,7 @@ cd "$root"
 mkdir -p usr etc/systemd/system var/tmp var/log run proc sys dev tmp root old opt/bin
 chmod 1777 tmp var/tmp
 
-# The host's programs, with the packages' files on top.
+# Overlay the packages' files on the host's /usr.
 mount -t overlay -o "lowerdir=$packages:/usr" programs usr
 for folder in bin sbin lib lib64; do ln -s "usr/$folder" "$folder"; done
 mount --bind "$binaries" opt/bin

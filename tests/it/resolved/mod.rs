@@ -1,4 +1,4 @@
-//! `corediscover resolved` with the real systemd-resolved and a real agent.
+//! Tests `corediscover resolved` with the real systemd-resolved and a real agent.
 
 mod firewall;
 mod machine;
@@ -15,9 +15,9 @@ use crate::support::machine::PATIENCE;
 use crate::support::{Running, corediscover, eventually};
 use machine::{ELSEWHERE, Machine};
 
-/// Looks the name up in all ways that programs use: the resolver's own interface, the C library, and DNS.
+/// Asserts that the name resolves to `address` through `resolvectl`, the C library and the DNS stub listener.
 #[track_caller]
-fn finds(machine: &Machine, name: &str, address: &str) {
+fn assert_resolves(machine: &Machine, name: &str, address: &str) {
     let asked = machine.run(&["resolvectl", "--legend=no", "--cache=no", "query", name]);
     assert!(asked.contains(address), "{asked}");
     assert!(machine.run(&["getent", "ahostsv4", name]).starts_with(address));
@@ -39,7 +39,7 @@ fn status(machine: &Machine) -> Value {
 }
 
 #[test]
-fn in_mode_link_only_our_domain_goes_to_the_agent() {
+fn link_mode_forwards_only_the_consul_domain_to_the_agent() {
     let (machine, elsewhere) = Machine::boot();
     let agent = machine.start_agent();
     let before = machine.settings();
@@ -49,18 +49,18 @@ fn in_mode_link_only_our_domain_goes_to_the_agent() {
     machine.resolved(&["apply", "--mode", "link"]);
     elsewhere.take();
     agent.take();
-    finds(&machine, "web.service.consul", "10.1.2.3");
-    finds(&machine, "m1.node.consul", "127.0.0.1");
+    assert_resolves(&machine, "web.service.consul", "10.1.2.3");
+    assert_resolves(&machine, "m1.node.consul", "127.0.0.1");
     let service = machine.run(&["resolvectl", "query", "--type=SRV", "web.service.consul"]);
     assert!(service.contains("IN SRV 1 1 80 "), "{service}");
-    finds(&machine, "example.org", ELSEWHERE);
-    finds(&machine, "www.example.org", ELSEWHERE);
+    assert_resolves(&machine, "example.org", ELSEWHERE);
+    assert_resolves(&machine, "www.example.org", ELSEWHERE);
     assert!(!machine.output(&["getent", "hosts", "nobody.service.consul"]).status.success());
     let (ours, foreign) = agent.take();
     assert!(ours.contains(&"web.service.consul".to_owned()));
-    assert_eq!(foreign, [""; 0], "the agent was asked for these");
+    assert_eq!(foreign, [""; 0], "the agent received queries for other domains");
     let (leaked, others) = elsewhere.take();
-    assert_eq!(leaked, [""; 0], "these left the machine");
+    assert_eq!(leaked, [""; 0], "consul names leaked upstream");
     assert!(others.contains(&"example.org".to_owned()));
 
     let found = status(&machine);
@@ -68,12 +68,12 @@ fn in_mode_link_only_our_domain_goes_to_the_agent() {
         (&found["Mode"], &found["Works"], &found["Settings"]["dns of cdns0"]),
         (&Value::from("link"), &Value::from(true), &Value::from("127.0.0.1:8600"))
     );
-    assert_eq!(machine.resolved(&["apply", "--mode", "link"]), "", "nothing to change");
+    assert_eq!(machine.resolved(&["apply", "--mode", "link"]), "", "a second apply changes nothing");
     assert_eq!(machine.resolver(), resolver, "the resolver was never restarted");
 
-    // The settings of links survive a restart of the resolver.
+    // Per-link settings survive a restart of the resolver.
     machine.run(&["systemctl", "restart", "systemd-resolved"]);
-    finds(&machine, "web.service.consul", "10.1.2.3");
+    assert_resolves(&machine, "web.service.consul", "10.1.2.3");
     machine.resolved(&["remove"]);
     assert_eq!(machine.settings(), before);
     assert!(!machine.output(&["ip", "link", "show", "cdns0"]).status.success());
@@ -82,7 +82,7 @@ fn in_mode_link_only_our_domain_goes_to_the_agent() {
 }
 
 #[test]
-fn in_mode_drop_in_names_are_resolved_and_removal_is_complete() {
+fn drop_in_mode_resolves_names_and_is_removed_completely() {
     let (machine, elsewhere) = Machine::boot();
     let _agent = machine.start_agent();
     let before = machine.settings();
@@ -90,9 +90,9 @@ fn in_mode_drop_in_names_are_resolved_and_removal_is_complete() {
     machine.resolved(&["apply", "--mode", "drop-in"]);
     let resolver = machine.resolver();
     elsewhere.take();
-    finds(&machine, "web.service.consul", "10.1.2.3");
-    finds(&machine, "example.org", ELSEWHERE);
-    assert_eq!(elsewhere.take().0, [""; 0], "these left the machine");
+    assert_resolves(&machine, "web.service.consul", "10.1.2.3");
+    assert_resolves(&machine, "example.org", ELSEWHERE);
+    assert_eq!(elsewhere.take().0, [""; 0], "consul names leaked upstream");
     assert_eq!(status(&machine)["Mode"], "drop-in");
     assert_eq!(machine.resolved(&["apply", "--mode", "drop-in"]), "");
     assert_eq!(machine.resolver(), resolver, "no second restart");
@@ -100,7 +100,7 @@ fn in_mode_drop_in_names_are_resolved_and_removal_is_complete() {
     // Another mode replaces the first one.
     machine.resolved(&["apply", "--mode", "link"]);
     assert_eq!(machine.text("/run/systemd/resolved.conf.d/00-consul-dns.conf"), None);
-    finds(&machine, "web.service.consul", "10.1.2.3");
+    assert_resolves(&machine, "web.service.consul", "10.1.2.3");
 
     // systemd stops a unit that is restarted more than five times in ten seconds.
     for _ in 0..8 {
@@ -108,35 +108,35 @@ fn in_mode_drop_in_names_are_resolved_and_removal_is_complete() {
         machine.resolved(&["remove"]);
     }
     assert_eq!(machine.settings(), before);
-    finds(&machine, "example.org", ELSEWHERE);
+    assert_resolves(&machine, "example.org", ELSEWHERE);
     machine.resolved(&["apply", "--mode", "drop-in"]);
     machine.resolved(&["remove", "--no-block"]);
-    eventually(PATIENCE, "the resolver forgets", || {
+    eventually(PATIENCE, "the resolver's settings are restored", || {
         (machine.output(&["resolvectl", "dns"]).status.success() && machine.settings() == before)
             .then_some(())
     });
 }
 
 #[test]
-fn on_a_machine_that_demands_dns_over_tls_only_a_link_works_and_apply_says_so() {
+fn only_link_mode_works_if_dns_over_tls_is_required() {
     let (machine, _elsewhere) = Machine::boot();
     let _agent = machine.start_agent();
     put(&machine, "/etc/systemd/resolved.conf.d/tls.conf", "[Resolve]\nDNSOverTLS=yes\n");
     machine.run(&["systemctl", "restart", "systemd-resolved"]);
     machine.resolved(&["apply"]);
     assert_eq!(status(&machine)["Mode"], "link");
-    finds(&machine, "web.service.consul", "10.1.2.3");
+    assert_resolves(&machine, "web.service.consul", "10.1.2.3");
 
     let output = machine.output(&["corediscover", "resolved", "apply", "--mode", "drop-in"]);
     let told = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{told}");
-    assert!(told.contains("the agent answers for ") && told.contains("DNSOverTLS must be off"), "{told}");
+    assert!(told.contains("the agent resolves ") && told.contains("DNSOverTLS must be off"), "{told}");
     machine.resolved(&["apply"]);
-    finds(&machine, "web.service.consul", "10.1.2.3");
+    assert_resolves(&machine, "web.service.consul", "10.1.2.3");
 }
 
 #[test]
-fn containers_resolve_names_on_every_bridge_and_other_names_without_the_agent() {
+fn containers_resolve_on_every_bridge_and_reach_upstream_without_the_agent() {
     let (machine, elsewhere) = Machine::boot();
     let agent = machine.start_agent();
     let before = machine.settings();
@@ -151,7 +151,7 @@ fn containers_resolve_names_on_every_bridge_and_other_names_without_the_agent() 
         machine.text("/etc/docker/daemon.json").unwrap(),
         daemon.replace("[\"10.0.0.2\"]", "[\"169.254.53.1\", \"10.0.0.2\"]")
     );
-    // Docker is installed later, with a container.
+    // Simulate installing Docker later and starting a container.
     for line in [
         "ip link add docker0 type bridge",
         "ip address add 172.17.42.1/24 dev docker0",
@@ -165,8 +165,8 @@ fn containers_resolve_names_on_every_bridge_and_other_names_without_the_agent() 
     ] {
         machine.run(&line.split(' ').collect::<Vec<_>>());
     }
-    assert_eq!(machine.resolved(&["apply", "--docker"]), "", "the bridge is where it was expected");
-    assert_eq!(machine.resolver(), resolver, "no restart for that");
+    assert_eq!(machine.resolved(&["apply", "--docker"]), "", "the bridge has the expected address");
+    assert_eq!(machine.resolver(), resolver, "a new bridge needs no restart");
     let inside = |server: &str, name: &str, more: &[&str]| {
         let server = format!("@{server}");
         let mut words = vec!["ip", "netns", "exec", "box", "dig", "+short", "+tries=5", &server, name];
@@ -193,8 +193,8 @@ fn containers_resolve_names_on_every_bridge_and_other_names_without_the_agent() 
         }
         assert!(inside(server, "web.service.consul", &["SRV"]).starts_with("1 1 80 "), "{server}");
     }
-    assert_eq!(elsewhere.take().0, [""; 0], "these left the machine");
-    assert_eq!(agent.take().1, [""; 0], "the agent was asked for these");
+    assert_eq!(elsewhere.take().0, [""; 0], "consul names leaked upstream");
+    assert_eq!(agent.take().1, [""; 0], "the agent received queries for other domains");
     let found = status(&machine);
     assert_eq!((&found["Container"], &found["DockerTold"]), (&Value::from("found"), &Value::from(true)));
 
@@ -207,11 +207,13 @@ fn containers_resolve_names_on_every_bridge_and_other_names_without_the_agent() 
     assert_eq!(machine.text("/etc/docker/daemon.json").unwrap(), daemon);
     machine.run(&["ip", "link", "delete", "out"]);
     machine.run(&["ip", "link", "delete", "docker0"]);
-    eventually(PATIENCE, "the resolver is as before", || (machine.settings() == before).then_some(()));
+    eventually(PATIENCE, "the resolver's settings are restored", || {
+        (machine.settings() == before).then_some(())
+    });
 }
 
 #[test]
-fn the_user_is_reminded_until_dockerd_is_restarted() {
+fn prints_a_reminder_until_dockerd_is_restarted() {
     let (machine, _elsewhere) = Machine::boot();
     let before = machine.settings();
     let unit = "[Service]\nExecStart=/usr/bin/sleep infinity\n";
@@ -242,7 +244,7 @@ fn the_user_is_reminded_until_dockerd_is_restarted() {
     let second = dockerd();
     assert_ne!(second, first);
     let (done, told) = apply(&always);
-    assert!(done.is_empty() && !told.contains("dockerd"), "it has read them: {done}{told}");
+    assert!(done.is_empty() && !told.contains("dockerd"), "dockerd already has the setting: {done}{told}");
     assert_eq!(dockerd(), second);
 
     // Docker keeps the old DNS address until it restarts, so the resolver must keep answering there.
@@ -260,7 +262,10 @@ fn the_user_is_reminded_until_dockerd_is_restarted() {
         assert_eq!(machine.text("/etc/docker/daemon.json"), None);
     }
     let (done, told) = apply(&[]);
-    assert!(done.contains("put 169.254.53.1 first") && !told.contains("dockerd"), "it knows: {done}{told}");
+    assert!(
+        done.contains("put 169.254.53.1 first") && !told.contains("dockerd"),
+        "dockerd still has the setting: {done}{told}"
+    );
     assert!(remove().contains("until it restarts"));
     machine.run(&["systemctl", "restart", "docker"]);
     assert!(!remove().contains("dockerd"));
@@ -273,11 +278,13 @@ fn the_user_is_reminded_until_dockerd_is_restarted() {
     assert!(done.is_empty() && !told.contains("dockerd"), "{done}{told}");
     machine.run(&["systemctl", "stop", "docker"]);
     assert!(!remove().contains("dockerd"));
-    eventually(PATIENCE, "the resolver is as before", || (machine.settings() == before).then_some(()));
+    eventually(PATIENCE, "the resolver's settings are restored", || {
+        (machine.settings() == before).then_some(())
+    });
 }
 
 #[test]
-fn the_unit_works_with_few_permissions_and_undoes_everything_on_stop() {
+fn sandboxed_unit_works_and_undoes_its_changes_on_stop() {
     let (machine, _elsewhere) = Machine::boot();
     let _agent = machine.start_agent();
     let before = machine.settings();
@@ -291,17 +298,19 @@ fn the_unit_works_with_few_permissions_and_undoes_everything_on_stop() {
 
     machine.run(&["systemctl", "start", unit]);
     let log = machine.run(&["journalctl", "--no-pager", "-u", unit]);
-    assert!(log.contains("for names of consul (mode "), "{log}");
-    finds(&machine, "web.service.consul", "10.1.2.3");
+    assert!(log.contains("forwards queries for consul to ") && log.contains(" (mode "), "{log}");
+    assert_resolves(&machine, "web.service.consul", "10.1.2.3");
     assert_eq!(status(&machine)["Works"], true, "{log}");
     assert_eq!(machine.text("/etc/docker/daemon.json").unwrap(), "{\n  \"dns\": [\"169.254.53.1\"]\n}\n");
     assert_eq!(machine.run(&["dig", "+short", "@169.254.53.1", "web.service.consul"]), "10.1.2.3");
 
     machine.run(&["systemctl", "stop", unit]);
     assert!(!machine.output(&["getent", "hosts", "web.service.consul"]).status.success());
-    finds(&machine, "example.org", ELSEWHERE);
+    assert_resolves(&machine, "example.org", ELSEWHERE);
     machine.resolved(&["remove", "--docker"]);
-    eventually(PATIENCE, "the resolver is as before", || (machine.settings() == before).then_some(()));
+    eventually(PATIENCE, "the resolver's settings are restored", || {
+        (machine.settings() == before).then_some(())
+    });
 
     let judged = machine.run(&["systemd-analyze", "security", "--no-pager", unit]);
     let exposure = judged.lines().last().and_then(|line| line.split(": ").nth(1)).unwrap();
@@ -322,16 +331,16 @@ fn systemd_networkd_does_not_change_our_link() {
     machine.run(&["ip", "link", "add", "cdns9", "type", "bridge"]);
     machine.run(&["ip", "link", "set", "cdns9", "up"]);
     let state = |link: &str| machine.run(&["networkctl", "--no-pager", "status", link]);
-    eventually(PATIENCE, "the daemon configures links", || {
+    eventually(PATIENCE, "systemd-networkd configures links", || {
         state("cdns9").contains("(configured)").then_some(())
     });
 
     machine.resolved(&["apply", "--mode", "link"]);
-    eventually(PATIENCE, "the daemon knows our link", || {
+    eventually(PATIENCE, "systemd-networkd lists our link as unmanaged", || {
         state("cdns0").contains("(unmanaged)").then_some(())
     });
-    finds(&machine, "web.service.consul", "10.1.2.3");
-    finds(&machine, "example.org", ELSEWHERE);
+    assert_resolves(&machine, "web.service.consul", "10.1.2.3");
+    assert_resolves(&machine, "example.org", ELSEWHERE);
     assert_eq!(machine.resolved(&["apply", "--mode", "link"]), "");
     machine.resolved(&["remove"]);
     machine.run(&["ip", "link", "delete", "cdns9"]);
@@ -342,14 +351,14 @@ fn systemd_networkd_does_not_change_our_link() {
             .map(str::to_owned)
             .collect::<Vec<_>>()
     };
-    eventually(PATIENCE, "the resolver is as before", || {
+    eventually(PATIENCE, "the resolver's settings are restored", || {
         (names(&machine.settings()) == names(&before)).then_some(())
     });
     assert_eq!(machine.text("/run/systemd/network/00-consul-dns.network"), None);
 }
 
 #[test]
-fn impossible_requests_are_refused_with_a_hint_and_change_nothing() {
+fn invalid_requests_fail_with_a_hint_and_change_nothing() {
     let (machine, _elsewhere) = Machine::boot();
     machine.run(&["ip", "link", "add", "eth9", "type", "veth", "peer", "name", "eth8"]);
     machine.run(&["ip", "address", "add", "10.98.0.1/24", "dev", "eth9"]);
@@ -372,7 +381,7 @@ fn impossible_requests_are_refused_with_a_hint_and_change_nothing() {
         ("0.0.0.0", "0.0.0.0 stands for all addresses"),
         ("127.0.0.1", "127.0.0.1 is a loopback address"),
         ("10.98.0.1", "10.98.0.1 is on eth9, which is not a container network"),
-        ("203.0.113.9", "203.0.113.9 is on no interface, and it is not a private address"),
+        ("203.0.113.9", "203.0.113.9 is not assigned to any interface, and it is not a private address"),
     ] {
         refused_with(2, &[&apply[..], &["--docker", "--bridge", address]].concat(), error);
     }
@@ -387,7 +396,9 @@ fn impossible_requests_are_refused_with_a_hint_and_change_nothing() {
     assert_eq!(served, "[Resolve]\nDNSStubListenerExtra=169.254.53.1\n");
     machine.resolved(&["remove", "--docker"]);
     machine.run(&["ip", "address", "delete", address, "dev", link]);
-    eventually(PATIENCE, "the resolver is as before", || (machine.settings() == before).then_some(()));
+    eventually(PATIENCE, "the resolver's settings are restored", || {
+        (machine.settings() == before).then_some(())
+    });
 
     fs::create_dir_all(machine.path("/etc/docker")).unwrap();
     let damaged = "{\n  \"bip\": \"172.17.42.1/24\",\n}\n";
@@ -395,7 +406,7 @@ fn impossible_requests_are_refused_with_a_hint_and_change_nothing() {
     refused(&[&apply[..], &["--docker"]].concat(), "line 3 column 1");
     assert_eq!(machine.text("/etc/docker/daemon.json").unwrap(), damaged);
 
-    // A dockerd with another configuration file.
+    // Simulate a dockerd that uses a different configuration file.
     let dockerd = "exec -a dockerd sh -c 'while :; do sleep 60; done' sh --config-file=/etc/other.json";
     let _reading = Running::start("dockerd", &mut machine.command(&["bash", "-c", dockerd]));
     eventually(PATIENCE, "dockerd runs", || {
@@ -411,7 +422,7 @@ fn impossible_requests_are_refused_with_a_hint_and_change_nothing() {
 }
 
 #[test]
-fn an_agent_without_a_catalog_is_told_apart_from_a_dead_one_and_its_names_work_as_soon_as_it_has_one() {
+fn status_reports_a_missing_server_and_names_resolve_once_one_joins() {
     let (machine, _elsewhere) = Machine::boot();
     let agent = |flags: &str| {
         let line = format!("corediscover agent {flags}");
@@ -421,19 +432,19 @@ fn an_agent_without_a_catalog_is_told_apart_from_a_dead_one_and_its_names_work_a
     let ask = || machine.output(&["dig", "@127.0.0.1", "-p", "8600", "consul.service.consul"]).stdout;
     let _client =
         agent("-node m1 -data-dir /tmp/m1 -bind 127.0.0.1 -retry-join 127.0.0.2 -retry-interval 1s");
-    eventually(PATIENCE, "the agent says that it cannot answer", || {
+    eventually(PATIENCE, "the agent answers with SERVFAIL", || {
         String::from_utf8(ask()).unwrap().contains("status: SERVFAIL").then_some(())
     });
     machine.resolved(&["apply", "--mode", "link"]);
     let told = machine.output(&["corediscover", "resolved", "status"]);
     let text = String::from_utf8([told.stdout, told.stderr].concat()).unwrap();
-    assert!(text.contains("the agent knows no server yet"), "{text}");
+    assert!(text.contains("the agent has not found a server yet"), "{text}");
     assert!(!machine.output(&["getent", "ahostsv4", "consul.service.consul"]).status.success());
 
     let _server = agent("-node m2 -data-dir /tmp/m2 -bind 127.0.0.2 -client 127.0.0.2 -server -bootstrap");
-    eventually(PATIENCE, "the agent knows a server", || {
+    eventually(PATIENCE, "the agent finds a server", || {
         String::from_utf8(ask()).unwrap().contains("ANSWER: 1").then_some(())
     });
-    // At once: the resolver has not cached the failure.
+    // The name resolves immediately, because the resolver has not cached the failure.
     assert!(machine.run(&["getent", "ahostsv4", "consul.service.consul"]).starts_with("127.0.0.2"));
 }

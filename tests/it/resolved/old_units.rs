@@ -1,4 +1,4 @@
-//! Units that use only what systemd 219 knows, on a machine with the real systemd, which still understands them.
+//! Runs the units generated for systemd 219 on a current systemd, which still supports their directives.
 
 use std::fs;
 use std::path::Path;
@@ -35,14 +35,14 @@ fn install(machine: &Machine, flags: &[&str]) {
     machine.run(&["systemctl", "--no-block", "restart", UNIT]);
 }
 
-/// Waits until the agent serves a key.
+/// Retries a `kv` command until it succeeds and its output contains `wanted`.
 #[track_caller]
 fn until_key(machine: &Machine, words: &[&str], wanted: &str) {
     let journal = || machine.run(&["journalctl", "--no-pager", "-u", UNIT]);
     let mut all = vec![PROGRAM, "kv"];
     all.extend(words);
     let found = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        eventually(PATIENCE, "the agent answers", || {
+        eventually(PATIENCE, "the kv command succeeds", || {
             let output = machine.output(&all);
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
             (output.status.success() && text.contains(wanted)).then_some(())
@@ -52,13 +52,13 @@ fn until_key(machine: &Machine, words: &[&str], wanted: &str) {
 }
 
 #[test]
-fn old_units_run_as_their_own_user_and_keep_the_data_of_others() {
+fn old_units_run_as_a_dedicated_user_and_keep_existing_data() {
     let (machine, _elsewhere) = Machine::boot();
     machine.run(&["ip", "link", "add", "eth9", "type", "veth", "peer", "name", "eth8"]);
     machine.run(&["ip", "address", "add", "10.98.0.1/24", "dev", "eth9"]);
     machine.run(&["ip", "link", "set", "eth9", "up"]);
 
-    // What a machine has that was provisioned by an earlier release.
+    // Start with the default units, like a machine that an earlier release provisioned.
     install(&machine, &[]);
     until_key(&machine, &["put", "greeting", "hello"], "");
     assert!(machine.path("/var/lib/private/corediscover").is_dir());
@@ -73,14 +73,14 @@ fn old_units_run_as_their_own_user_and_keep_the_data_of_others() {
     let process = machine.run(&["systemctl", "show", "--property=MainPID", "--value", UNIT]);
     assert_eq!(machine.run(&["stat", "-c", "%U", &format!("/proc/{process}")]), "corediscover");
     let status = machine.run(&["cat", &format!("/proc/{process}/status")]);
-    // Only CAP_NET_BIND_SERVICE, with which it answers DNS at port 53.
+    // The only capability is CAP_NET_BIND_SERVICE, for DNS on port 53.
     for line in ["CapPrm:\t0000000000000400", "CapEff:\t0000000000000400", "NoNewPrivs:\t1", "Seccomp:\t2"] {
         assert!(status.contains(line), "{line}: {status}");
     }
     let answer = machine.run(&["dig", "+short", "@127.0.0.1", "0a010203.addr.consul"]);
     assert_eq!(answer, "10.1.2.3");
 
-    // A restart finds user and folder; the usual units take the data back.
+    // A restart reuses the user and the directory, and switching back to the default units keeps the data.
     machine.run(&["systemctl", "restart", UNIT]);
     until_key(&machine, &["get", "greeting"], "hello");
     install(&machine, &[]);

@@ -1,21 +1,21 @@
-//! The systemd units, and interrupted runs, on a machine with the real systemd.
+//! Tests the generated units and recovery from interrupted runs, on a machine with the real systemd.
 
 use std::fs;
 use std::process::Stdio;
 
 use super::machine::Machine;
-use super::{finds, put};
+use super::{assert_resolves, put};
 use crate::registrator::engine::Engine;
 use crate::support::etcd::tls_file;
 use crate::support::machine::PATIENCE;
 use crate::support::{Running, corediscover, eventually};
 
 #[test]
-fn a_run_interrupted_before_the_resolver_reload_is_completed_by_the_next() {
+fn next_run_completes_an_interrupted_run() {
     let (machine, _elsewhere) = Machine::boot();
     let _agent = machine.start_agent();
     let before = machine.settings();
-    // The run is killed, as by a power failure or an impatient user.
+    // This `systemctl` kills its caller, to simulate a power failure or an interrupt by the user.
     let script = "#!/bin/sh\ncase $1 in try-*) kill -KILL $PPID;; *) exec /usr/bin/systemctl \"$@\";; esac\n";
     put(&machine, "/tmp/cut/systemctl", script);
     machine.run(&["chmod", "755", "/tmp/cut/systemctl"]);
@@ -27,7 +27,7 @@ fn a_run_interrupted_before_the_resolver_reload_is_completed_by_the_next() {
     cut(&["apply", "--mode", "drop-in"]);
     assert!(!machine.output(&["getent", "hosts", "web.service.consul"]).status.success());
     assert_eq!(machine.resolved(&["apply", "--mode", "drop-in"]), "restarted the resolver");
-    finds(&machine, "web.service.consul", "10.1.2.3");
+    assert_resolves(&machine, "web.service.consul", "10.1.2.3");
     assert_eq!(machine.resolved(&["apply", "--mode", "drop-in"]), "");
 
     cut(&["remove"]);
@@ -35,7 +35,7 @@ fn a_run_interrupted_before_the_resolver_reload_is_completed_by_the_next() {
     assert_eq!(machine.resolved(&["remove"]), "restarted the resolver");
     assert_eq!(machine.settings(), before);
 
-    // The same for dockerd.
+    // Interrupt the restart of dockerd in the same way.
     put(&machine, "/etc/systemd/system/docker.service", "[Service]\nExecStart=/usr/bin/sleep infinity\n");
     machine.run(&["systemctl", "daemon-reload"]);
     machine.run(&["systemctl", "start", "docker"]);
@@ -47,7 +47,7 @@ fn a_run_interrupted_before_the_resolver_reload_is_completed_by_the_next() {
 }
 
 #[test]
-fn dockerd_runs_again_although_it_has_used_up_its_starts() {
+fn restarts_dockerd_even_if_it_reached_its_start_limit() {
     let (machine, _elsewhere) = Machine::boot();
     let unit =
         "[Unit]\nStartLimitBurst=1\nStartLimitIntervalSec=1h\n[Service]\nExecStart=/usr/bin/sleep infinity\n";
@@ -59,7 +59,7 @@ fn dockerd_runs_again_although_it_has_used_up_its_starts() {
     assert_eq!(machine.run(&["systemctl", "is-active", "docker"]), "active");
 }
 
-/// Runs our program where systemctl is as in systemd 219: without `--value`, and without ids of the units' starts.
+/// Runs `corediscover` with a `systemctl` that behaves as in systemd 219: no `--value` and no `InvocationID`.
 fn run_on_old_systemd(machine: &Machine, words: &[&str]) -> (String, String) {
     let script = "#!/bin/sh\ncase \"$*\" in\n*--value*) exit 1 ;;\n\
                   show*) /usr/bin/systemctl \"$@\" | sed /^InvocationID=/d ;;\n\
@@ -73,7 +73,7 @@ fn run_on_old_systemd(machine: &Machine, words: &[&str]) -> (String, String) {
 }
 
 #[test]
-fn an_old_systemd_tells_too_whether_dockerd_was_restarted() {
+fn detects_a_dockerd_restart_on_old_systemd() {
     let (machine, _elsewhere) = Machine::boot();
     put(&machine, "/etc/systemd/system/docker.service", "[Service]\nExecStart=/usr/bin/sleep infinity\n");
     machine.run(&["systemctl", "daemon-reload"]);
@@ -89,7 +89,7 @@ fn an_old_systemd_tells_too_whether_dockerd_was_restarted() {
 }
 
 #[test]
-fn doctor_repeats_the_error_of_the_resolvers_unit_on_an_old_systemd() {
+fn doctor_shows_the_resolver_units_error_on_old_systemd() {
     let (machine, _elsewhere) = Machine::boot();
     let _agent = machine.start_agent();
     machine.resolved(&["apply"]);
@@ -103,11 +103,11 @@ fn doctor_repeats_the_error_of_the_resolvers_unit_on_an_old_systemd() {
         machine.run(&["journalctl", "--no-pager"]).contains("error: Docker sleeps").then_some(())
     });
     let (report, _) = run_on_old_systemd(&machine, &["doctor"]);
-    assert!(report.contains("the unit says `error: Docker sleeps`"), "{report}");
+    assert!(report.contains("the unit reported `error: Docker sleeps`"), "{report}");
 }
 
 #[test]
-fn units_are_registered_without_an_engine_and_containers_when_it_comes() {
+fn registers_units_without_docker_and_containers_once_docker_starts() {
     let (machine, _elsewhere) = Machine::boot();
     let _agent = machine.start_agent();
     let folder = tempfile::tempdir_in(machine.path("/tmp")).unwrap();
@@ -128,19 +128,19 @@ fn units_are_registered_without_an_engine_and_containers_when_it_comes() {
         let found = machine.run(&["dig", "+short", "-p", "8601", "@127.0.0.1", &name, "SRV"]);
         found.contains(&format!(" {port} "))
     };
-    eventually(PATIENCE, "the unit is found", || has("sleeper", 9999).then_some(()));
+    eventually(PATIENCE, "the unit is registered", || has("sleeper", 9999).then_some(()));
 
     let engine = Engine::start_in(folder);
     engine.run();
     let (_, port) = engine.services().into_iter().next().unwrap();
-    eventually(PATIENCE, "the container is found", || has("web", port).then_some(()));
+    eventually(PATIENCE, "the container is registered", || has("web", port).then_some(()));
     machine.run(&["systemctl", "stop", "sleeper"]);
-    eventually(PATIENCE, "the unit is gone", || (!has("sleeper", 9999)).then_some(()));
+    eventually(PATIENCE, "the unit is deregistered", || (!has("sleeper", 9999)).then_some(()));
     assert!(has("web", port));
 }
 
 #[test]
-fn after_a_boot_the_resolver_answers_containers_before_docker_starts() {
+fn resolver_serves_containers_before_docker_starts_at_boot() {
     let (machine, _elsewhere) = Machine::boot();
     let folder = tempfile::tempdir().unwrap();
     let units = corediscover().args(["units", "--systemd", "--out"]).arg(folder.path()).output().unwrap();
@@ -172,15 +172,15 @@ fn after_a_boot_the_resolver_answers_containers_before_docker_starts() {
     let state =
         machine.run(&["systemctl", "show", "--property=Result", "--value", "corediscover-containers"]);
     assert_eq!(state, "success");
-    assert_eq!(machine.resolved(&["restore"]), "", "a second time changes nothing");
+    assert_eq!(machine.resolved(&["restore"]), "", "a second restore changes nothing");
     eventually(PATIENCE, "the journal reports the new link", || {
         let log = machine.run(&["journalctl", "--no-pager", "-u", "corediscover-containers"]);
-        log.contains("made the link cdns0").then_some(())
+        log.contains("created the link cdns0").then_some(())
     });
 }
 
 #[test]
-fn the_agents_unit_can_read_etcds_files_that_only_root_may_read() {
+fn agent_unit_can_read_root_only_etcd_credentials() {
     let (machine, _elsewhere) = Machine::boot();
     let folder = tempfile::tempdir().unwrap();
     let written = corediscover()
@@ -216,8 +216,8 @@ fn the_agents_unit_can_read_etcds_files_that_only_root_may_read() {
     machine.run(&["systemctl", "daemon-reload"]);
     machine.run(&["systemctl", "--no-block", "start", unit]);
     let log = || machine.run(&["journalctl", "--no-pager", "-u", unit]);
-    // No etcd listens there: waiting for it shows that everything else works.
-    eventually(PATIENCE, "the agent asks etcd", || {
+    // No etcd listens at that address. If the agent gets as far as waiting for it, everything else works.
+    eventually(PATIENCE, "the agent tries to reach etcd", || {
         log().contains("etcd at https://10.99.0.53:2379 cannot be used").then_some(())
     });
     assert!(!log().contains("cannot read"), "{}", log());

@@ -1,4 +1,4 @@
-//! Headless Chromium, driven through its `DevTools` protocol: JSON texts that end in a zero byte, over two pipes.
+//! Drives headless Chromium through the `DevTools` protocol: NUL-terminated JSON messages over two pipes.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::Ipv4Addr;
@@ -13,22 +13,22 @@ use serde_json::{Value, json};
 
 use crate::support::{PATIENCE, Running, bare_command, eventually};
 
-/// Chromium reads requests from descriptor 3 and writes answers to 4.
+/// Chromium reads requests from file descriptor 3 and writes responses to 4.
 const START: &str = r#"exec chromium "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1"#;
-const MISSING: &str = "chromium does not answer; is it installed?";
+const MISSING: &str = "chromium does not respond; is it installed?";
 const FLAGS: &[&str] = &[
     "--headless",
     "--remote-debugging-pipe",
     "--no-first-run",
     "--disable-gpu",
     "--disable-dev-shm-usage",
-    // It does not start for root otherwise, and sees only our own page.
+    // Chromium does not start as root without this flag. It only loads our own pages.
     "--no-sandbox",
-    // Nothing leaves this machine.
+    // Prevent traffic to other hosts.
     "--disable-background-networking",
     "--disable-component-update",
 ];
-/// No host name resolves.
+/// Resolver rules that make every host name lookup fail.
 const NO_NAMES: &str = "MAP * ~NOTFOUND , EXCLUDE 127.*";
 
 /// A browser with one page.
@@ -39,13 +39,13 @@ pub(super) struct Page {
     session: Option<String>,
     /// The id of the last request.
     last: u64,
-    /// Exceptions, and what the page's policy has forbidden.
+    /// Uncaught exceptions and Content Security Policy violations.
     pub(super) troubles: Vec<String>,
     _profile: tempfile::TempDir,
 }
 
 impl Page {
-    /// Starts a browser that opens this address.
+    /// Starts a browser and opens `url`.
     pub(super) fn open(url: &str) -> Self {
         let mut page = Self::start(NO_NAMES);
         page.navigate(url);
@@ -94,7 +94,7 @@ impl Page {
         page
     }
 
-    /// Begins to load a URL.
+    /// Starts loading a URL.
     pub(super) fn navigate(&mut self, url: &str) {
         self.call("Page.navigate", json!({ "url": url }));
     }
@@ -120,7 +120,7 @@ impl Page {
             }
             let is_trouble = match answer["method"].as_str() {
                 Some("Runtime.exceptionThrown") => true,
-                // A key that is not there is a 404, which Chromium logs too.
+                // Ignore network entries: Chromium also logs the 404 for a missing key.
                 Some("Log.entryAdded") => answer["params"]["entry"]["source"] != "network",
                 _ => false,
             };
@@ -130,7 +130,7 @@ impl Page {
         }
     }
 
-    /// The value of an expression in the page.
+    /// Evaluates a JavaScript expression in the page.
     pub(super) fn value(&mut self, code: &str) -> Result<Value, String> {
         let parameters = json!({ "expression": code, "returnByValue": true, "awaitPromise": true });
         let mut answer = self.try_call("Runtime.evaluate", parameters)?;
@@ -138,15 +138,16 @@ impl Page {
         if exception.is_null() { Ok(answer["result"]["value"].take()) } else { Err(exception.to_string()) }
     }
 
-    /// Waits until an expression in the page is true. While a page is being loaded, it may fail.
+    /// Waits until a JavaScript expression is truthy. Errors are ignored, because they can occur while the
+    /// page loads.
     #[track_caller]
     pub(super) fn until(&mut self, code: &str) {
         let whole = format!("Boolean({code})");
         eventually(PATIENCE, code, || (self.value(&whole) == Ok(Value::Bool(true))).then_some(()));
     }
 
-    /// Sets the size of the window, and whether its user likes it dark.
-    pub(super) fn look(&mut self, width: u32, dark: bool) {
+    /// Sets the window width and the preferred colour scheme.
+    pub(super) fn set_display(&mut self, width: u32, dark: bool) {
         let size = json!({ "width": width, "height": 800, "deviceScaleFactor": 1, "mobile": width < 500 });
         self.call("Emulation.setDeviceMetricsOverride", size);
         let value = if dark { "dark" } else { "light" };
@@ -154,15 +155,15 @@ impl Page {
         self.call("Emulation.setEmulatedMedia", json!({ "features": [feature] }));
     }
 
-    /// Presses a key, and returns what has the focus then: its name, or its text.
+    /// Presses a key, and returns the label or text of the element that then has the focus.
     pub(super) fn press(&mut self, key: &str) -> String {
-        // By this number Chromium knows what the key does.
+        // Chromium needs the virtual key code to perform the key's default action.
         let number = match key {
             "Tab" => 9,
             "Enter" => 13,
             "End" => 35,
             "ArrowDown" => 40,
-            other => panic!("the number of {other} is not known here"),
+            other => panic!("no key code is defined for {other}"),
         };
         let text = if key == "Enter" { "\r" } else { "" };
         for kind in ["keyDown", "keyUp"] {
@@ -173,12 +174,12 @@ impl Page {
         self.value(focus).unwrap().as_str().unwrap().to_owned()
     }
 
-    /// Types a text where the focus is.
+    /// Types text into the focused element.
     pub(super) fn write(&mut self, text: &str) {
         self.call("Input.insertText", json!({ "text": text }));
     }
 
-    /// The roles of what can have the focus and has no name for a screen reader.
+    /// Returns the roles of the focusable elements that have no accessible name.
     pub(super) fn nameless(&mut self) -> Vec<String> {
         let tree = self.call("Accessibility.getFullAXTree", json!({}));
         let can_focus = |node: &&Value| {
@@ -190,14 +191,14 @@ impl Page {
         let nodes = tree["nodes"].as_array().unwrap().iter().filter(can_focus);
         let nameless = nodes.filter(|node| node["name"]["value"].as_str().is_none_or(str::is_empty));
         let roles = nameless.map(|node| node["role"]["value"].as_str().unwrap().to_owned());
-        // The whole page, and the place to which the focus goes with a new view.
+        // Ignore the document itself, and `main`, which receives the focus when the view changes.
         roles.filter(|role| !["RootWebArea", "main"].contains(&role.as_str())).collect()
     }
 }
 
 impl Drop for Page {
-    /// If the test fails, there is a picture of the page.
-    #[allow(clippy::print_stdout, reason = "captured by `cargo test` until it is wanted")]
+    /// Saves a screenshot if the test failed.
+    #[allow(clippy::print_stdout, reason = "`cargo test` captures the output and shows it on failure")]
     fn drop(&mut self) {
         if !std::thread::panicking() {
             return;
@@ -208,7 +209,7 @@ impl Drop for Page {
         if let Some(picture) = picture
             && write_atomic(&path, &picture, MODE_PRIVATE).is_ok()
         {
-            println!("---- the page: {}", path.display());
+            println!("---- screenshot: {}", path.display());
         }
     }
 }

@@ -1,10 +1,10 @@
-// Looks at the page as people see it, and returns what is wrong: texts and fields that are hard to read, what is wider than the
-// window, headings that skip a level, and links that lead out of the page.
+// Checks the rendered page and returns a list of problems: text and fields with low contrast, content wider
+// than the window, headings that skip a level, and links that leave the page.
 (() => {
   const faults = [];
   const context = document.createElement('canvas').getContext('2d', { willReadFrequently: true });
 
-  /** A colour as red, green, blue and opacity, whatever its notation. */
+  /** Caches the red, green, blue and alpha values of CSS colours in any notation. */
   const parts = new Map();
   const read = colour => {
     if (!parts.has(colour)) {
@@ -28,7 +28,7 @@
     });
     return 0.2126 * red + 0.7152 * green + 0.0722 * blue;
   };
-  /** The ratio of WCAG 2, from 1 to 21. */
+  /** The WCAG 2 contrast ratio, from 1 to 21. */
   const contrast = (a, b) => {
     const [high, low] = [light(a), light(b)].sort((one, other) => other - one);
     return (high + 0.05) / (low + 0.05);
@@ -49,15 +49,15 @@
       const ratio = contrast(over(read(getComputedStyle(element).borderTopColor), ground(element.parentElement)), ground(element.parentElement));
       if (ratio < 3) faults.push(`border ${ratio.toFixed(1)}: ${told(element)}`);
     }
-    if (element.matches('a') && !element.hash.startsWith('#') && !element.hasAttribute('download')) faults.push(`leads out: ${told(element)}`);
+    if (element.matches('a') && !element.hash.startsWith('#') && !element.hasAttribute('download')) faults.push(`link leaves the page: ${told(element)}`);
   }
-  // Not `innerWidth`, which on a phone grows with what is too wide.
+  // Do not use `innerWidth`: on a phone it grows to fit overflowing content.
   const { scrollWidth, clientWidth } = document.documentElement;
   if (scrollWidth > clientWidth) faults.push(`${scrollWidth - clientWidth} px wider than the window`);
   const levels = [...document.querySelectorAll('main h1, main h2, main h3, main h4')].map(heading => Number(heading.tagName[1]));
-  if (levels.filter(level => level === 1).length !== 1) faults.push('not one main heading');
+  if (levels.filter(level => level === 1).length !== 1) faults.push('expected exactly one h1');
   levels.forEach((level, at) => { if (level > (levels[at - 1] ?? 0) + 1) faults.push(`a heading of level ${level} after ${levels[at - 1]}`); });
   const ids = [...document.querySelectorAll('[id]')].map(element => element.id);
-  if (new Set(ids).size < ids.length) faults.push(`an id twice: ${ids}`);
+  if (new Set(ids).size < ids.length) faults.push(`duplicate id: ${ids}`);
   return faults;
 })()

@@ -1,4 +1,5 @@
-//! Foreign pages and DNS rebinding are refused in a real browser; proxies, tunnels and other clients keep working.
+//! Tests in a real browser that cross-origin writes and DNS rebinding are rejected, while proxies, tunnels
+//! and other clients work.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -48,7 +49,8 @@ impl Page {
         ));
     }
 
-    /// Sends the write that a page may send to any origin without a preflight. The page cannot see the response.
+    /// Sends a POST request that a page may send to any origin without a preflight. The page cannot read the
+    /// response.
     fn post_query(&mut self, api: &str) {
         let options = json!({ "method": "POST", "mode": "no-cors", "body": QUERY });
         let sent = self.value(&format!("fetch('{api}/v1/query', {options}).then(response => response.type)"));
@@ -61,7 +63,7 @@ fn queries(machine: &Machine) -> usize {
 }
 
 #[test]
-fn a_foreign_page_cannot_write_until_its_origin_is_allowed() {
+fn cross_origin_writes_are_rejected_unless_the_origin_is_allowed() {
     let names = r#"http_config { allowed_hosts = ["agent.test"] }"#;
     let mut machine = started(&["-server", "-bootstrap", "-hcl", names]);
     let _front = front(&machine);
@@ -76,7 +78,7 @@ fn a_foreign_page_cannot_write_until_its_origin_is_allowed() {
     }
     assert_eq!(queries(&machine), 0);
 
-    // A form shows the response.
+    // Submitting a form displays the response.
     let form = json!({ "method": "POST", "enctype": "text/plain", "action": format!("{by_address}/v1/operator/keyring") });
     page.value(&format!(
         "document.body.appendChild(Object.assign(document.createElement('form'), {form})).submit()"
@@ -97,12 +99,12 @@ fn a_foreign_page_cannot_write_until_its_origin_is_allowed() {
 }
 
 #[test]
-fn a_rebound_name_is_refused_and_the_ui_works_through_proxies_tunnels_and_allowed_names() {
+fn rejects_dns_rebinding_but_allows_proxies_tunnels_and_allowed_hosts() {
     let machine =
         started(&["-server", "-bootstrap", "-hcl", r#"http_config { allowed_hosts = ["agent.test"] }"#]);
     let _front = front(&machine);
     let mut page = Page::resolving_test_names_to(machine.address);
-    // After rebinding, a page of this origin runs scripts while its name leads to the agent.
+    // After rebinding, a page from this origin runs scripts while its name resolves to the agent.
     page.load("http://rebound.test:8500/ui/");
     page.until("document.body.textContent.includes('http_config.allowed_hosts')");
     for request in [

@@ -1,4 +1,4 @@
-//! The web interface in a real browser.
+//! Tests the web UI in a real browser.
 
 mod chromium;
 mod foreign_pages;
@@ -13,21 +13,21 @@ use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::soak::at_most;
 
-/// As every name and text that users can choose.
+/// An injection payload that is used for every name and string that users control.
 const HOSTILE: &str =
     "\"'><img src=x onerror=window.hacked=1><script>window.hacked=1</script>\n\u{202e}{{7*7}}javascript:0";
-/// The part of it that is in the page as it was written.
+/// The part of [`HOSTILE`] that the page must display verbatim.
 const SHOWN: &str = "<img src=x onerror=window.hacked=1>";
-/// Returns what is hard to read, or in the wrong place.
+/// A script that returns the page's contrast, layout and structure problems.
 const FAULTS: &str = include_str!("faults.js");
-/// From now on the page's queries wait for longer than a test: what it shows, a change has woken.
-const ONLY_WOKEN: &str = "{
+/// Makes the page's blocking queries outlast the test, so that only a change can update the page.
+const NO_POLL_TIMEOUT: &str = "{
     const ask = window.fetch;
     window.fetch = (url, options) => ask(url.replace('wait=20s', 'wait=600s'), options);
     AbortSignal.timeout = () => new AbortController().signal;
 } 0";
-/// From now on the page is behind a proxy, which has the agent at `/consul/` and something else at `/`. As Apache, it refuses
-/// encoded slashes.
+/// Simulates a reverse proxy that serves the agent at `/consul/` and something else at `/`. Like Apache, it
+/// rejects encoded slashes.
 const PROXY: &str = "{
     const ask = window.fetch;
     const start = '/consul';
@@ -40,16 +40,16 @@ const PROXY: &str = "{
         return ask(pathname.slice(start.length) + search, options);
     };
 } 0";
-/// From now on no request is answered, and the page waits a tenth of a second for each.
-const SILENCE: &str = "{
+/// Makes every request hang, and shortens the page's request timeout to 100 ms.
+const HANG_REQUESTS: &str = "{
     const limit = AbortSignal.timeout.bind(AbortSignal);
     AbortSignal.timeout = () => limit(100);
     window.fetch = (url, { signal }) => new Promise((done, fail) => {
         signal.addEventListener('abort', () => fail(signal.reason));
     });
 } 0";
-/// From now on the answers to writes are lost.
-const LOSS: &str = "{
+/// Drops the responses to writes.
+const DROP_WRITE_RESPONSES: &str = "{
     const ask = window.fetch;
     window.fetch = async (url, options) => {
         const answer = await ask(url, options);
@@ -58,8 +58,8 @@ const LOSS: &str = "{
         throw new TypeError('lost');
     };
 } 0";
-/// Scrolls down by one window after the other. Returns how often rows were missing in sight, and the median time of a frame in
-/// milliseconds.
+/// Scrolls down one screen at a time. Returns how often visible rows were missing, and the median frame time
+/// in milliseconds.
 const SCROLLED: &str = "(async () => {
     const frame = () => new Promise(requestAnimationFrame);
     const times = [];
@@ -74,7 +74,7 @@ const SCROLLED: &str = "(async () => {
     }
     return [gaps, times.sort((a, b) => a - b)[times.length / 2]];
 })()";
-/// Rows, links and texts of the view, without the head of the page.
+/// The element that contains the current view, without the page header.
 const MAIN: &str = "document.querySelector('main')";
 
 fn started(flags: &[&str]) -> Machine {
@@ -88,28 +88,28 @@ fn page_of(machine: &Machine) -> Page {
 }
 
 impl Page {
-    /// Goes to a view, and waits until it shows this text.
+    /// Navigates to a view and waits until it shows `text`.
     #[track_caller]
     fn view(&mut self, view: &str, item: Option<&str>, text: &str) {
         let item = item.map_or(String::new(), |item| format!("/${{encodeURIComponent({})}}", json!(item)));
-        // The mark goes with the view before.
+        // This marker disappears when the previous view is replaced.
         let mark = format!("{MAIN}.prepend(Object.assign(document.createElement('i'), {{ id: 'before' }}))");
         self.value(&format!("{mark}; location.hash = `#/{view}{item}`")).unwrap();
         self.until(&format!("!document.querySelector('#before') && !{MAIN}.hasAttribute('aria-busy')"));
         self.until(&format!("{MAIN}.textContent.includes({})", json!(text)));
     }
 
-    /// Asserts that the view can be read and used by everybody, on large screens and phones, light and dark.
+    /// Asserts that the view is accessible at desktop and phone widths, in light and dark mode.
     #[track_caller]
     fn assert_accessible(&mut self, view: &str) {
         for (width, dark) in [(390, false), (1280, true), (1280, false)] {
-            self.look(width, dark);
+            self.set_display(width, dark);
             assert_eq!(self.value(FAULTS), Ok(json!([])), "{view}, {width} pixels, dark: {dark}");
             assert_eq!(self.nameless(), [""; 0], "{view}");
         }
     }
 
-    /// Presses the button that this selector finds, and answers the question for a token.
+    /// Clicks the button that matches the selector, and enters a token in the dialog.
     #[track_caller]
     fn enter_token(&mut self, button: &str, secret: &str) {
         self.until("!document.querySelector('dialog')");
@@ -119,7 +119,7 @@ impl Page {
     }
 }
 
-/// Puts the hostile text into every field that the interface shows.
+/// Puts [`HOSTILE`] into every field that the UI displays.
 fn register_hostile(machine: &Machine) {
     let register = |port: u16, status: &str| {
         let service = json!({
@@ -135,9 +135,9 @@ fn register_hostile(machine: &Machine) {
         });
         assert!(machine.put("/v1/catalog/register", &node.to_string()));
     };
-    // The agent remembers changes from the moment on at which it has heard the leader.
+    // The agent records change history only after it has heard from the leader.
     let mut port = 0;
-    eventually(PATIENCE, "the agent remembers a change", || {
+    eventually(PATIENCE, "the agent records a change", || {
         port += 1;
         register(port, "passing");
         let history = machine.get("/v1/agent/history")?;
@@ -153,7 +153,7 @@ fn register_hostile(machine: &Machine) {
 }
 
 #[test]
-fn hostile_names_are_texts_in_every_view_and_every_view_assert_accessible() {
+fn every_view_escapes_hostile_names_and_is_accessible() {
     let machine = started(&["-dev"]);
     register_hostile(&machine);
     let mut page = page_of(&machine);
@@ -174,7 +174,7 @@ fn hostile_names_are_texts_in_every_view_and_every_view_assert_accessible() {
         ("dns", Some(HOSTILE), SHOWN),
         ("dns", Some("m1"), "m1 is a machine at"),
         ("dns", Some("blog"), "corediscover explain blog"),
-        ("dns", Some("."), "A browser cannot ask for the name"),
+        ("dns", Some("."), "A browser cannot request the name"),
     ] {
         page.view(view, item, text);
         page.assert_accessible(view);
@@ -190,28 +190,30 @@ fn hostile_names_are_texts_in_every_view_and_every_view_assert_accessible() {
 }
 
 #[test]
-fn an_agent_with_acls_asks_for_a_token_and_then_shows_all() {
+fn prompts_for_an_acl_token_and_then_shows_everything() {
     const SECRET: &str = "11111111-1111-4111-8111-111111111111";
     let acl = format!(
         "acl {{\n enabled = true\n default_policy = \"deny\"\n tokens {{ initial_management = \"{SECRET}\" }}\n}}"
     );
     let machine = Machine::agent("m1", &["-dev", "-hcl", &acl]).started();
     let services = format!("/v1/catalog/service/consul?token={SECRET}");
-    eventually(PATIENCE, "the token may see a server", || {
+    eventually(PATIENCE, "a server is visible with the token", || {
         machine.get(&services)?.as_array().filter(|found| !found.is_empty()).map(|_| ())
     });
     let mut page = page_of(&machine);
     page.until("document.querySelector('#trouble button')");
     page.until(
-        "document.querySelector('main').textContent.includes('There are no services that you may see')",
+        "document.querySelector('main').textContent.includes('There are no services that you have permission to see')",
     );
     assert_eq!(page.value("document.querySelectorAll('tbody a').length"), Ok(json!(0)));
     page.value("document.querySelector('#trouble button').click()").unwrap();
-    page.assert_accessible("the question for a token");
+    page.assert_accessible("the token dialog");
     page.value("document.querySelector('dialog button').click()").unwrap();
 
     page.enter_token("#trouble button", "22222222-2222-4222-8222-222222222222");
-    page.until("document.querySelector('#trouble').textContent.includes('does not know this token')");
+    page.until(
+        "document.querySelector('#trouble').textContent.includes('This token does not exist in the cluster')",
+    );
     page.until("document.querySelector('main .error')?.textContent.includes('ACL not found')");
     assert_eq!(page.value("document.querySelector('#agent').textContent.includes('live')"), Ok(json!(true)));
 
@@ -219,18 +221,19 @@ fn an_agent_with_acls_asks_for_a_token_and_then_shows_all() {
     page.until("document.querySelector('tbody a')?.textContent === 'consul'");
     page.until("!document.querySelector('#trouble button') && !document.querySelector('#part').textContent");
 
-    // Who may see the agent is refused nothing, and may still want to see more.
+    // A token with `agent` read gets no errors, but results may be filtered, so the page still offers to
+    // enter a token.
     let policy = json!({ "Name": "visitor", "Rules": "agent_prefix \"\" { policy = \"read\" }" });
     assert!(machine.put(&format!("/v1/acl/policy?token={SECRET}"), &policy.to_string()));
     let anonymous = format!("/v1/acl/token/00000000-0000-0000-0000-000000000002?token={SECRET}");
     assert!(machine.put(&anonymous, &json!({ "Policies": [{ "Name": "visitor" }] }).to_string()));
     page.enter_token("#agent button", "");
     page.until("document.querySelector('#part button') && !document.querySelector('#trouble button')");
-    page.assert_accessible("a view that may lack something");
+    page.assert_accessible("a view filtered by ACLs");
     page.enter_token("#part button", SECRET);
     page.until("document.querySelector('tbody a')?.textContent === 'consul'");
 
-    // What was typed is there again with the new token.
+    // Unsaved input survives a change of token.
     page.view("new-key", None, "New key");
     page.value("document.querySelector('#value').focus()").unwrap();
     page.write("mine");
@@ -240,11 +243,11 @@ fn an_agent_with_acls_asks_for_a_token_and_then_shows_all() {
 }
 
 #[test]
-fn a_session_without_a_lock_and_a_service_without_a_check_are_seen_at_once() {
+fn new_sessions_without_locks_and_services_without_checks_appear_immediately() {
     let machine = started(&["-dev"]);
     let mut page = page_of(&machine);
     page.until("document.querySelector('h1')");
-    page.value(ONLY_WOKEN).unwrap();
+    page.value(NO_POLL_TIMEOUT).unwrap();
     page.view("sessions", None, "There are no sessions");
     assert!(machine.put("/v1/session/create", &json!({ "Name": "nightly" }).to_string()));
     page.until("document.querySelector('.card h2')?.textContent === 'nightly'");
@@ -254,13 +257,13 @@ fn a_session_without_a_lock_and_a_service_without_a_check_are_seen_at_once() {
 }
 
 #[test]
-fn an_empty_cluster_says_what_to_do_first_and_the_page_survives_a_restart() {
+fn empty_cluster_shows_first_steps_and_page_survives_agent_restart() {
     let mut machine = started(&["-server", "-bootstrap"]);
     let mut page = page_of(&machine);
     page.until("document.querySelector('h2')?.textContent === 'Nothing is registered yet'");
     page.assert_accessible("an empty cluster");
 
-    // What happens is seen without a reload. Not only servers are machines.
+    // Changes appear without a reload. The machine count includes nodes that are not servers.
     assert!(machine.put("/v1/catalog/register", r#"{"Node": "other", "Address": "10.0.0.1"}"#));
     page.until("document.querySelector('main').textContent.includes('The cluster has 2 machines')");
     for name in ["web", "db"] {
@@ -268,7 +271,7 @@ fn an_empty_cluster_says_what_to_do_first_and_the_page_survives_a_restart() {
     }
     page.until("document.querySelectorAll('tbody a').length === 3 && !document.querySelector('h2')");
     let focused: Vec<String> = (0..13).map(|_| page.press("Tab")).collect();
-    let head = ["Skip to the content", "corediscover", "Services", "Nodes", "Keys", "Sessions", "Servers"];
+    let head = ["Skip to content", "corediscover", "Services", "Nodes", "Keys", "Sessions", "Servers"];
     assert_eq!(focused[..7], head);
     assert_eq!(focused[7..10], ["Gossip", "Changes", "DNS"]);
     assert_eq!(focused[10..], ["Find services by name, tag or node", "All 3", "consul"]);
@@ -277,7 +280,7 @@ fn an_empty_cluster_says_what_to_do_first_and_the_page_survives_a_restart() {
     page.until("document.querySelector('h1').textContent === 'web' && document.querySelector('.card')");
 
     machine.kill();
-    page.until("document.querySelector('#trouble').textContent.includes('has not answered')");
+    page.until("document.querySelector('#trouble').textContent.includes('has not responded')");
     machine.start();
     page.until("!document.querySelector('#trouble').textContent");
     formed(&[&machine], 1);
@@ -287,7 +290,7 @@ fn an_empty_cluster_says_what_to_do_first_and_the_page_survives_a_restart() {
 }
 
 #[test]
-fn behind_a_proxy_the_page_finds_the_api_beside_it_and_waits_for_an_agent_that_is_away() {
+fn works_behind_a_path_prefix_proxy_and_recovers_from_502() {
     let machine = started(&["-dev"]);
     let mut page = page_of(&machine);
     page.until("document.querySelector('h1')");
@@ -297,7 +300,7 @@ fn behind_a_proxy_the_page_finds_the_api_beside_it_and_waits_for_an_agent_that_i
     page.view("key", Some("app/mode"), "Last change");
     page.view("servers", None, "A server that is dead for 30s");
     page.value("window.isAway = true").unwrap();
-    page.until("document.querySelector('#trouble').textContent.includes('has not answered')");
+    page.until("document.querySelector('#trouble').textContent.includes('has not responded')");
     let is_kept = format!("{MAIN}.textContent.includes('A server that is dead for 30s')");
     assert_eq!(page.value(&is_kept), Ok(json!(true)));
     page.value("window.isAway = false").unwrap();
@@ -305,17 +308,17 @@ fn behind_a_proxy_the_page_finds_the_api_beside_it_and_waits_for_an_agent_that_i
 }
 
 #[test]
-fn a_view_that_asks_again_and_again_notices_an_agent_that_is_silent() {
+fn polling_view_detects_an_unresponsive_agent() {
     let machine = started(&["-dev"]);
     let mut page = page_of(&machine);
     page.until("document.querySelector('h1')");
     page.view("servers", None, "A server that is dead for 30s");
-    page.value(SILENCE).unwrap();
-    page.until("document.querySelector('#trouble').textContent.includes('has not answered')");
+    page.value(HANG_REQUESTS).unwrap();
+    page.until("document.querySelector('#trouble').textContent.includes('has not responded')");
 }
 
 #[test]
-fn a_key_is_saved_unless_somebody_else_has_changed_it() {
+fn key_editor_saves_values_and_detects_concurrent_changes() {
     let machine = started(&["-dev"]);
     assert!(machine.put("/v1/kv/app/mode?flags=3304740253564472344", "blue"));
     let entry = || machine.get("/v1/kv/app/mode").unwrap()[0].clone();
@@ -329,13 +332,13 @@ fn a_key_is_saved_unless_somebody_else_has_changed_it() {
         )
     };
 
-    // The first link leads to the content of this view, and not to another one.
+    // The skip link moves the focus to the content without changing the view.
     page.value("document.querySelector('.skip').focus()").unwrap();
     page.press("Enter");
     let place = page.value("[document.activeElement.nodeName, location.hash.slice(0, 6)]");
     assert_eq!(place, Ok(json!(["MAIN", "#/key/"])));
 
-    // What one saves oneself is never shown as the change of somebody else.
+    // The user's own save is never shown as a conflict.
     let count = "window.conflicts = 0; new MutationObserver(() => { \
                  window.conflicts += document.querySelectorAll('.conflict').length; \
                  }).observe(document.querySelector('main'), { childList: true, subtree: true })";
@@ -359,7 +362,7 @@ fn a_key_is_saved_unless_somebody_else_has_changed_it() {
     page.until("document.querySelector('.done')");
     assert_eq!(entry()["Value"], "bWluZQ==");
 
-    // An error goes when its cause has gone.
+    // An error disappears once its cause is resolved.
     let refuse = "{ const ask = window.fetch; window.fetch = async (url, options) => (window.isRefused \
                   ? new Response('No cluster leader', { status: 500 }) : ask(url, options)); } \
                   window.isRefused = true";
@@ -369,7 +372,7 @@ fn a_key_is_saved_unless_somebody_else_has_changed_it() {
     page.value("window.isRefused = false").unwrap();
     page.until("!document.querySelector('main .error')");
 
-    page.value(LOSS).unwrap();
+    page.value(DROP_WRITE_RESPONSES).unwrap();
     page.value(select).unwrap();
     page.write("kept");
     page.value(&click("Save")).unwrap();
@@ -379,12 +382,12 @@ fn a_key_is_saved_unless_somebody_else_has_changed_it() {
 
     page.value(&click("Delete")).unwrap();
     page.value("document.querySelector('dialog .danger').click()").unwrap();
-    page.until("document.querySelector('h2')?.textContent === 'Nothing is in this folder'");
+    page.until("document.querySelector('h2')?.textContent === 'This folder is empty'");
     assert_eq!(machine.read("/v1/kv/app/mode").0, 404);
 }
 
 #[test]
-fn a_person_finds_what_is_down_learns_why_and_makes_and_ends_things() {
+fn user_can_diagnose_a_service_create_a_key_and_end_a_session() {
     let machine = started(&["-dev"]);
     let web = json!({ "Name": "web", "Port": 80, "Check": { "Name": "beat", "TTL": "10m" } });
     assert!(machine.put("/v1/agent/service/register", &web.to_string()));
@@ -403,15 +406,15 @@ fn a_person_finds_what_is_down_learns_why_and_makes_and_ends_things() {
         page.until(&format!("document.querySelector('.card').textContent.includes('{text}')"));
     }
 
-    page.view("dns", None, "Without a name");
+    page.view("dns", None, "Leave the field empty");
     page.value("document.querySelector('#asked').focus()").unwrap();
     page.write("web");
     page.press("Enter");
     page.until("location.hash === '#/dns/web' && document.querySelector('.card .state')");
-    for text in ["not in DNS", "beat has not passed yet", "To do: "] {
+    for text in ["not in DNS", "beat has not passed yet", "Fix: "] {
         page.until(&format!("{MAIN}.textContent.includes('{text}')"));
     }
-    page.assert_accessible("a link that is missing");
+    page.assert_accessible("an instance that is not in DNS");
     assert!(machine.put("/v1/agent/check/pass/service:web", ""));
     page.until("document.querySelector('.card .state').textContent === 'in DNS'");
 
@@ -432,26 +435,26 @@ fn a_person_finds_what_is_down_learns_why_and_makes_and_ends_things() {
 }
 
 #[test]
-fn a_dead_server_and_who_came_in_its_place_are_seen() {
+fn shows_a_dead_server_and_its_replacement() {
     let mut machines = cluster(3, 1, &SOON);
     let mut dead = machines.remove(follower(&machines, 3));
     let mut page = page_of(&machines[0]);
     page.until("document.querySelector('h1')");
-    page.view("servers", None, "3 of 3 wanted");
+    page.view("servers", None, "3 of 3 desired");
     assert_eq!(page.value("document.querySelectorAll('tbody tr').length"), Ok(json!(3)));
     dead.kill();
     page.until(&format!("{MAIN}.textContent.includes('Last: m4 became a server')"));
-    page.until(&format!("{MAIN}.textContent.includes('in the place of {}: it is dead')", dead.name));
-    page.assert_accessible("a replacement");
+    page.until(&format!("{MAIN}.textContent.includes('in place of {}: it is dead')", dead.name));
+    page.assert_accessible("a server replacement");
 }
 
 #[test]
-#[allow(clippy::print_stdout, reason = "the times are for people who run it with `--nocapture`")]
-fn of_thousands_of_services_only_those_in_sight_are_in_the_page() {
+#[allow(clippy::print_stdout, reason = "prints timings for runs with `--nocapture`")]
+fn renders_only_the_visible_rows_of_thousands_of_services() {
     const SERVICES: usize = 5000;
     /// A transaction has at most 128 operations.
     const AT_ONCE: usize = 100;
-    // One second is promised, and no long frames. The bounds leave room for a slow test machine.
+    // The target is one second and no long frames. These bounds leave room for a slow test machine.
     const VIEW_MAX: Duration = Duration::from_secs(5);
     const FRAME_MAX: Duration = Duration::from_millis(250);
     let machine = started(&["-dev"]);
@@ -465,14 +468,14 @@ fn of_thousands_of_services_only_those_in_sight_are_in_the_page() {
         assert!(machine.put("/v1/txn", &json!(operations).to_string()));
     }
     let mut page = page_of(&machine);
-    page.look(1280, false);
+    page.set_display(1280, false);
     let is_whole = format!(
         "document.querySelector('table')?.ariaRowCount === '{}' && document.querySelector('tbody a')",
         SERVICES + 2
     );
     page.until(&is_whole);
     let views = (0..3).map(|_| {
-        // The mark goes with the page before.
+        // `window.before` disappears when the page reloads.
         page.value("window.before = setTimeout(() => location.reload())").unwrap();
         let start = Instant::now();
         page.until(&format!("!window.before && {is_whole}"));
@@ -483,7 +486,7 @@ fn of_thousands_of_services_only_those_in_sight_are_in_the_page() {
     let scrolled = page.value(SCROLLED).unwrap();
     let frame = Duration::from_secs_f64(scrolled[1].as_f64().unwrap() / 1000.0);
     println!("{SERVICES} services: first view after {view:.2?}, {frame:.0?} for a frame while scrolling");
-    assert_eq!(scrolled[0], 0, "rows were missing in sight");
+    assert_eq!(scrolled[0], 0, "visible rows were missing");
     at_most("the first view", view, VIEW_MAX);
     at_most("a frame while scrolling", frame, FRAME_MAX);
 
