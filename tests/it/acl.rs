@@ -1,5 +1,6 @@
-//! ACLs in a cluster of real agents: three servers and a client, the loss of all servers, and tokens that are revoked.
-#![allow(clippy::disallowed_methods, reason = "what a crash would leave of a test's files does not matter")]
+//! Tests ACLs in a cluster of three servers and a client, including the loss of all servers and token
+//! revocation.
+#![allow(clippy::disallowed_methods, reason = "test files do not need crash-safe writes")]
 
 use std::fs;
 
@@ -10,14 +11,14 @@ use crate::support::{Running, corediscover, eventually, said};
 
 /// The secret of the first management token.
 pub(crate) const MANAGEMENT: &str = "11111111-1111-4111-8111-111111111111";
-/// The secret of a token for one service and some keys, and its accessor id.
+/// The secret and accessor ID of a token for the service `web` and the KV prefix `web/`.
 const WEB: (&str, &str) = ("22222222-2222-4222-8222-222222222222", "33333333-3333-4333-8333-333333333333");
 const RULES: &str = r#"
     service "web" { policy = "write" }
     node_prefix "" { policy = "read" }
     key_prefix "web/" { policy = "write" }"#;
 
-/// An agent whose tokens are in a file of its configuration.
+/// Creates an agent with ACLs enabled and the management token in a configuration file.
 fn machine(name: &str, flags: &[&str]) -> Machine {
     let mut machine = Machine::agent(name, flags);
     let file = machine.home().join("acl.hcl");
@@ -30,7 +31,7 @@ fn machine(name: &str, flags: &[&str]) -> Machine {
     machine
 }
 
-/// Status and body of a request with this token.
+/// Sends a request with `token` and returns the response's status and body.
 pub(crate) fn ask(
     machine: &Machine,
     token: &str,
@@ -44,7 +45,7 @@ pub(crate) fn ask(
     Some((answer.0, String::from_utf8(answer.2).unwrap()))
 }
 
-/// Repeats a request of the operator until it succeeds.
+/// Retries a request with the management token until it succeeds, and returns the body.
 pub(crate) fn manage(machine: &Machine, method: &str, path: &str, body: &Value) -> String {
     eventually(PATIENCE, &format!("{method} {path}"), || {
         let (status, text) = ask(machine, MANAGEMENT, method, path, body)?;
@@ -52,7 +53,7 @@ pub(crate) fn manage(machine: &Machine, method: &str, path: &str, body: &Value) 
     })
 }
 
-/// How many instances of a service a token finds without asking a server; `None` if it may not ask.
+/// Counts the instances of `service` that `token` sees in a stale read. Returns `None` if the request fails.
 pub(crate) fn instances(machine: &Machine, token: &str, service: &str) -> Option<usize> {
     let path = format!("/v1/catalog/service/{service}?stale");
     let (status, body) = ask(machine, token, "GET", &path, &Value::Null)?;
@@ -65,7 +66,7 @@ fn resolves(machine: &Machine, service: &str) -> bool {
 }
 
 #[test]
-fn tokens_count_on_every_agent_also_while_all_servers_are_gone_until_they_are_revoked() {
+fn tokens_apply_on_every_agent_even_without_servers_until_revoked() {
     let first = machine("s1", &["-server", "-bootstrap-expect", "3"]).started();
     let join = ["-retry-join", &first.address.to_string()];
     let server =
@@ -101,7 +102,7 @@ fn tokens_count_on_every_agent_also_while_all_servers_are_gone_until_they_are_re
     eventually(PATIENCE, "DNS has the permissions of its token", || resolves(&client, "web").then_some(()));
     assert!(!resolves(&client, "db"));
     manage(&client, "POST", "/v1/query", &json!({"Name": "shop", "Service": {"Service": "web"}}));
-    eventually(PATIENCE, "DNS runs a query that its token may not read, and `explain` agrees", || {
+    eventually(PATIENCE, "DNS runs a query that its token cannot read, and `explain` agrees", || {
         let path = "/v1/agent/explain/shop.query.consul";
         let (_, text) = ask(&client, MANAGEMENT, "GET", path, &Value::Null)?;
         let explained: Value = serde_json::from_str(&text).ok()?;
@@ -119,7 +120,7 @@ fn tokens_count_on_every_agent_also_while_all_servers_are_gone_until_they_are_re
         }
         eventually(PATIENCE, "DNS answers without servers", || resolves(&client, "web").then_some(()));
         assert!(!resolves(&client, "db"), "restarted: {restarted}");
-        let found = eventually(PATIENCE, "the API answers", || instances(&client, WEB.0, "web"));
+        let found = eventually(PATIENCE, "the API responds", || instances(&client, WEB.0, "web"));
         assert_eq!((found, instances(&client, WEB.0, "db")), (1, Some(0)), "restarted: {restarted}");
         assert_eq!(instances(&client, "unknown", "web"), None);
     }
@@ -128,15 +129,15 @@ fn tokens_count_on_every_agent_also_while_all_servers_are_gone_until_they_are_re
         server.start();
     }
     manage(&client, "DELETE", &format!("/v1/acl/token/{}", WEB.1), &Value::Null);
-    eventually(PATIENCE, "the revoked token counts no more", || {
+    eventually(PATIENCE, "the API rejects the revoked token", || {
         let (status, body) = ask(&client, WEB.0, "GET", "/v1/catalog/services?stale", &Value::Null)?;
         (status == 403 && body == "ACL not found").then_some(())
     });
-    eventually(PATIENCE, "nor for DNS", || (!resolves(&client, "web")).then_some(()));
+    eventually(PATIENCE, "DNS stops using the revoked token", || (!resolves(&client, "web")).then_some(()));
 }
 
 #[test]
-fn commands_take_their_token_from_a_file() {
+fn commands_read_their_token_from_a_file() {
     let machine = machine("s1", &["-server", "-bootstrap"]).started();
     manage(&machine, "PUT", "/v1/kv/a", &json!(1));
     eventually(PATIENCE, "the machine is in the catalog", || {
@@ -164,7 +165,7 @@ fn commands_take_their_token_from_a_file() {
         let (code, out, error) = run(false);
         assert!(!out.contains(MANAGEMENT) && !error.contains(MANAGEMENT), "{command:?}");
         let refused = code != 0 || !out.contains(right);
-        assert!(refused, "{command:?} needs no token: {out}{error}");
+        assert!(refused, "{command:?} succeeded without a token: {out}{error}");
     }
     for command in [&["kv", "put", "a", "1"][..], &["event", "-name=a"], &["snapshot", "save", "a"]] {
         let (code, _, error) = machine.command(command);
@@ -177,23 +178,23 @@ fn commands_take_their_token_from_a_file() {
         said(&program.output().unwrap())
     };
     let (code, _, error) = export("", "part.json");
-    assert!(code == 0 && error.contains("only those that the ACL token may read"), "{error}");
+    assert!(code == 0 && error.contains("only what the ACL token can read"), "{error}");
     let (code, out, error) = export(MANAGEMENT, "all.json");
-    assert!(code == 0 && out.starts_with("1 key ") && error.is_empty(), "{out}{error}");
+    assert!(code == 0 && out.starts_with("Exported 1 key ") && error.is_empty(), "{out}{error}");
     let (code, _, error) = machine.command(&["explain", "consul"]);
     assert!(
-        code == 1 && error.starts_with("hint: ACLs hide names") && error.contains("-token-file"),
+        code == 1 && error.starts_with("hint: ACLs may be hiding this name") && error.contains("-token-file"),
         "{error}"
     );
     let (_, report, _) = machine.command(&["doctor"]);
     assert!(
-        report.contains("tells this command nothing: ") && !report.contains("no agent answers"),
+        report.contains("cannot access the agent at ") && !report.contains("no agent responds"),
         "{report}"
     );
 }
 
 #[test]
-fn servers_that_a_token_may_not_read_do_not_seem_dead() {
+fn status_does_not_report_servers_hidden_by_acls_as_dead() {
     let machine = machine("s1", &["-server", "-bootstrap"]).started();
     let rules = r#"agent_prefix "" { policy = "read" } operator = "read""#;
     manage(&machine, "PUT", "/v1/acl/policy", &json!({"Name": "look", "Rules": rules}));
@@ -202,19 +203,19 @@ fn servers_that_a_token_may_not_read_do_not_seem_dead() {
     program.arg("status").env("CONSUL_HTTP_ADDR", machine.socket(8500).to_string());
     let (_, out, error) = said(&program.env("CONSUL_HTTP_TOKEN", WEB.0).output().unwrap());
     assert!(
-        out.contains("may not read all machines") && !out.contains("gossip does not see"),
+        out.contains("lacks `node` read for some machines") && !out.contains("not alive in gossip"),
         "{out}{error}"
     );
 }
 
 #[test]
-fn exec_needs_the_permissions_in_the_manual_alone() {
+fn exec_needs_only_the_documented_permissions() {
     let machine = machine("s1", &["-server", "-bootstrap"]).started();
     let rules = r#"event "_rexec" { policy = "write" } key_prefix "_rexec/" { policy = "write" }
         session_prefix "" { policy = "write" }"#;
     manage(&machine, "PUT", "/v1/acl/policy", &json!({"Name": "exec", "Rules": rules}));
     manage(&machine, "PUT", "/v1/acl/token", &json!({"SecretID": WEB.0, "Policies": [{"Name": "exec"}]}));
-    // Succeeds when the machine is in the catalog.
+    // Creating a session succeeds only once the node is in the catalog.
     manage(&machine, "PUT", "/v1/session/create", &json!({}));
     let mut program = corediscover();
     program.args(["exec", "-wait=500ms", "true"]).env("CONSUL_HTTP_TOKEN", WEB.0);
@@ -224,7 +225,7 @@ fn exec_needs_the_permissions_in_the_manual_alone() {
 }
 
 #[test]
-fn a_machine_reboots_with_the_token_of_its_agent() {
+fn reboot_watch_uses_the_agent_token() {
     let machine = machine("s1", &["-server", "-bootstrap"]).started();
     manage(&machine, "PUT", "/v1/agent/token/agent", &json!({"Token": MANAGEMENT}));
     let (asked, rebooted) = (machine.home().join("reboot-required"), machine.home().join("rebooted"));
@@ -237,18 +238,18 @@ fn a_machine_reboots_with_the_token_of_its_agent() {
 }
 
 #[test]
-fn a_lock_needs_no_permissions_but_those_for_keys_and_sessions() {
+fn lock_needs_only_kv_and_session_permissions() {
     let machine = machine("s1", &["-server", "-bootstrap"]).started();
     let rules = r#"key_prefix "job/" { policy = "write" } session_prefix "" { policy = "write" }"#;
     manage(&machine, "PUT", "/v1/acl/policy", &json!({"Name": "job", "Rules": rules}));
     manage(&machine, "PUT", "/v1/acl/token", &json!({"SecretID": WEB.0, "Policies": [{"Name": "job"}]}));
-    // Succeeds when the machine is in the catalog.
+    // Creating a session succeeds only once the node is in the catalog.
     manage(&machine, "PUT", "/v1/session/create", &json!({}));
     let lock = |token: &str| {
         let mut program = corediscover();
         program.args(["lock", "job", "echo number=$COREDISCOVER_FENCING_TOKEN"]);
         program.env("CONSUL_HTTP_ADDR", machine.socket(8500).to_string()).env("CONSUL_HTTP_TOKEN", token);
-        // As if another lock had started this one.
+        // Simulate running inside another `lock` command, which would have set this variable.
         said(&program.env("COREDISCOVER_FENCING_TOKEN", "1").output().unwrap())
     };
     assert_eq!(lock(WEB.0), (0, "number=\n".to_owned(), String::new()));

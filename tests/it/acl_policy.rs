@@ -1,5 +1,6 @@
-//! Every member enforces the cluster's ACL policy, whatever its own configuration and data directory contain.
-#![allow(clippy::disallowed_methods, reason = "what a crash would leave of a test's files does not matter")]
+//! Tests that every member enforces the cluster's ACL policy, regardless of its own configuration and data
+//! directory.
+#![allow(clippy::disallowed_methods, reason = "test files do not need crash-safe writes")]
 
 use std::fs;
 
@@ -18,7 +19,7 @@ fn acls(policy: &str) -> String {
     )
 }
 
-/// A machine with a configuration file for ACLs, which [`restart_with`] changes.
+/// Creates an agent with an ACL configuration file, which [`restart_with`] can replace.
 fn machine(name: &str, flags: &[&str], configuration: &str) -> Machine {
     let mut machine = Machine::agent(name, &[flags, &ENCRYPT].concat());
     let file = machine.home().join("acl.hcl");
@@ -54,11 +55,11 @@ fn await_status(machine: &Machine, text: &str) {
 }
 
 #[test]
-fn a_client_without_an_acl_block_is_never_open() {
+fn client_without_an_acl_block_never_allows_anonymous_writes() {
     let mut server = machine("s1", &["-server", "-bootstrap"], &acls("deny"));
     let mut client =
         machine("c1", &["-retry-join", &server.address.to_string(), "-retry-interval", "1s"], "").started();
-    // Before it has reached a server, it serves what concerns only itself.
+    // Until the client reaches a server, it serves only requests about its own state.
     assert_eq!(anonymous(&client, "GET", "/v1/agent/self"), 200);
     assert!(client.put("/v1/agent/service/register", r#"{"Name": "early"}"#));
     manage(&client, "PUT", "/v1/agent/service/register", &json!({"Name": "web"}));
@@ -71,7 +72,7 @@ fn a_client_without_an_acl_block_is_never_open() {
     });
 
     server.start();
-    eventually(PATIENCE, "the client knows the policy", || {
+    eventually(PATIENCE, "the client enforces the policy", || {
         let status = anonymous(&client, "PUT", "/v1/kv/a");
         assert!(matches!(status, 403 | 503), "a write without a token got {status}");
         (status == 403).then_some(())
@@ -95,7 +96,7 @@ fn a_client_without_an_acl_block_is_never_open() {
 }
 
 #[test]
-fn the_policy_follows_the_servers_only_when_all_of_them_agree() {
+fn cluster_policy_changes_only_when_all_servers_agree() {
     let flags = ["-server", "-bootstrap-expect", "2"];
     let mut first = machine("s1", &flags, &acls("deny")).started();
     let join = ["-retry-join", &first.address.to_string()];
@@ -103,7 +104,7 @@ fn the_policy_follows_the_servers_only_when_all_of_them_agree() {
     let client = machine("c1", &join, "").started();
     await_writes(&client, 200);
     await_writes(&first, 403);
-    await_status(&client, "are open to requests that other members refuse: c1, s2");
+    await_status(&client, "accept requests that other members reject: c1, s2");
 
     restart_with(&mut second, &acls("deny"));
     await_writes(&client, 403);
@@ -111,7 +112,7 @@ fn the_policy_follows_the_servers_only_when_all_of_them_agree() {
         (first.log() + &second.log()).contains("agree on the ACL policy `deny`").then_some(())
     });
 
-    // A server without the block, such as a former client, cannot open the cluster.
+    // A server without an `acl` block, such as a promoted client, cannot disable the cluster's ACLs.
     restart_with(&mut second, "");
     restart_with(&mut first, "acl { enabled = false }");
     await_status(
@@ -140,7 +141,7 @@ fn acls_can_be_bootstrapped_before_the_leader_enforces_them() {
 }
 
 #[test]
-fn leftovers_in_the_data_directory_suspend_neither_acls_nor_encryption() {
+fn leftovers_in_the_data_directory_disable_neither_acls_nor_encryption() {
     let mut server = machine("s1", &["-server", "-bootstrap"], &acls("deny"));
     for directory in ["raft", "replica"] {
         fs::create_dir_all(server.data().join(directory)).unwrap();
@@ -156,7 +157,7 @@ fn leftovers_in_the_data_directory_suspend_neither_acls_nor_encryption() {
 }
 
 #[test]
-fn the_data_directory_of_a_consul_server_is_refused_and_left_untouched() {
+fn consul_server_data_directory_is_rejected_and_left_untouched() {
     for file in ["raft/raft.db", "raft/peers.info"] {
         let agent = machine("s1", &["-server", "-bootstrap"], &acls("deny"));
         for mut machine in [agent, Machine::bootstrap("s1", "http://127.0.0.1:1", 1)] {

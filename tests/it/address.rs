@@ -1,5 +1,5 @@
-//! The address that a machine advertises, with test interfaces, Docker-like bridges, cloud metadata files, or no
-//! route.
+//! Tests which address a machine advertises, given test interfaces, Docker-like bridges, cloud metadata
+//! files, or no default route.
 
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -11,12 +11,13 @@ use crate::support::machine::request;
 use crate::support::netns::{Network, address_v6};
 use crate::support::{Running, binary, corediscover, eventually};
 
-/// Runs its arguments with the address files from the folder `$1`. The mounts are only visible to that process.
+/// A script that mounts the address files from the directory `$1` and runs its remaining arguments. The
+/// mounts are visible only to that process.
 const WITH_FILES: &str = "set -e; touch /etc/environment
 mount --bind \"$1/environment\" /etc/environment
 mount -t tmpfs none /run; mkdir /run/metadata; cp \"$1\"/metadata/* /run/metadata/ 2>/dev/null || true
 shift; exec \"$@\"";
-/// Time for a process to write a log line on a busy machine.
+/// How long a process may take to write a log line on a busy machine.
 const DEADLINE: Duration = Duration::from_mins(1);
 
 /// One machine of `network` with 10.77.0.1/24 on `wire0`, plus the interfaces that the test adds.
@@ -83,7 +84,7 @@ impl<'a> Machine<'a> {
 }
 
 #[test]
-fn a_machine_with_containers_advertises_its_own_address_with_the_reason() {
+fn auto_skips_container_networks_and_reports_why() {
     let network = Network::new(1, 1);
     let machine = Machine::new(&network);
     machine.bridge("docker0", "172.17.0.1/16");
@@ -93,10 +94,10 @@ fn a_machine_with_containers_advertises_its_own_address_with_the_reason() {
     // Without a default route, the only usable address is chosen.
     assert_eq!(machine.chosen("auto"), "10.77.0.1");
     let output = machine.ask(&["auto", "--json"]);
-    let told: Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!(told["address"], "10.77.0.1");
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(report["address"], "10.77.0.1");
     let of = |address: &str| {
-        let candidates = told["candidates"].as_array().unwrap();
+        let candidates = report["candidates"].as_array().unwrap();
         candidates.iter().find(|candidate| candidate["address"] == address).unwrap().clone()
     };
     assert_eq!(of("10.77.0.1")["verdict"], "chosen");
@@ -116,7 +117,7 @@ fn a_machine_with_containers_advertises_its_own_address_with_the_reason() {
     let refusal = machine.refused("auto");
     assert!(refusal.contains("10.77.0.1 (") && refusal.contains("10.78.0.1 (br-ex): usable"), "{refusal}");
     assert!(refusal.contains("172.17.0.1 (docker0): docker0 is a container network"), "{refusal}");
-    assert!(refusal.lines().last().unwrap().starts_with("hint: name the interface"), "{refusal}");
+    assert!(refusal.lines().last().unwrap().starts_with("hint: specify an interface"), "{refusal}");
     machine.ip("route add default via 10.78.0.2");
     assert_eq!(machine.chosen("auto"), "10.78.0.1");
     assert_eq!(machine.chosen("{{ GetPrivateIP }}"), "10.78.0.1");
@@ -132,12 +133,12 @@ fn a_machine_with_containers_advertises_its_own_address_with_the_reason() {
 }
 
 #[test]
-fn address_files_have_priorities_and_invalid_values_are_reported() {
+fn address_files_are_read_in_priority_order_and_invalid_values_are_reported() {
     let network = Network::new(1, 2);
     let machine = Machine::new(&network);
     machine.ip("address add 10.77.0.99/24 dev lo");
     let refusal = machine.refused("private");
-    assert!(refusal.contains("no usable private address is written in /etc/environment, "), "{refusal}");
+    assert!(refusal.contains("no usable private address is set in /etc/environment, "), "{refusal}");
     assert!(refusal.contains("/run/metadata/flatcar (missing)"), "{refusal}");
 
     machine.file("metadata/flatcar", "COREOS_EC2_IPV4_LOCAL=10.77.0.99\nCOREOS_EC2_IPV4_PUBLIC=54.1.2.3\n");
@@ -150,12 +151,12 @@ fn address_files_have_priorities_and_invalid_values_are_reported() {
 
     machine.file("environment", "COREOS_PRIVATE_IPV4=127.0.0.1\n");
     assert_eq!(machine.chosen("private"), "10.77.0.99");
-    let told = String::from_utf8(machine.ask(&["private"]).stderr).unwrap();
-    assert!(told.contains("127.0.0.1 (COREOS_PRIVATE_IPV4 in /etc/environment): loopback"), "{told}");
+    let report = String::from_utf8(machine.ask(&["private"]).stderr).unwrap();
+    assert!(report.contains("127.0.0.1 (COREOS_PRIVATE_IPV4 in /etc/environment): loopback"), "{report}");
 }
 
 #[test]
-fn a_machine_with_only_ipv6_is_supported() {
+fn ipv6_only_machine_advertises_its_ipv6_address() {
     let network = Network::new(1, 3);
     let machine = Machine::new(&network);
     machine.ip("link add six0 type veth peer name six1");
@@ -169,16 +170,16 @@ fn a_machine_with_only_ipv6_is_supported() {
 }
 
 #[test]
-fn machines_with_only_ipv6_become_one_cluster() {
+fn ipv6_only_machines_form_one_cluster() {
     let network = Network::of_ipv6(3, 5);
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let start = |number: usize| {
         let launcher = network.launcher(number);
-        let (name, data) = (format!("six{number}"), folder.path().join(number.to_string()));
-        let log = std::fs::File::create(folder.path().join(format!("{name}.log"))).unwrap();
+        let (name, data) = (format!("six{number}"), dir.path().join(number.to_string()));
+        let log = std::fs::File::create(dir.path().join(format!("{name}.log"))).unwrap();
         let mut command = Command::new(&launcher[0]);
         command.args(&launcher[1..]).arg(binary()).args(["bootstrap", "--embedded"]);
-        command.arg(folder.path().join("store")).args(["--machine-id", &name, "--expect", "3"]);
+        command.arg(dir.path().join("store")).args(["--machine-id", &name, "--expect", "3"]);
         command.args(["--advertise", "auto", "--data-dir"]).arg(data).args(["--", "-node", &name]);
         Running::start(&name, command.stdout(log.try_clone().unwrap()).stderr(log))
     };
@@ -186,7 +187,7 @@ fn machines_with_only_ipv6_become_one_cluster() {
     let addresses: Vec<Value> = (0..3).map(|number| address_v6(number).to_string().into()).collect();
     for number in 0..3 {
         let _inside = network.enter_machine(number);
-        eventually(DEADLINE, &format!("six{number} sees all nodes pass"), || {
+        eventually(DEADLINE, &format!("six{number} sees all nodes as healthy"), || {
             let path = "/v1/health/state/passing";
             let (_, _, body) = request(([127, 0, 0, 1], 8500).into(), "GET", path, b"")?;
             let checks: Value = serde_json::from_slice(&body).ok()?;
@@ -200,18 +201,18 @@ fn machines_with_only_ipv6_become_one_cluster() {
     }
 }
 
-/// Starts a command and waits until its log has a line with this text.
+/// Runs a command until it logs a line that contains `text`, and returns that line.
 #[track_caller]
 fn logs(mut command: Command, text: &str) -> String {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("log");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
     let log = std::fs::File::create(&path).unwrap();
     let mut child = command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
-    let found = eventually(DEADLINE, &format!("the log says `{text}`"), || {
+    let found = eventually(DEADLINE, &format!("the log contains `{text}`"), || {
         let log = std::fs::read_to_string(&path).unwrap();
         let line = log.lines().find(|line| line.contains(text)).map(str::to_owned);
         let ended = child.try_wait().unwrap();
-        assert!(line.is_some() || ended.is_none(), "it ended: {log}");
+        assert!(line.is_some() || ended.is_none(), "the process exited: {log}");
         line
     });
     drop(child.kill());
@@ -249,14 +250,14 @@ fn agent_and_bootstrap_log_the_chosen_address() {
 }
 
 #[test]
-fn an_invalid_source_is_a_usage_error_with_the_valid_ones() {
+fn invalid_address_source_is_a_usage_error_that_explains_the_problem() {
     for (words, part) in [
         (&["address", "eth0"][..], "interface:NAME"),
         (&["address", "{{ GetMyIP }}"], "no function `GetMyIP`"),
         (&["address", "--interface", "a/b"], "is not a valid interface name"),
         (&["address", "auto", "--interface", "eth0"], "cannot be used with"),
         (&["cloud-init", "--advertise", "eth0"], "interface:NAME"),
-        (&["cloud-init", "--advertise", "{{ GetInterfaceIP }}"], "GetInterfaceIP: it takes"),
+        (&["cloud-init", "--advertise", "{{ GetInterfaceIP }}"], "GetInterfaceIP: expected "),
     ] {
         let output = corediscover().args(words).output().unwrap();
         let stderr = String::from_utf8(output.stderr).unwrap();

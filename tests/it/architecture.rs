@@ -1,9 +1,10 @@
-//! Enforces the rules that Cargo cannot: pure logic stays pure, libraries stay in their places, and files stay small.
+//! Enforces architecture rules that Cargo cannot: pure modules do no I/O, certain libraries are used only in
+//! designated modules, and files stay small.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Most lines of a file without its tests.
+/// The maximum number of lines in a file, excluding its tests.
 const LINES_MAX: usize = 500;
 
 /// The directories with pure logic, and the only modules of their own crate that they may import. `None` allows all.
@@ -17,7 +18,8 @@ const PURE: &[(&str, Option<&[&str]>)] = &[
     ("crates/template/src/model/", Some(&["model"])),
 ];
 
-/// What pure logic must not name: I/O, clocks, randomness, the environment and logging.
+/// Names that pure logic must not use, because they give access to I/O, clocks, randomness, the environment
+/// or logging.
 const IMPURE: &[&str] = &[
     "corediscover_client",
     "corediscover_host",
@@ -44,11 +46,11 @@ const IMPURE: &[&str] = &[
     "SystemTime",
 ];
 
-/// The parts of the agent. They may only be connected through `handle`, `rpc` and the code that starts them.
+/// The agent's subsystems. They may interact only through `handle`, `rpc` and the code that starts them.
 const AGENT_PARTS: &[&str] =
     &["checks", "config", "consensus", "dns", "http", "leader", "local", "membership", "replica"];
 
-/// Crates and calls, with the only places that may use them.
+/// Restricted crates and calls, each with the only paths that may use it.
 const PLACES: &[(&str, &[&str])] = &[
     (
         "bollard",
@@ -62,7 +64,8 @@ const PLACES: &[(&str, &[&str])] = &[
     ("etcd_client", &["crates/bootstrap/src/etcd_v3/"]),
     ("openraft::", &["crates/agent/src/consensus/"]),
     ("hickory_", &["crates/agent/src/dns/", "crates/host/src/names/"]),
-    // Given a string, these sockets call `getaddrinfo`, and clippy cannot forbid only that. The listed places pass IP addresses.
+    // These functions call `getaddrinfo` when given a string, and Clippy cannot forbid just that case. The
+    // listed files pass IP addresses.
     (
         "TcpStream::connect(",
         &["crates/host/src/names/", "crates/agent/src/checks/dial.rs", "crates/agent/src/dns/forward.rs"],
@@ -102,23 +105,22 @@ const PLACES: &[(&str, &[&str])] = &[
 ];
 
 #[test]
-fn pure_logic_does_no_io_and_libraries_stay_in_their_places() {
+fn pure_logic_does_no_io_and_libraries_are_used_only_where_allowed() {
     let broken: Vec<String> = sources().iter().flat_map(|path| violations(path, &code_of(path))).collect();
     assert!(broken.is_empty(), "\n{}", broken.join("\n"));
 }
 
 #[test]
 fn forbidden_imports_are_reported_with_file_and_line() {
-    let planted =
-        "//! Fine: crate::agent in a comment.\nuse std::net::IpAddr;\nlet now = SystemTime::now();\n";
+    let clock = "//! Fine: crate::agent in a comment.\nuse std::net::IpAddr;\nlet now = SystemTime::now();\n";
     assert_eq!(
-        violations(Path::new("crates/model/src/a.rs"), planted),
-        ["crates/model/src/a.rs:3: must not name `SystemTime`"]
+        violations(Path::new("crates/model/src/a.rs"), clock),
+        ["crates/model/src/a.rs:3: must not use `SystemTime`"]
     );
     let sideways = "use crate::http::Server;\n";
     assert_eq!(
         violations(Path::new("crates/agent/src/dns/a.rs"), sideways),
-        ["crates/agent/src/dns/a.rs:1: dns must not import its neighbour http"]
+        ["crates/agent/src/dns/a.rs:1: dns must not import its sibling module http"]
     );
     let impure = "use crate::model::Site;\nuse crate::process::Running;\nuse corediscover_resolver::model::Mode;\n\
                   use corediscover_resolver::status;\n";
@@ -131,7 +133,7 @@ fn forbidden_imports_are_reported_with_file_and_line() {
     );
     assert_eq!(
         violations(Path::new("crates/fleet/src/a.rs"), "use clap::Args;\n"),
-        ["crates/fleet/src/a.rs:1: `clap::` belongs to src/cli/"]
+        ["crates/fleet/src/a.rs:1: `clap::` may only be used in src/cli/"]
     );
 }
 
@@ -145,7 +147,7 @@ fn every_file_is_small_and_begins_with_a_module_comment() {
         }
         let lines = code_of(&path).lines().count();
         if lines > LINES_MAX && !is_test_file(&path) {
-            broken.push(format!("{}: {lines} lines, {LINES_MAX} are allowed", path.display()));
+            broken.push(format!("{}: has {lines} lines; the limit is {LINES_MAX}", path.display()));
         }
     }
     assert!(broken.is_empty(), "\n{}", broken.join("\n"));
@@ -159,7 +161,7 @@ fn violations(path: &Path, code: &str) -> Vec<String> {
         let mut say = |what: String| found.push(format!("{name}:{}: {what}", number + 1));
         if let Some((_, own)) = PURE.iter().find(|(directory, _)| name.starts_with(directory)) {
             for word in IMPURE.iter().filter(|word| names(line, word)) {
-                say(format!("must not name `{word}`"));
+                say(format!("must not use `{word}`"));
             }
             let features =
                 ["corediscover_provision::", "corediscover_resolver::"].map(|root| (root, &["model"][..]));
@@ -172,13 +174,13 @@ fn violations(path: &Path, code: &str) -> Vec<String> {
         for (word, places) in PLACES {
             let allowed = places.iter().any(|place| name.starts_with(place));
             if names(line, word) && !allowed {
-                say(format!("`{word}` belongs to {}", places.join(", ")));
+                say(format!("`{word}` may only be used in {}", places.join(", ")));
             }
         }
         if let Some(part) = part_of(name) {
             for other in AGENT_PARTS.iter().filter(|other| **other != part) {
                 if line.contains(&format!("crate::{other}")) {
-                    say(format!("{part} must not import its neighbour {other}"));
+                    say(format!("{part} must not import its sibling module {other}"));
                 }
             }
         }
@@ -206,16 +208,16 @@ fn part_of(name: &str) -> Option<&str> {
 
 fn sources() -> Vec<PathBuf> {
     let mut files = Vec::new();
-    for folder in ["src", "crates"] {
-        collect(Path::new(folder), &mut files);
+    for dir in ["src", "crates"] {
+        collect(Path::new(dir), &mut files);
     }
     files.sort();
     assert!(files.len() > 20, "the test must run in the package's root");
     files
 }
 
-fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).unwrap() {
+fn collect(dir: &Path, files: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             collect(&path, files);

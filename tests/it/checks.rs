@@ -1,4 +1,4 @@
-//! Every kind of check against real servers on loopback.
+//! Tests every kind of health check against real servers on loopback.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use crate::support::docker::Container;
 use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::{eventually, loopback, target};
 
-/// Answers `systemctl is-active -- UNIT`.
+/// A stub for `systemctl is-active -- UNIT` that reports only `web` as active.
 const SYSTEMCTL: &[u8] = b"#!/bin/sh\ntest \"$3\" = web && echo active && exit\necho failed\nexit 3\n";
 
-/// A server that speaks HTTP/2 and has the health service of gRPC.
+/// Starts an HTTP/2 server that implements the gRPC health service.
 fn http2_server(runtime: &Runtime, address: Ipv4Addr, tls: Option<Served>) -> SocketAddr {
     let listener = TcpListener::bind((address, 0)).unwrap();
     listener.set_nonblocking(true).unwrap();
@@ -35,10 +35,10 @@ fn http2_server(runtime: &Runtime, address: Ipv4Addr, tls: Option<Served>) -> So
             let (stream, _) = listener.accept().await.unwrap();
             let tls = tls.clone();
             connections.spawn(async move {
-                let Some(tls) = tls else { return converse(stream).await };
-                // A check that does not trust the certificate ends here.
+                let Some(tls) = tls else { return serve_http2(stream).await };
+                // The handshake fails if the check does not trust the certificate.
                 if let Ok(stream) = tls.accept(stream).await {
-                    converse(stream).await;
+                    serve_http2(stream).await;
                 }
             });
         }
@@ -46,7 +46,7 @@ fn http2_server(runtime: &Runtime, address: Ipv4Addr, tls: Option<Served>) -> So
     at
 }
 
-async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin) {
+async fn serve_http2(stream: impl AsyncRead + AsyncWrite + Unpin) {
     let Ok(mut connection) = h2::server::handshake(stream).await else { return };
     let mut answers = JoinSet::new();
     while let Some(Ok((request, respond))) = connection.accept().await {
@@ -54,13 +54,14 @@ async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin) {
     }
 }
 
-/// All services are healthy but `down`, and `none` is not known.
+/// Responds to a gRPC health request. The service `down` is unhealthy, `none` is unknown, and all others are
+/// healthy.
 async fn answer(mut body: RecvStream, mut respond: SendResponse<Bytes>) -> Result<(), h2::Error> {
     let mut sent = Vec::new();
     while let Some(part) = body.data().await {
         sent.extend_from_slice(&part?);
     }
-    // Five bytes of gRPC and two of protobuf stand before the name.
+    // The service name follows a 5-byte gRPC header and a 2-byte protobuf field header.
     let (code, status) = match sent.get(7..) {
         Some(b"none") => ("5", None),
         Some(b"down") => ("0", Some(2)),
@@ -77,10 +78,10 @@ async fn answer(mut body: RecvStream, mut respond: SendResponse<Bytes>) -> Resul
     stream.send_trailers(trailers)
 }
 
-/// A check with the status and the words that it must come to.
+/// A check definition, its expected status, and a substring of its expected output.
 type Expected = (Value, &'static str, String);
 
-/// Registers the checks and waits until each has its result.
+/// Registers the checks and waits until each has its expected status and output.
 #[track_caller]
 fn expect(machine: &Machine, checks: &[Expected]) {
     for (number, (fields, ..)) in checks.iter().enumerate() {
@@ -101,10 +102,10 @@ fn expect(machine: &Machine, checks: &[Expected]) {
 }
 
 #[test]
-fn every_kind_of_check_finds_out_how_a_server_is() {
-    let (folder, address, runtime) = (tempfile::tempdir().unwrap(), loopback(), Runtime::new().unwrap());
-    write_atomic(&folder.path().join("systemctl"), SYSTEMCTL, 0o755).unwrap();
-    let path = format!("PATH={}:{}", folder.path().display(), std::env::var("PATH").unwrap());
+fn every_kind_of_check_reports_the_state_of_its_target() {
+    let (dir, address, runtime) = (tempfile::tempdir().unwrap(), loopback(), Runtime::new().unwrap());
+    write_atomic(&dir.path().join("systemctl"), SYSTEMCTL, 0o755).unwrap();
+    let path = format!("PATH={}:{}", dir.path().display(), std::env::var("PATH").unwrap());
     let flags = ["-dev", "-https-port", "8501", "-enable-script-checks"];
     let machine = Machine::agent_at("m1", address, vec!["env".to_owned(), path], &flags).started();
     formed(&[&machine], 1);
@@ -186,7 +187,7 @@ fn every_kind_of_check_finds_out_how_a_server_is() {
 }
 
 #[test]
-fn a_check_runs_in_a_container() {
+fn docker_check_runs_inside_the_container() {
     let container = Container::run("check", &[]);
     let machine = Machine::agent("m1", &["-dev", "-enable-script-checks"]).started();
     formed(&[&machine], 1);

@@ -1,4 +1,5 @@
-//! The commands against a real agent: output, exit codes, flags, and the names under which the program can be called.
+//! Tests the CLI against a real agent: output, exit codes, flags, and the names under which the binary can be
+//! invoked.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
@@ -35,7 +36,8 @@ pub(crate) fn help(command: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The subcommands in a help text. They stand between the usage and the options, under one or more headings.
+/// Returns the subcommands in a command's help. They are listed between the usage and the options, under one
+/// or more headings.
 fn listed(command: &[&str]) -> Vec<String> {
     let text = help(command);
     let lines = text.lines().skip_while(|line| !line.starts_with("Usage:"));
@@ -49,16 +51,16 @@ fn listed(command: &[&str]) -> Vec<String> {
 }
 
 #[track_caller]
-fn fine(machine: &Machine, arguments: &[&str], printed: &str) {
+fn assert_prints(machine: &Machine, arguments: &[&str], printed: &str) {
     let (code, text, errors) = machine.command(arguments);
     assert_eq!((code, text.as_str(), errors.as_str()), (0, printed, ""), "{arguments:?}");
 }
 
 #[track_caller]
-fn failed(machine: &Machine, arguments: &[&str], code: i32, errors: &str) {
-    let (found, text, told) = machine.command(arguments);
-    assert_eq!((found, text.as_str()), (code, ""), "{arguments:?}: {told}");
-    assert!(told.contains(errors), "{arguments:?}: `{errors}` is not in: {told}");
+fn assert_fails(machine: &Machine, arguments: &[&str], code: i32, errors: &str) {
+    let (found, text, stderr) = machine.command(arguments);
+    assert_eq!((found, text.as_str()), (code, ""), "{arguments:?}: {stderr}");
+    assert!(stderr.contains(errors), "{arguments:?}: `{errors}` is not in: {stderr}");
 }
 
 fn rows(text: &str) -> Vec<Vec<&str>> {
@@ -66,7 +68,7 @@ fn rows(text: &str) -> Vec<Vec<&str>> {
 }
 
 #[test]
-fn every_command_has_help_and_refuses_unknown_flags() {
+fn every_command_has_help_and_rejects_unknown_flags() {
     let commands = commands();
     assert!(commands.len() > 15, "{commands:?}");
     for command in &commands {
@@ -75,7 +77,7 @@ fn every_command_has_help_and_refuses_unknown_flags() {
         assert!(text.contains("Usage: ") && text.contains("--help"), "{text}");
         let output = corediscover().args(&words).arg("--no-such-flag=1").output().unwrap();
         let errors = String::from_utf8(output.stderr).unwrap();
-        // Consul-template's code.
+        // consul-template exits with status 13 on a flag error.
         let code = if words == ["template"] { 13 } else { 2 };
         assert_eq!(output.status.code(), Some(code), "{words:?}: {errors}");
         assert!(output.stdout.is_empty() && errors.contains("--no-such-flag"), "{words:?}: {errors}");
@@ -89,7 +91,7 @@ fn every_command_has_help_and_refuses_unknown_flags() {
 }
 
 #[test]
-fn a_command_ends_quietly_when_nobody_reads_its_output_any_more() {
+fn commands_exit_quietly_on_a_broken_pipe() {
     let unread = || {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
@@ -99,10 +101,10 @@ fn a_command_ends_quietly_when_nobody_reads_its_output_any_more() {
     for arguments in cases {
         let output = corediscover().args(arguments).stdout(unread()).output().unwrap();
         let errors = String::from_utf8(output.stderr).unwrap();
-        // What shells report of other programs, which SIGPIPE ends.
+        // Shells report status 141 for programs that SIGPIPE terminates.
         assert_eq!((output.status.code(), errors.as_str()), (Some(141), ""), "{arguments:?}");
     }
-    // A message without a reader does not end the command in another way than it would have ended.
+    // A broken pipe on stderr does not change the exit status.
     let cases: [(&[&str], i32); 2] = [(&["lock"], 1), (&["no-such-command"], 2)];
     for (arguments, code) in cases {
         let status = corediscover().args(arguments).stderr(unread()).status().unwrap();
@@ -111,7 +113,7 @@ fn a_command_ends_quietly_when_nobody_reads_its_output_any_more() {
 }
 
 #[test]
-fn without_an_agent_every_command_names_the_address_and_a_hint() {
+fn without_an_agent_every_command_prints_the_address_and_a_hint() {
     let address = format!("{}:8500", loopback());
     let commands: &[&[&str]] = &[
         &["members"],
@@ -151,7 +153,7 @@ fn without_an_agent_every_command_names_the_address_and_a_hint() {
 }
 
 #[test]
-fn a_variable_that_is_set_to_nothing_counts_as_missing() {
+fn empty_environment_variables_are_treated_as_unset() {
     let files = ["CONSUL_CACERT", "CONSUL_CAPATH", "CONSUL_CLIENT_CERT", "CONSUL_CLIENT_KEY"];
     let empty = files.into_iter().chain(["CONSUL_HTTP_TOKEN_FILE"]).map(|name| (name, ""));
     let address = format!("{}:8500", loopback());
@@ -162,7 +164,7 @@ fn a_variable_that_is_set_to_nothing_counts_as_missing() {
 }
 
 #[test]
-fn a_proxy_before_the_agent_gets_name_and_password() {
+fn consul_http_auth_is_sent_as_basic_authentication() {
     let proxy = TcpListener::bind((loopback(), 0)).unwrap();
     let address = proxy.local_addr().unwrap().to_string();
     let asked = std::thread::spawn(move || {
@@ -181,10 +183,10 @@ fn a_proxy_before_the_agent_gets_name_and_password() {
 }
 
 #[test]
-fn the_program_behaves_according_to_the_name_it_is_called_by() {
-    let folder = tempfile::tempdir().unwrap();
+fn binary_behaves_according_to_the_name_it_is_invoked_as() {
+    let dir = tempfile::tempdir().unwrap();
     let called = |name: &str, arguments: &[&str]| {
-        let path = folder.path().join(name);
+        let path = dir.path().join(name);
         if !path.exists() {
             symlink(binary(), &path).unwrap();
         }
@@ -211,23 +213,23 @@ fn the_program_behaves_according_to_the_name_it_is_called_by() {
 }
 
 #[test]
-fn keys_are_read_and_written_with_consuls_words() {
+fn kv_commands_print_consuls_messages() {
     let machine = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
-    fine(&machine, &["kv", "put", "a/b", "one"], "Success! Data written to: a/b\n");
-    fine(&machine, &["kv", "put", "-flags=42", "/a/c", "two"], "Success! Data written to: a/c\n");
-    fine(&machine, &["kv", "put", "-base64", "d", "AAECgA=="], "Success! Data written to: d\n");
-    fine(&machine, &["kv", "put", "empty"], "Success! Data written to: empty\n");
-    fine(&machine, &["kv", "get", "a/b"], "one\n");
-    fine(&machine, &["kv", "get", "--base64", "d"], "AAECgA==\n");
-    fine(&machine, &["kv", "get", "empty"], "\n");
-    fine(&machine, &["kv", "get", "-recurse", "a/"], "a/b:one\na/c:two\n");
-    fine(&machine, &["kv", "get", "-keys", ""], "a/\nd\nempty\n");
-    fine(&machine, &["kv", "get", "-keys", "-separator=", "a"], "a/b\na/c\n");
-    fine(&machine, &["kv", "get", "-keys", "none/"], "");
-    failed(&machine, &["kv", "get", "nokey"], 1, "Error! No key exists at: nokey\n");
-    failed(&machine, &["kv", "get"], 1, "Error! Missing KEY argument\n");
-    failed(&machine, &["kv", "put"], 1, "Error! Missing KEY argument\n");
+    assert_prints(&machine, &["kv", "put", "a/b", "one"], "Success! Data written to: a/b\n");
+    assert_prints(&machine, &["kv", "put", "-flags=42", "/a/c", "two"], "Success! Data written to: a/c\n");
+    assert_prints(&machine, &["kv", "put", "-base64", "d", "AAECgA=="], "Success! Data written to: d\n");
+    assert_prints(&machine, &["kv", "put", "empty"], "Success! Data written to: empty\n");
+    assert_prints(&machine, &["kv", "get", "a/b"], "one\n");
+    assert_prints(&machine, &["kv", "get", "--base64", "d"], "AAECgA==\n");
+    assert_prints(&machine, &["kv", "get", "empty"], "\n");
+    assert_prints(&machine, &["kv", "get", "-recurse", "a/"], "a/b:one\na/c:two\n");
+    assert_prints(&machine, &["kv", "get", "-keys", ""], "a/\nd\nempty\n");
+    assert_prints(&machine, &["kv", "get", "-keys", "-separator=", "a"], "a/b\na/c\n");
+    assert_prints(&machine, &["kv", "get", "-keys", "none/"], "");
+    assert_fails(&machine, &["kv", "get", "nokey"], 1, "Error! No key exists at: nokey\n");
+    assert_fails(&machine, &["kv", "get"], 1, "Error! Missing KEY argument\n");
+    assert_fails(&machine, &["kv", "put"], 1, "Error! Missing KEY argument\n");
 
     let (_, text, _) = machine.command(&["kv", "get", "-detailed", "a/c"]);
     let names: Vec<&str> = rows(&text).iter().map(|row| row[0]).collect();
@@ -236,41 +238,45 @@ fn keys_are_read_and_written_with_consuls_words() {
     assert!(text.contains("Flags            42\n") && text.contains("Session          -\n"), "{text}");
     let index = rows(&text)[4][1].to_owned();
 
-    failed(
+    assert_fails(
         &machine,
         &["kv", "put", "-cas", "-modify-index=1", "a/c", "x"],
         1,
         "Error! Did not write to a/c: CAS failed\n",
     );
     let exists = "Error! Did not write to a/c: CAS performed with index=0 and key already exists.\n";
-    failed(&machine, &["kv", "put", "-cas", "a/c", "x"], 1, exists);
+    assert_fails(&machine, &["kv", "put", "-cas", "a/c", "x"], 1, exists);
     let alone = "Cannot specify -modify-index without -cas!\n";
-    failed(&machine, &["kv", "delete", "-modify-index=1", "a/c"], 1, alone);
+    assert_fails(&machine, &["kv", "delete", "-modify-index=1", "a/c"], 1, alone);
     let missing = "Error! Missing -session (required with -acquire and -release)\n";
-    failed(&machine, &["kv", "put", "-acquire", "a/c", "x"], 1, missing);
+    assert_fails(&machine, &["kv", "put", "-acquire", "a/c", "x"], 1, missing);
     let right = format!("-modify-index={index}");
-    fine(&machine, &["kv", "put", "-cas", &right, "a/c", "three"], "Success! Data written to: a/c\n");
-    failed(
+    assert_prints(
+        &machine,
+        &["kv", "put", "-cas", &right, "a/c", "three"],
+        "Success! Data written to: a/c\n",
+    );
+    assert_fails(
         &machine,
         &["kv", "delete", "-cas", &right, "a/c"],
         1,
         "Error! Did not delete key a/c: CAS failed\n",
     );
-    failed(&machine, &["kv", "put", "x", "@/no/such/file"], 1, "/no/such/file");
-    failed(&machine, &["kv", "put", "-base64", "x", "%"], 1, "Error! Cannot base 64 decode data");
+    assert_fails(&machine, &["kv", "put", "x", "@/no/such/file"], 1, "/no/such/file");
+    assert_fails(&machine, &["kv", "put", "-base64", "x", "%"], 1, "Error! Cannot base 64 decode data");
 
     let exported = "[\n\t{\n\t\t\"key\": \"a/b\",\n\t\t\"flags\": 0,\n\t\t\"value\": \"b25l\"\n\t},\n\t{\n\t\t\"key\": \
                     \"a/c\",\n\t\t\"flags\": 0,\n\t\t\"value\": \"dGhyZWU=\"\n\t}\n]\n";
-    fine(&machine, &["kv", "export", "a/"], exported);
-    fine(&machine, &["kv", "delete", "-recurse", "a"], "Success! Deleted keys with prefix: a\n");
-    fine(&machine, &["kv", "delete", "d"], "Success! Deleted key: d\n");
-    fine(&machine, &["kv", "delete", "never"], "Success! Deleted key: never\n");
-    fine(&machine, &["kv", "get", "-recurse", "a"], "");
-    fine(&machine, &["kv", "export", "a/"], "[]\n");
-    fine(&machine, &["kv", "import", exported], "Imported: a/b\nImported: a/c\n");
-    fine(&machine, &["kv", "get", "a/c"], "three\n");
-    failed(&machine, &["kv", "import", "{"], 1, "Error! Cannot unmarshal data");
-    failed(
+    assert_prints(&machine, &["kv", "export", "a/"], exported);
+    assert_prints(&machine, &["kv", "delete", "-recurse", "a"], "Success! Deleted keys with prefix: a\n");
+    assert_prints(&machine, &["kv", "delete", "d"], "Success! Deleted key: d\n");
+    assert_prints(&machine, &["kv", "delete", "never"], "Success! Deleted key: never\n");
+    assert_prints(&machine, &["kv", "get", "-recurse", "a"], "");
+    assert_prints(&machine, &["kv", "export", "a/"], "[]\n");
+    assert_prints(&machine, &["kv", "import", exported], "Imported: a/b\nImported: a/c\n");
+    assert_prints(&machine, &["kv", "get", "a/c"], "three\n");
+    assert_fails(&machine, &["kv", "import", "{"], 1, "Error! Cannot unmarshal data");
+    assert_fails(
         &machine,
         &[
             "kv",
@@ -280,18 +286,18 @@ fn keys_are_read_and_written_with_consuls_words() {
         1,
         "the value of f is not base64",
     );
-    failed(&machine, &["kv", "get", "e"], 1, "Error! No key exists at: e\n");
+    assert_fails(&machine, &["kv", "get", "e"], 1, "Error! No key exists at: e\n");
 
-    // From a file and from standard input, with any bytes.
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("value");
+    // Values can come from a file or from standard input, and may be binary.
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("value");
     corediscover::host::files::write_atomic(&file, &[0, 1, 255], 0o600).unwrap();
-    fine(
+    assert_prints(
         &machine,
         &["kv", "put", "file", &format!("@{}", file.display())],
         "Success! Data written to: file\n",
     );
-    fine(&machine, &["kv", "get", "-base64", "file"], "AAH/\n");
+    assert_prints(&machine, &["kv", "get", "-base64", "file"], "AAH/\n");
     let mut child = corediscover()
         .args(["kv", "put", "-http-addr", &machine.socket(8500).to_string(), "piped", "-"])
         .stdin(Stdio::piped())
@@ -300,18 +306,18 @@ fn keys_are_read_and_written_with_consuls_words() {
         .unwrap();
     child.stdin.take().unwrap().write_all(b"from a pipe").unwrap();
     assert!(child.wait().unwrap().success());
-    fine(&machine, &["kv", "get", "piped"], "from a pipe\n");
+    assert_prints(&machine, &["kv", "get", "piped"], "from a pipe\n");
 }
 
 #[test]
-fn members_and_catalog_are_listed_as_consul_lists_them() {
+fn members_and_catalog_output_matches_consul() {
     let mut first = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     let mut second = Machine::agent("m2", &["-node-meta", "rack:r1"]).started();
     let address = second.address.to_string();
     for machine in [&first, &second] {
-        eventually(PATIENCE, "both agents answer", || machine.get("/v1/agent/self"));
+        eventually(PATIENCE, "both agents respond", || machine.get("/v1/agent/self"));
     }
-    fine(&first, &["join", &address], "Successfully joined cluster by contacting 1 nodes.\n");
+    assert_prints(&first, &["join", &address], "Successfully joined cluster by contacting 1 nodes.\n");
     formed(&[&first, &second], 2);
 
     let (code, text, _) = second.command(&["members"]);
@@ -338,8 +344,8 @@ fn members_and_catalog_are_listed_as_consul_lists_them() {
         let tags: Vec<&str> = table[1][3].split(',').collect();
         assert!(tags.is_sorted() && tags.contains(&"role=consul") && tags.contains(&"dc=dc1"), "{tags:?}");
     }
-    failed(&first, &["members", "-status=failed"], 2, "");
-    failed(&first, &["members", "-status=("], 1, "Failed to compile status regexp: ");
+    assert_fails(&first, &["members", "-status=failed"], 2, "");
+    assert_fails(&first, &["members", "-status=("], 1, "Failed to compile status regexp: ");
     let (_, text, _) = first.command(&["members", "-json"]);
     let members: Value = serde_json::from_str(&text).unwrap();
     assert_eq!(members.as_array().unwrap().len(), 2);
@@ -348,10 +354,10 @@ fn members_and_catalog_are_listed_as_consul_lists_them() {
     eventually(PATIENCE, "web is in the catalog", || {
         (first.command(&["catalog", "services"]).1 == "consul\nweb\n").then_some(())
     });
-    fine(&first, &["catalog", "datacenters"], "dc1\n");
-    fine(&first, &["catalog", "services", "-tags"], "consul      \nweb         a,b\n");
-    fine(&first, &["catalog", "services", "-node=m2"], "web\n");
-    fine(&first, &["catalog", "services", "-node-meta=rack=r1"], "web\n");
+    assert_prints(&first, &["catalog", "datacenters"], "dc1\n");
+    assert_prints(&first, &["catalog", "services", "-tags"], "consul      \nweb         a,b\n");
+    assert_prints(&first, &["catalog", "services", "-node=m2"], "web\n");
+    assert_prints(&first, &["catalog", "services", "-node-meta=rack=r1"], "web\n");
     let (_, text, _) = first.command(&["catalog", "nodes"]);
     let table = rows(&text);
     assert_eq!(table[0], ["Node", "ID", "Address", "DC"]);
@@ -378,16 +384,16 @@ fn members_and_catalog_are_listed_as_consul_lists_them() {
     assert_eq!((code, &status["leader"]), (0, &json!(first.socket(8300).to_string())));
     assert_eq!((&status["members"][1]["role"], &status["services"]["web"]), (&json!("client"), &json!(1)));
     let (_, text, _) = second.command(&["status"]);
-    assert!(text.starts_with(&format!("Leader {}, 1 voters, 0 may fail\n", first.socket(8300))), "{text}");
+    assert!(text.starts_with(&format!("Leader {}, 1 voter, 0 may fail\n", first.socket(8300))), "{text}");
 
-    // Errors have Consul's texts.
+    // The error messages match Consul's.
     let nobody = loopback().to_string();
     let text = format!("Error joining address '{nobody}': Unexpected response code: 500 (");
-    failed(&first, &["join", &nobody], 1, &text);
-    failed(&first, &["join", &nobody], 1, "Failed to join any nodes.\n");
-    failed(&first, &["join"], 2, "Usage: ");
+    assert_fails(&first, &["join", &nobody], 1, &text);
+    assert_fails(&first, &["join", &nobody], 1, "Failed to join any nodes.\n");
+    assert_fails(&first, &["join"], 2, "Usage: ");
     let text = "Error force leaving: Unexpected response code: 500 (agent: No node found with name 'nobody')";
-    failed(&first, &["force-leave", "nobody"], 1, text);
+    assert_fails(&first, &["force-leave", "nobody"], 1, text);
 
     // A machine that dies is shown as failed until `force-leave`.
     second.kill();

@@ -1,4 +1,5 @@
-//! Whole clusters of real processes on loopback with a real etcd: founding, and the loss of machines, etcd and power.
+//! Tests clusters of real processes on loopback with a real etcd: bootstrap, and the loss of machines, etcd
+//! or power.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -8,12 +9,12 @@ use crate::support::etcd::Etcd;
 use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::{eventually, soak};
 
-/// How often a cluster of seven machines is founded.
-const BIRTHS: usize = 20;
-/// How many of them are founded at the same time, because most of it is waiting.
-const AT_ONCE: usize = 2;
+/// How many times the test bootstraps a cluster of seven machines.
+const BOOTSTRAP_ROUNDS: usize = 20;
+/// How many clusters bootstrap concurrently. Most of a bootstrap is spent waiting.
+const CONCURRENCY: usize = 2;
 /// Time within which a dead machine must disappear from DNS everywhere under `make soak`.
-const DEATH_NOTICED: Duration = Duration::from_secs(10);
+const DNS_REMOVAL_LIMIT: Duration = Duration::from_secs(10);
 
 fn machines(etcd: &Etcd, count: usize) -> Vec<Machine> {
     (1..=count)
@@ -26,19 +27,21 @@ fn all(machines: &[Machine]) -> Vec<&Machine> {
 }
 
 #[test]
-fn seven_machines_that_start_at_once_are_three_servers_and_four_clients_each_time() {
+fn seven_machines_started_together_always_become_three_servers_and_four_clients() {
     std::thread::scope(|scope| {
-        for first in 0..AT_ONCE {
-            scope.spawn(move || (first..BIRTHS).step_by(AT_ONCE).for_each(seven_found_a_cluster));
+        for first in 0..CONCURRENCY {
+            scope.spawn(move || {
+                (first..BOOTSTRAP_ROUNDS).step_by(CONCURRENCY).for_each(bootstrap_seven_machines)
+            });
         }
     });
 }
 
-fn seven_found_a_cluster(round: usize) {
+fn bootstrap_seven_machines(round: usize) {
     let etcd = Etcd::start();
     let machines = machines(&etcd, 7);
     let leader = formed(&all(&machines), 7);
-    // Gossip informs each machine separately, and the catalog may know a member a moment earlier.
+    // Gossip reaches each machine separately, so the catalog may list a member slightly earlier.
     let members = eventually(PATIENCE, "gossip shows seven members", || {
         let members = machines[0].get("/v1/agent/members")?;
         (members.as_array()?.len() == 7).then_some(members)
@@ -60,7 +63,7 @@ fn seven_found_a_cluster(round: usize) {
 }
 
 #[test]
-fn a_killed_server_disappears_from_dns_and_catches_up_when_it_returns() {
+fn killed_server_disappears_from_dns_and_catches_up_when_it_returns() {
     let etcd = Etcd::start();
     let mut machines = machines(&etcd, 3);
     let leader = formed(&all(&machines), 3);
@@ -74,16 +77,16 @@ fn a_killed_server_disappears_from_dns_and_catches_up_when_it_returns() {
     eventually(PATIENCE, "the dead machine has left DNS everywhere", || {
         let answers: Vec<Vec<String>> =
             machines.iter().map(|machine| machine.dig(&["consul.service.consul"])).collect();
-        assert!(answers.iter().all(|answer| !answer.is_empty()), "DNS answered all the time: {answers:?}");
+        assert!(answers.iter().all(|answer| !answer.is_empty()), "a DNS answer was empty: {answers:?}");
         answers.iter().all(|answer| !answer.contains(&gone)).then_some(())
     });
-    soak::at_most("removing the dead machine from DNS", killed.elapsed(), DEATH_NOTICED);
-    eventually(PATIENCE, "writes go on", || machines[0].put_once("/v1/kv/after", "2").then_some(()));
+    soak::at_most("removing the dead machine from DNS", killed.elapsed(), DNS_REMOVAL_LIMIT);
+    eventually(PATIENCE, "writes succeed again", || machines[0].put_once("/v1/kv/after", "2").then_some(()));
     dead.start();
     machines.push(dead);
     formed(&all(&machines), 3);
     let back = machines.last().unwrap();
-    eventually(PATIENCE, "it has caught up", || {
+    eventually(PATIENCE, "the restarted server has caught up", || {
         let value = back.request("GET", "/v1/kv/after?raw&stale", b"")?;
         (value.0 == 200 && value.2 == b"2").then_some(())
     });
@@ -91,7 +94,7 @@ fn a_killed_server_disappears_from_dns_and_catches_up_when_it_returns() {
 }
 
 #[test]
-fn after_the_founding_etcd_is_not_needed_even_for_restarts() {
+fn etcd_is_not_needed_after_bootstrap_even_for_restarts() {
     let mut etcd = Etcd::start();
     let mut machines = machines(&etcd, 4);
     formed(&all(&machines), 4);
@@ -116,7 +119,7 @@ fn after_the_founding_etcd_is_not_needed_even_for_restarts() {
 }
 
 #[test]
-fn every_acknowledged_write_survives_the_death_of_all_machines_at_once() {
+fn acknowledged_writes_survive_killing_all_machines_at_once() {
     let etcd = Etcd::start();
     let mut machines = machines(&etcd, 3);
     formed(&all(&machines), 3);
@@ -169,12 +172,16 @@ fn every_acknowledged_write_survives_the_death_of_all_machines_at_once() {
     formed(&all(&machines), 3);
     for key in acknowledged {
         let (status, body) = machines[1].read(&format!("{key}?raw&consistent"));
-        assert_eq!((status, body.as_slice()), (200, key.as_bytes()), "{key} was acknowledged");
+        assert_eq!(
+            (status, body.as_slice()),
+            (200, key.as_bytes()),
+            "the acknowledged write to {key} was lost"
+        );
     }
 }
 
 #[test]
-fn one_server_with_expect_and_two_that_join_it_form_a_cluster_without_etcd() {
+fn bootstrap_expect_on_one_server_forms_a_cluster_without_etcd() {
     let first = Machine::agent("m1", &["-server", "-bootstrap-expect", "3"]).started();
     let join = first.address.to_string();
     let others = ["m2", "m3"].map(|name| Machine::agent(name, &["-server", "-join", &join]).started());
@@ -183,7 +190,7 @@ fn one_server_with_expect_and_two_that_join_it_form_a_cluster_without_etcd() {
     formed(&[&first, second, third, &client], 4);
     assert_eq!(client.get("/v1/status/peers").unwrap().as_array().unwrap().len(), 3);
     assert!(client.put("/v1/kv/a", "b"));
-    // The catalog may list a member before gossip has informed the client.
+    // The catalog may list a member before gossip about it reaches the client.
     eventually(PATIENCE, "gossip shows four members", || {
         (client.get("/v1/agent/members")?.as_array()?.len() == 4).then_some(())
     });
@@ -196,19 +203,19 @@ fn one_server_with_expect_and_two_that_join_it_form_a_cluster_without_etcd() {
 }
 
 #[test]
-fn a_server_that_leaves_is_removed_from_the_voters_and_one_that_joins_becomes_a_voter() {
+fn joining_server_becomes_a_voter_and_leaving_server_is_removed() {
     let first = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     let join = first.address.to_string();
     let second = Machine::agent("m2", &["-server", "-join", &join]).started();
     let mut third = Machine::agent("m3", &["-server", "-join", &join]).started();
     formed(&[&first, &second, &third], 3);
     let voters = |machine: &Machine| Some(machine.get("/v1/status/peers")?.as_array()?.len());
-    eventually(PATIENCE, "three voters", || (voters(&first) == Some(3)).then_some(()));
+    eventually(PATIENCE, "there are three voters", || (voters(&first) == Some(3)).then_some(()));
     let (code, text, _) = third.command(&["leave"]);
     assert_eq!((code, text.as_str()), (0, "Graceful leave complete\n"));
-    eventually(PATIENCE, "two voters", || (voters(&first) == Some(2)).then_some(()));
-    eventually(PATIENCE, "the process that left has ended", || (!third.is_alive()).then_some(()));
-    let nodes = eventually(PATIENCE, "it is out of the catalog", || {
+    eventually(PATIENCE, "there are two voters", || (voters(&first) == Some(2)).then_some(()));
+    eventually(PATIENCE, "the server that left has exited", || (!third.is_alive()).then_some(()));
+    let nodes = eventually(PATIENCE, "m3 is removed from the catalog", || {
         let nodes = first.get("/v1/catalog/nodes")?;
         (nodes.as_array()?.len() == 2).then_some(nodes)
     });
@@ -216,7 +223,7 @@ fn a_server_that_leaves_is_removed_from_the_voters_and_one_that_joins_becomes_a_
 }
 
 #[test]
-fn a_founder_that_lost_its_disk_joins_the_cluster_again() {
+fn initial_server_rejoins_the_cluster_after_losing_its_disk() {
     for alone in [&["-bootstrap"][..], &["-bootstrap-expect", "1"]] {
         let mut first = Machine::agent("m1", &[&["-server"], alone].concat());
         let second = Machine::agent("m2", &["-retry-join", &first.address.to_string()]);
@@ -230,7 +237,7 @@ fn a_founder_that_lost_its_disk_joins_the_cluster_again() {
         assert_eq!(first.ended(), Some(0));
         std::fs::remove_dir_all(first.data()).unwrap();
         first.start();
-        eventually(PATIENCE, "it has what was there", || {
+        eventually(PATIENCE, "m1 serves the existing KV entry", || {
             (first.read("/v1/kv/a?raw&consistent") == (200, b"b".to_vec())).then_some(())
         });
         let leader = Some(format!("{}:8300", second.address));

@@ -1,4 +1,5 @@
-//! Signals, stops and crashes reach all processes of the commands that `lock`, `template` and `watch` run.
+//! Tests that signals, shutdowns and crashes reach every process of the commands that `lock`, `template` and
+//! `watch` run.
 
 use std::fs;
 use std::io::Write as _;
@@ -10,8 +11,9 @@ use nix::sys::signal::Signal;
 use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::{Running, bare_command, binary, eventually, said};
 
-/// A server that logs its signals. After a stop signal it runs until the file `may-exit` exists, so a test can see that it is
-/// given time. It also exits when the test's directory is removed.
+/// A script that logs the signals it receives. After a stop signal it keeps running until the file `may-exit`
+/// exists, so a test can verify that it gets time to shut down. It also exits when the test's directory is
+/// removed.
 const APP: &str = r#"#!/bin/sh
 stop() { echo "$1" >> log; until [ -e may-exit ] || [ ! -e app ]; do sleep 0.02; done; echo done >> log; exit 7; }
 trap 'stop term' TERM
@@ -57,7 +59,7 @@ impl Fixture {
     }
 
     fn command(&self, program: &str, arguments: &[&str]) -> Command {
-        // The parent of the tests may ignore signals, and a shell cannot trap those.
+        // The test runner may have inherited ignored signals, which a shell cannot trap, so reset them.
         let mut command = bare_command("env");
         command.args(["--default-signal=HUP,INT,QUIT,TERM", program]).args(arguments);
         command.env("SHELL", "/bin/sh").env("CONSUL_HTTP_ADDR", self.machine.socket(8500).to_string());
@@ -89,7 +91,7 @@ impl Fixture {
     }
 
     fn app_runs(&self) -> bool {
-        // The link cannot be read for a zombie either.
+        // Reading the link also fails for a zombie process.
         fs::read_link(format!("/proc/{}/exe", self.read("pid").trim())).is_ok()
     }
 
@@ -106,7 +108,7 @@ impl Fixture {
 }
 
 #[test]
-fn lock_gives_the_program_its_signals_and_time_to_shut_down() {
+fn lock_forwards_signals_and_waits_for_the_child_to_shut_down() {
     let fixture = Fixture::new();
     for script in ["./app", "./no-shebang", "A=b ./app 'c d'", "./app; echo next >> log", "true | ./app"] {
         for (signal, name) in [(Signal::SIGTERM, "term"), (Signal::SIGQUIT, "quit")] {
@@ -121,7 +123,7 @@ fn lock_gives_the_program_its_signals_and_time_to_shut_down() {
             );
         }
     }
-    // The wrapper dies at once of either signal, and `lock` keeps the lock until the app has exited too.
+    // Either signal kills the wrapper immediately, but `lock` holds the lock until the app has exited too.
     let mut lock = fixture.start(&["lock", "job", "./wrapper"]);
     lock.signal(Signal::SIGTERM);
     fixture.shuts_down(&mut lock, "started\nterm\n");
@@ -135,7 +137,7 @@ fn lock_gives_the_program_its_signals_and_time_to_shut_down() {
 }
 
 #[test]
-fn the_whole_command_ends_when_lock_is_killed() {
+fn all_child_processes_exit_when_lock_is_killed() {
     let fixture = Fixture::new();
     let scripts = ["./app", "./app; echo next >> log", "./app | cat", "./wrapper", "./app & wait"];
     for (number, script) in scripts.into_iter().enumerate() {
@@ -146,13 +148,13 @@ fn the_whole_command_ends_when_lock_is_killed() {
         if exits {
             fixture.write("may-exit", "");
         }
-        eventually(PATIENCE, &format!("`{script}` ends"), || (!fixture.app_runs()).then_some(()));
+        eventually(PATIENCE, &format!("`{script}` exits"), || (!fixture.app_runs()).then_some(()));
         assert_eq!(fixture.read("log"), if exits { "started\nterm\ndone\n" } else { "started\nterm\n" });
     }
 }
 
 #[test]
-fn the_program_gets_sigterm_when_the_guard_of_lock_is_killed_too() {
+fn child_gets_sigterm_when_lock_and_its_guard_are_both_killed() {
     let fixture = Fixture::new();
     let mut lock = fixture.start(&["lock", "job", "./app"]);
     let threads = fs::read_dir(format!("/proc/{}/task", lock.id())).unwrap().count();
@@ -165,15 +167,15 @@ fn the_program_gets_sigterm_when_the_guard_of_lock_is_killed_too() {
     lock.kill();
     fixture.logs("started\nterm\n");
     fixture.write("may-exit", "");
-    eventually(PATIENCE, "the app ends", || (!fixture.app_runs()).then_some(()));
+    eventually(PATIENCE, "the app exits", || (!fixture.app_runs()).then_some(()));
 }
 
 #[test]
-fn a_command_on_a_terminal_reads_input_and_ends_at_ctrl_c_or_with_lock() {
+fn child_on_a_terminal_reads_input_and_exits_on_ctrl_c_or_with_lock() {
     let fixture = Fixture::new();
     for is_killed in [false, true] {
         fixture.reset();
-        // The outer shell keeps the terminal open, so that no hangup ends the app.
+        // The outer shell keeps the terminal open, so that a hangup cannot terminate the app.
         let line = format!(
             "trap : INT; '{}' lock -pass-stdin job 'echo $PPID > lock; read a; echo $a > input; ./wrapper'; \
              echo $? > code; read a",
@@ -197,7 +199,7 @@ fn a_command_on_a_terminal_reads_input_and_ends_at_ctrl_c_or_with_lock() {
         eventually(PATIENCE, signal, || fixture.read("log").starts_with(signal).then_some(()));
         fixture.write("may-exit", "");
         let code = if is_killed { "137\n" } else { "0\n" };
-        eventually(PATIENCE, "both end", || {
+        eventually(PATIENCE, "`lock` and the app exit", || {
             (fixture.read("code") == code && !fixture.app_runs()).then_some(())
         });
         assert!(fixture.read("log").ends_with("done\n"), "{}", fixture.read("log"));
@@ -205,7 +207,7 @@ fn a_command_on_a_terminal_reads_input_and_ends_at_ctrl_c_or_with_lock() {
 }
 
 #[test]
-fn template_reloads_and_stops_the_program_and_not_its_shell() {
+fn template_sends_reload_and_kill_signals_to_the_program_behind_the_shell() {
     let fixture = Fixture::new();
     let commands = [r#"["./app"]"#, r#""./no-shebang -v""#, r#""cd . && A=b ./app; echo next >> log""#];
     for (number, command) in commands.into_iter().enumerate() {
@@ -226,7 +228,7 @@ fn template_reloads_and_stops_the_program_and_not_its_shell() {
 }
 
 #[test]
-fn watch_gives_the_whole_handler_time_to_shut_down() {
+fn watch_waits_for_all_handler_processes_to_shut_down() {
     let fixture = Fixture::new();
     let mut watch = fixture.start(&["watch", "-type=key", "-key=a", "./app; echo next >> log"]);
     watch.signal(Signal::SIGTERM);
@@ -234,9 +236,9 @@ fn watch_gives_the_whole_handler_time_to_shut_down() {
 }
 
 #[test]
-fn plain_words_run_on_a_system_without_a_shell() {
+fn commands_without_shell_syntax_run_on_a_system_without_a_shell() {
     let fixture = Fixture::new();
-    // With an empty /usr/bin, and /bin where that is no link, there is only busybox.
+    // Hide /usr/bin, and /bin unless it is a symlink, so that only the copy of busybox is available.
     fs::copy("/usr/bin/busybox", fixture.directory.path().join("busybox")).unwrap();
     let hide = r#"mount -t tmpfs none /usr/bin && { [ -L /bin ] || ./busybox mount -t tmpfs none /bin; } && exec "$@""#;
     let program = binary().display().to_string();

@@ -1,4 +1,5 @@
-//! docs/compatibility.md against the program, both ways: endpoints, commands, flags of `agent`, configuration keys.
+//! Checks in both directions that docs/compatibility.md matches the implementation: endpoints, commands,
+//! `agent` flags and configuration keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +14,9 @@ use crate::support::machine::{Machine, PATIENCE};
 use crate::support::{corediscover, eventually, said};
 
 const PAGE: &str = include_str!("../../docs/compatibility.md");
-/// The state of what the program refuses.
+/// The state of features that corediscover rejects.
 const UNSUPPORTED: &str = "unsupported";
-/// The state of what it accepts and ignores.
+/// The state of features that corediscover accepts but ignores.
 const NO_EFFECT: &str = "no effect";
 
 /// The entries of a section's table, each with its state.
@@ -30,18 +31,18 @@ fn table(heading: &str) -> BTreeMap<String, String> {
         assert!(states.contains(&cells[2]), "{heading}: no state in {row}");
         for entry in cells[1].split('`').skip(1).step_by(2) {
             let twice = found.insert(entry.to_owned(), cells[2].to_owned());
-            assert!(twice.is_none(), "{heading}: {entry} stands there twice");
+            assert!(twice.is_none(), "{heading}: {entry} is listed twice");
         }
     }
     found
 }
 
-/// The entries of a table that the program has.
-fn there(table: &BTreeMap<String, String>) -> BTreeSet<String> {
+/// Returns the table entries that are not marked as unsupported.
+fn supported(table: &BTreeMap<String, String>) -> BTreeSet<String> {
     table.iter().filter(|(_, state)| *state != UNSUPPORTED).map(|(entry, _)| entry.clone()).collect()
 }
 
-/// `GET, PUT /v1/kv/KEY` as `GET /v1/kv/*` and `PUT /v1/kv/*`.
+/// Expands `GET, PUT /v1/kv/KEY` to `GET /v1/kv/*` and `PUT /v1/kv/*`.
 fn requests(entry: &str) -> Vec<String> {
     let (methods, path) = entry.rsplit_once(' ').unwrap();
     let is_parameter = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_uppercase());
@@ -50,19 +51,19 @@ fn requests(entry: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_table_of_endpoints_is_that_of_the_program() {
+fn endpoint_table_matches_the_routes() {
     let table = table("## HTTP API");
-    let listed: BTreeSet<String> = there(&table).iter().flat_map(|entry| requests(entry)).collect();
+    let listed: BTreeSet<String> = supported(&table).iter().flat_map(|entry| requests(entry)).collect();
     let known: BTreeSet<String> = routes().map(|route| format!("{} {}", route.method, route.path)).collect();
     let (extra, missing) = (listed.difference(&known), known.difference(&listed));
     assert_eq!(
         (extra.collect::<Vec<_>>(), missing.collect::<Vec<_>>()),
         (Vec::new(), Vec::new()),
-        "listed and not there, there and not listed"
+        "(documented but not implemented, implemented but not documented)"
     );
-    // What is said not to be there is refused by a running agent.
+    // A running agent rejects the endpoints that are documented as unsupported.
     let machine = Machine::agent("m1", &["-dev"]).started();
-    eventually(PATIENCE, "the agent answers", || machine.get("/v1/agent/self"));
+    eventually(PATIENCE, "the agent responds", || machine.get("/v1/agent/self"));
     for (entry, _) in table.iter().filter(|(_, state)| *state == UNSUPPORTED) {
         for request in requests(entry) {
             let (method, path) = request.split_once(' ').unwrap();
@@ -73,11 +74,11 @@ fn the_table_of_endpoints_is_that_of_the_program() {
 }
 
 #[test]
-fn the_table_of_commands_is_that_of_the_program() {
+fn command_table_matches_the_cli() {
     let table = table("## Commands");
     let commands: BTreeSet<String> = commands().iter().map(|command| command.join(" ")).collect();
     for (command, state) in &table {
-        assert_eq!(commands.contains(command), state != UNSUPPORTED, "`{command}` is said to be: {state}");
+        assert_eq!(commands.contains(command), state != UNSUPPORTED, "`{command}` is documented as: {state}");
         if state == UNSUPPORTED {
             let (code, _, errors) = said(&corediscover().args(command.split(' ')).output().unwrap());
             assert_eq!(code, 1, "{command}: {errors}");
@@ -85,7 +86,7 @@ fn the_table_of_commands_is_that_of_the_program() {
             assert!(errors.contains("\nhint: "), "{errors}");
         }
     }
-    let listed = there(&table);
+    let listed = supported(&table);
     let covers = |command: &String, entry: &String| {
         let parts = |whole: &String, start: &String| whole.starts_with(&format!("{start} "));
         command == entry || parts(command, entry) || parts(entry, command)
@@ -96,7 +97,7 @@ fn the_table_of_commands_is_that_of_the_program() {
 }
 
 #[test]
-fn the_table_of_the_agents_flags_is_that_of_its_help() {
+fn agent_flag_table_matches_the_help() {
     let table = table("### Flags of `agent`");
     let is_shown = |state: &String| ![UNSUPPORTED, NO_EFFECT].contains(&state.as_str());
     let shown = table.iter().filter(|(_, state)| is_shown(state));
@@ -105,13 +106,13 @@ fn the_table_of_the_agents_flags_is_that_of_its_help() {
     let text = help(&["agent"]);
     let errors = |line: &[&str]| said(&corediscover().arg("agent").args(line).output().unwrap()).2;
     for (flag, state) in table.iter().filter(|(_, state)| !is_shown(state)) {
-        assert!(!text.contains(&format!("-{flag} ")), "{flag} is there");
+        assert!(!text.contains(&format!("-{flag} ")), "{flag} appears in the help");
         let given = format!("{flag}=true");
         if state == UNSUPPORTED {
             let errors = errors(&[given.as_str()]);
             assert!(errors.contains(&format!("{flag} is not supported: ")), "{errors}");
         } else {
-            // Only the other flag is a mistake.
+            // Only the unknown flag is reported as an error.
             let errors = errors(&[given.as_str(), "-no-such-flag"]);
             assert!(errors.contains("-no-such-flag") && !errors.contains(flag.as_str()), "{flag}: {errors}");
         }
@@ -119,10 +120,10 @@ fn the_table_of_the_agents_flags_is_that_of_its_help() {
 }
 
 #[test]
-fn the_table_of_the_registrator_has_its_flags_and_registries() {
+fn registrator_table_matches_its_flags_and_registries() {
     let table = table("## Registrator");
-    let there = there(&table);
-    let listed: BTreeSet<&str> = there.iter().filter_map(|entry| entry.strip_prefix('-')).collect();
+    let entries = supported(&table);
+    let listed: BTreeSet<&str> = entries.iter().filter_map(|entry| entry.strip_prefix('-')).collect();
     let mut known = flags_of_help(&["registrator".to_owned()]);
     known.remove("version");
     assert_eq!(listed, known.iter().map(String::as_str).collect::<BTreeSet<_>>());
@@ -134,7 +135,7 @@ fn the_table_of_the_registrator_has_its_flags_and_registries() {
     }
 }
 
-/// What the parser says about `key`, with values of every type: the configurations that it accepted, and the errors.
+/// Parses `key` with values of every type. Returns the accepted configurations and the errors.
 fn parsed(key: &str) -> (Vec<Fragment>, Vec<String>) {
     let values = [
         json!("x"),
@@ -160,7 +161,7 @@ fn parsed(key: &str) -> (Vec<Fragment>, Vec<String>) {
 }
 
 #[test]
-fn the_table_of_configuration_keys_is_that_of_the_program() {
+fn configuration_key_table_matches_the_parser() {
     let table = table("## Configuration keys");
     let does_nothing =
         |fragment: &Fragment| Fragment { warnings: Vec::new(), ..fragment.clone() } == Fragment::default();
@@ -182,9 +183,9 @@ fn the_table_of_configuration_keys_is_that_of_the_program() {
                 state == UNSUPPORTED && accepted.into_iter().all(harmless)
             }
         };
-        assert!(is_right, "`{key}` is said to be: {state}; errors: {errors:?}");
+        assert!(is_right, "`{key}` is documented as: {state}; errors: {errors:?}");
     }
     let unknown: Vec<&String> =
         table.keys().filter(|listed| !KEYS.iter().any(|(key, _)| key == listed)).collect();
-    assert!(unknown.is_empty(), "docs/compatibility.md has keys that the program does not know: {unknown:?}");
+    assert!(unknown.is_empty(), "docs/compatibility.md lists unknown keys: {unknown:?}");
 }

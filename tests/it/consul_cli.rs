@@ -1,4 +1,4 @@
-//! The commands against what Consul's own command line has printed.
+//! Compares the CLI's output with recordings of Consul's CLI.
 
 use std::net::Ipv4Addr;
 use std::os::unix::fs::symlink;
@@ -8,122 +8,128 @@ use regex::Regex;
 
 use crate::support::machine::{Machine, exchange, formed};
 use crate::support::{PATIENCE, binary, eventually, loopback, said};
-use Differs::{Deed, Text, Words};
+use Difference::{Effect, Stderr, Stdout};
 
-/// How a line differs.
+/// How a command's behaviour differs from the recording.
 #[derive(Debug, Clone, Copy)]
-enum Differs {
-    /// In what it says on standard error.
-    Words,
-    /// In what it prints.
-    Text,
-    /// In what it does, so it is left out. This one must succeed in its place, unless it is empty.
-    Deed(&'static str),
+enum Difference {
+    /// Only stderr differs.
+    Stderr,
+    /// Stdout differs, and stderr is not compared either.
+    Stdout,
+    /// The effect differs, so the command is skipped. The given command, unless empty, runs instead and must
+    /// succeed.
+    Effect(&'static str),
 }
 
-const SURPLUS: &str = "a word that a command does not take is a mistake";
-const NAMED: &str = "the argument is named";
+const SURPLUS: &str = "surplus arguments are an error";
+const NAMED: &str = "the error names the argument";
 const COLUMNS: &str = "the columns are those of Consul 1.21";
-const ONE_DATACENTER: &str = "there is one datacenter, so there is no WAN pool";
-const OWN_ERRORS: &str = "the error says what to do about it";
-const OWN_WARNINGS: &str = "warnings are about what matters here";
-const NOT_VALID: &str = "an agent would not start with it";
+const ONE_DATACENTER: &str = "there is only one datacenter, so there is no WAN pool";
+const OWN_ERRORS: &str = "the error suggests a fix";
+const OWN_WARNINGS: &str = "only warnings that apply to corediscover are printed";
+const NOT_VALID: &str = "an agent would not start with this configuration";
 
-const TWO_BUILTIN: &str = "there is a builtin policy that allows to read everything, as in Consul 1.16";
-const TEMPLATED: &str = "the text names the flag for templated policies too";
+const TWO_BUILTIN: &str = "there is a built-in global read-only policy, as in Consul 1.16";
+const TEMPLATED: &str = "the error also mentions the flag for templated policies";
 
-/// Lines that we answer differently on purpose, and why.
-const DIFFERENT: &[(&str, Differs, &str)] = &[
-    ("acl policy list", Text, TWO_BUILTIN),
-    ("acl policy list -format=json", Text, TWO_BUILTIN),
-    ("acl policy read -id=0", Deed(""), TWO_BUILTIN),
-    ("acl token create", Words, TEMPLATED),
-    ("acl role create -name=r3", Words, TEMPLATED),
-    ("acl token read -self", Text, "the token has the description of Consul 1.21"),
-    ("consul kv get a -token=zz", Words, "flags may stand behind arguments"),
-    ("consul kv put a b c", Words, NAMED),
+/// Command lines whose result deliberately differs from the recording, with the reason.
+const DIFFERENT: &[(&str, Difference, &str)] = &[
+    ("acl policy list", Stdout, TWO_BUILTIN),
+    ("acl policy list -format=json", Stdout, TWO_BUILTIN),
+    ("acl policy read -id=0", Effect(""), TWO_BUILTIN),
+    ("acl token create", Stderr, TEMPLATED),
+    ("acl role create -name=r3", Stderr, TEMPLATED),
+    ("acl token read -self", Stdout, "the token has the description of Consul 1.21"),
+    ("consul kv get a -token=zz", Stderr, "flags may follow arguments"),
+    ("consul kv put a b c", Stderr, NAMED),
     (
         "consul kv put -base64 b \"***\"",
-        Deed("consul kv put b"),
+        Effect("consul kv put b"),
         "Consul prints an error and erases the value",
     ),
-    ("consul kv put /slash 1", Deed(""), "the slash is left out, as in `kv get`"),
-    ("consul kv get -datacenter=nope b", Words, "the error ends with its reason"),
-    ("consul kv import \"{bad\"", Words, "the error shows the right form"),
+    ("consul kv put /slash 1", Effect(""), "the leading slash is stripped, as in `kv get`"),
+    ("consul kv get -datacenter=nope b", Stderr, "the error ends with its reason"),
+    ("consul kv import \"{bad\"", Stderr, "the error shows the expected format"),
     (
         "consul kv import '[{\"key\":\"q\",\"flags\":3,\"value\":\"***\"}]'",
-        Words,
-        "the error shows the right form",
+        Stderr,
+        "the error shows the expected format",
     ),
-    ("consul snapshot save /none/x", Words, "it is verified before it is written, so no file is unverified"),
-    ("consul version -format=zz", Words, "the error names the formats"),
-    ("consul version x", Deed(""), SURPLUS),
-    ("consul keygen x", Deed(""), SURPLUS),
-    ("CONSUL_HTTP_SSL=zz consul members", Words, OWN_ERRORS),
-    ("CONSUL_HTTP_SSL=1 consul members", Words, OWN_ERRORS),
-    ("consul members -ca-file=/none", Words, "certificates are read when they are needed"),
-    ("consul members -token-file=/none", Words, OWN_ERRORS),
+    ("consul snapshot save /none/x", Stderr, "snapshots are verified before they are written"),
+    ("consul version -format=zz", Stderr, "the error lists the valid formats"),
+    ("consul version x", Effect(""), SURPLUS),
+    ("consul keygen x", Effect(""), SURPLUS),
+    ("CONSUL_HTTP_SSL=zz consul members", Stderr, OWN_ERRORS),
+    ("CONSUL_HTTP_SSL=1 consul members", Stderr, OWN_ERRORS),
+    ("consul members -ca-file=/none", Stderr, "certificates are read only when needed"),
+    ("consul members -token-file=/none", Stderr, OWN_ERRORS),
     (
         "consul config read -kind=proxy-defaults -name=global",
-        Text,
-        "the fields have the order of Consul 1.21",
+        Stdout,
+        "the fields are ordered as in Consul 1.21",
     ),
-    ("consul members", Text, COLUMNS),
-    ("consul members -status=alive", Text, COLUMNS),
-    ("consul members -detailed", Text, "members have the tags of their own gossip"),
-    ("consul members -wan", Deed(""), ONE_DATACENTER),
-    ("consul members x", Deed(""), SURPLUS),
-    ("consul info | cut -d= -f1 | sort -u", Text, "there is no Go and no serf to tell of"),
-    ("consul info x | head -1", Deed(""), SURPLUS),
-    ("consul join -wan 127.0.0.1", Deed(""), ONE_DATACENTER),
-    ("consul reload x", Deed(""), SURPLUS),
-    ("consul leave x", Words, NAMED),
-    ("consul maint x", Deed(""), SURPLUS),
-    ("consul operator raft list-peers", Text, COLUMNS),
-    ("consul operator raft list-peers -stale=true", Text, COLUMNS),
-    ("consul operator raft list-peers x", Deed(""), SURPLUS),
-    ("consul operator autopilot state", Text, "the node's metadata is that of `catalog nodes -detailed`"),
-    ("consul operator autopilot state -format=json", Text, "an object's keys have no order"),
-    ("echo hello > x.txt; consul validate x.txt", Words, "a file that is named is read, whatever its name"),
-    ("consul validate -config-format=zz c.cfg", Words, "the last quote is there too"),
-    ("printf 'data_dir = ' > h/b.hcl; consul validate h", Deed(""), NOT_VALID),
-    ("rm h/b.hcl; printf 'service { port = 1 }' > h/b.hcl; consul validate h", Deed(""), NOT_VALID),
+    ("consul members", Stdout, COLUMNS),
+    ("consul members -status=alive", Stdout, COLUMNS),
+    ("consul members -detailed", Stdout, "corediscover's gossip uses different tags"),
+    ("consul members -wan", Effect(""), ONE_DATACENTER),
+    ("consul members x", Effect(""), SURPLUS),
+    ("consul info | cut -d= -f1 | sort -u", Stdout, "there are no Go runtime or Serf statistics"),
+    ("consul info x | head -1", Effect(""), SURPLUS),
+    ("consul join -wan 127.0.0.1", Effect(""), ONE_DATACENTER),
+    ("consul reload x", Effect(""), SURPLUS),
+    ("consul leave x", Stderr, NAMED),
+    ("consul maint x", Effect(""), SURPLUS),
+    ("consul operator raft list-peers", Stdout, COLUMNS),
+    ("consul operator raft list-peers -stale=true", Stdout, COLUMNS),
+    ("consul operator raft list-peers x", Effect(""), SURPLUS),
+    ("consul operator autopilot state", Stdout, "the node metadata matches `catalog nodes -detailed`"),
+    ("consul operator autopilot state -format=json", Stdout, "JSON object keys are unordered"),
+    (
+        "echo hello > x.txt; consul validate x.txt",
+        Stderr,
+        "a file argument is read regardless of its extension",
+    ),
+    ("consul validate -config-format=zz c.cfg", Stderr, "the error includes the closing quote"),
+    ("printf 'data_dir = ' > h/b.hcl; consul validate h", Effect(""), NOT_VALID),
+    ("rm h/b.hcl; printf 'service { port = 1 }' > h/b.hcl; consul validate h", Effect(""), NOT_VALID),
     (
         "printf 'service { name = \"x\" check { interval = \"10s\" } }' > h/b.hcl; consul validate h",
-        Deed(""),
+        Effect(""),
         NOT_VALID,
     ),
 ];
 
-/// Parts of what Consul says on standard error, and why we say it in other words. The beginning is the same.
-const OWN_WORDS: &[(&str, &str)] = &[
-    ("(Permission denied)", "the agent's answer is that of Consul 1.21"),
-    ("Unexpected response code: 403\n", "the agent's answer is shown"),
-    ("(Failed to parse ACL rules: At ", "the error names line and rule"),
+/// Fragments of Consul's errors that corediscover words differently, with the reason. The start of the error
+/// must still match.
+const REWORDED_ERRORS: &[(&str, &str)] = &[
+    ("(Permission denied)", "the agent's response matches Consul 1.21"),
+    ("Unexpected response code: 403\n", "the agent's response is shown"),
+    ("(Failed to parse ACL rules: At ", "the error names the line and the rule"),
     (": dial ", OWN_ERRORS),
-    (": strconv.Parse", "functions of Go mean nothing to the reader"),
+    (": strconv.Parse", "Go function names mean nothing to the user"),
     ("Too many arguments (", NAMED),
-    ("(No service registered with ID", "the agent's answer is that of Consul 1.21"),
-    ("(Bad request: Unknown log level", "the agent's answer is that of Consul 1.21"),
+    ("(No service registered with ID", "the agent's response matches Consul 1.21"),
+    ("(Bad request: Unknown log level", "the agent's response matches Consul 1.21"),
     ("config: Open failed on", OWN_ERRORS),
     ("* invalid config key nope", "the error names the line"),
     ("unexpected end of JSON input", "the error names the line"),
 ];
 
-/// Settings of which `validate` says other things, wherever they stand.
-const SETTINGS: &[(&str, Differs, &str)] = &[
-    ("bootstrap_expect = ", Words, OWN_WARNINGS),
-    ("ui = true", Words, OWN_WARNINGS),
-    ("acl_datacenter = ", Deed(""), NOT_VALID),
+/// Settings for which the output of `validate` differs, in any command line that contains them.
+const SETTINGS: &[(&str, Difference, &str)] = &[
+    ("bootstrap_expect = ", Stderr, OWN_WARNINGS),
+    ("ui = true", Stderr, OWN_WARNINGS),
+    ("acl_datacenter = ", Effect(""), NOT_VALID),
 ];
 
-/// A token that may do everything. Most lines about ACLs begin with it.
+/// The prefix that runs a command with the management token. Most recorded ACL commands begin with it.
 const MANAGEMENT: &str = "CONSUL_HTTP_TOKEN=99999999-9999-4999-8999-999999999999 consul ";
 
 /// The id of the recorded agent.
 const NODE_ID: &str = "0a0a0a0a-1111-4222-8333-444444444444";
 
-/// A line for the shell, and what it prints.
+/// A recorded shell command with its exit code and output.
 #[derive(Debug, Default)]
 struct Step {
     line: String,
@@ -160,9 +166,10 @@ fn steps(text: &str) -> Vec<Step> {
     steps
 }
 
-/// Whether a text fits, with `{{num}}`, `{{uuid:1}}`, `{{usage}}` and the like for what changes. The columns of a table are as
-/// wide as the addresses in it.
-fn fits(text: &str, wanted: &str) -> bool {
+/// Whether `text` matches `wanted`, in which `{{num}}`, `{{uuid:1}}`, `{{usage}}` and similar placeholders
+/// match variable parts. Column widths in tables are ignored, because they depend on the length of the
+/// addresses.
+fn matches_recording(text: &str, wanted: &str) -> bool {
     let blanks = Regex::new(" {2,}").unwrap();
     let narrow = |text: &str| blanks.replace_all(text, "  ").into_owned();
     let is_table = wanted.starts_with("Node  ");
@@ -185,26 +192,28 @@ fn sorted(text: &str) -> String {
     lines.join("\n")
 }
 
-/// Whether what is said on standard error fits. Consul gives no hints, and its lists of errors end with an empty line.
-fn says(errors: &str, wanted: &str) -> bool {
+/// Whether stderr matches the recording. Ignores hints, which Consul does not print, and the empty line that
+/// ends Consul's error lists.
+fn stderr_matches(errors: &str, wanted: &str) -> bool {
     let wanted = &wanted.replace("\n\n)", ")");
     let hint =
         if errors.starts_with("hint: ") { Some(0) } else { errors.find("\nhint: ").map(|end| end + 1) };
     let errors = &errors[..hint.unwrap_or(errors.len())];
     let begin = wanted.split([':', '(']).next().unwrap_or_default().trim_end();
-    let is_own = OWN_WORDS.iter().any(|(part, _)| wanted.contains(part)) && errors.starts_with(begin);
-    is_own || fits(errors, wanted)
+    let is_own = REWORDED_ERRORS.iter().any(|(part, _)| wanted.contains(part)) && errors.starts_with(begin);
+    is_own || matches_recording(errors, wanted)
 }
 
-/// Types recorded lines in an empty folder, where this program is `consul`. Its agent is at this address.
+/// Replays recorded commands against the agent at `agent`, in an empty directory and with this binary
+/// installed as `consul`.
 fn play(recorded: &str, agent: Ipv4Addr) {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let programs = tempfile::tempdir().unwrap();
     symlink(binary(), programs.path().join("consul")).unwrap();
     let path = format!("{}:{}", programs.path().display(), std::env::var("PATH").unwrap());
     let run = |line: &str| {
         let mut shell = Command::new("sh");
-        shell.args(["-c", line]).current_dir(folder.path()).stdin(Stdio::null()).env_clear();
+        shell.args(["-c", line]).current_dir(dir.path()).stdin(Stdio::null()).env_clear();
         shell.env("PATH", &path).env("CONSUL_HTTP_ADDR", format!("{agent}:8500"));
         said(&shell.output().unwrap())
     };
@@ -216,17 +225,18 @@ fn play(recorded: &str, agent: Ipv4Addr) {
         let known = DIFFERENT.iter().find(|(known, ..)| *known == line);
         let setting = || SETTINGS.iter().find(|(setting, ..)| step.line.contains(setting));
         let differs = known.or_else(setting).map(|(_, differs, _)| *differs);
-        if let Some(Deed(instead)) = differs {
+        if let Some(Effect(instead)) = differs {
             assert!(instead.is_empty() || run(instead).0 == 0, "{instead}");
             continue;
         }
         let here = |text: &str| text.replace("127.0.0.1", &agent.to_string());
         let (code, output, errors) = run(&here(&step.line));
-        // With a program in the background, the order of the lines is chance.
+        // With a background process, the order of the output lines is not deterministic.
         let lines = |text: &str| if step.line.contains(" & ") { sorted(text) } else { text.to_owned() };
         let is_right = code == step.code
-            && (matches!(differs, Some(Text)) || fits(&lines(&output), &lines(&here(&step.output))))
-            && (differs.is_some() || says(&errors, &here(&step.errors)));
+            && (matches!(differs, Some(Stdout))
+                || matches_recording(&lines(&output), &lines(&here(&step.output))))
+            && (differs.is_some() || stderr_matches(&errors, &here(&step.errors)));
         if !is_right {
             wrong.push(format!("{step:?}\nfound {code}\n{output}\n{errors}"));
         }
@@ -240,11 +250,11 @@ fn play_with_agent(recorded: &str) {
     play(recorded, machine.address);
 }
 
-/// As [`play_with_agent`]; the agent has ACLs, and denies what no rule allows.
+/// Like [`play_with_agent`], but with ACLs enabled and a default policy of deny.
 fn play_with_acls(recorded: &str, tokens: &str) {
     let acl = format!("acl {{ enabled = true default_policy = \"deny\" {tokens} }}");
     let machine = Machine::agent("rec1", &["-dev", "-node-id", NODE_ID, "-hcl", &acl]).started();
-    eventually(PATIENCE, "the anonymous token", || {
+    eventually(PATIENCE, "the anonymous token exists", || {
         let anonymous = "X-Consul-Token: anonymous\r\n";
         let path = "/v1/acl/token/self";
         let answer = exchange(machine.socket(8500), "GET", path, anonymous, b"", PATIENCE)?;
@@ -254,7 +264,7 @@ fn play_with_acls(recorded: &str, tokens: &str) {
 }
 
 #[test]
-fn acl_prints_what_consul_prints() {
+fn acl_output_matches_consul() {
     let master = "tokens { master = \"99999999-9999-4999-8999-999999999999\" }";
     play_with_acls(include_str!("../fixtures/consul-cli/acl.txt"), master);
     play_with_acls(include_str!("../fixtures/consul-cli/acl-bootstrap.txt"), "");
@@ -262,37 +272,37 @@ fn acl_prints_what_consul_prints() {
 }
 
 #[test]
-fn kv_prints_what_consul_prints() {
+fn kv_output_matches_consul() {
     play_with_agent(include_str!("../fixtures/consul-cli/kv.txt"));
 }
 
 #[test]
-fn snapshot_prints_what_consul_prints() {
+fn snapshot_output_matches_consul() {
     play_with_agent(include_str!("../fixtures/consul-cli/snapshot.txt"));
 }
 
 #[test]
-fn watch_prints_what_consul_prints() {
+fn watch_output_matches_consul() {
     play_with_agent(include_str!("../fixtures/consul-cli/watch.txt"));
 }
 
 #[test]
-fn catalog_prints_what_consul_prints() {
+fn catalog_output_matches_consul() {
     play_with_agent(include_str!("../fixtures/consul-cli/catalog.txt"));
 }
 
 #[test]
-fn commands_of_the_cluster_print_what_consul_prints() {
+fn cluster_command_output_matches_consul() {
     play_with_agent(include_str!("../fixtures/consul-cli/cluster.txt"));
 }
 
 #[test]
-fn config_prints_what_consul_prints() {
+fn config_output_matches_consul() {
     play_with_agent(include_str!("../fixtures/consul-cli/config.txt"));
 }
 
 #[test]
-fn keyring_prints_what_consul_prints() {
+fn keyring_output_matches_consul() {
     let flags = ["-dev", "-node-id", NODE_ID, "-encrypt", "AAECAwQFBgcICQoLDA0ODw=="];
     let machine = Machine::agent("rec1", &flags).started();
     formed(&[&machine], 1);
@@ -300,21 +310,21 @@ fn keyring_prints_what_consul_prints() {
 }
 
 #[test]
-fn maint_prints_what_consul_prints() {
+fn maint_output_matches_consul() {
     play_with_agent(include_str!("../fixtures/consul-cli/maint.txt"));
 }
 
 #[test]
-fn operator_prints_what_consul_prints() {
+fn operator_output_matches_consul() {
     play_with_agent(include_str!("../fixtures/consul-cli/operator.txt"));
 }
 
 #[test]
-fn without_an_agent_and_with_wrong_command_lines_the_program_ends_as_consul_does() {
+fn usage_and_connection_errors_match_consul() {
     play(include_str!("../fixtures/consul-cli/main.txt"), loopback());
 }
 
 #[test]
-fn validate_prints_what_consul_prints() {
+fn validate_output_matches_consul() {
     play(include_str!("../fixtures/consul-cli/validate.txt"), loopback());
 }

@@ -1,5 +1,5 @@
-//! Real containers and real agents: a service started by a plain `docker run` is found on every machine, and the
-//! commands printed by `cmd:run` make a cluster of containers.
+//! Tests with real containers and agents: a service started by a plain `docker run` is discoverable on every
+//! machine, and the commands printed by `cmd:run` form a cluster of containers.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -38,7 +38,7 @@ impl ImageName {
         Container { name, id }
     }
 
-    /// The service's name in the catalog and in DNS.
+    /// The service's DNS name.
     fn question(&self) -> String {
         format!("{}.service.consul", self.0)
     }
@@ -46,12 +46,13 @@ impl ImageName {
 
 impl Drop for ImageName {
     fn drop(&mut self) {
-        // Only removes this name; the image has others.
+        // This removes only the tag, because the image has other tags.
         drop(Command::new("docker").args(["rmi", &format!("{}:1", self.0)]).output());
     }
 }
 
-/// Three machines that use etcd, and a registrator that registers this engine's containers at the first one.
+/// Three machines bootstrapped through etcd, and a registrator that registers the local containers with the
+/// first machine.
 struct Cluster {
     _etcd: Etcd,
     machines: Vec<Machine>,
@@ -109,7 +110,7 @@ impl Cluster {
         }
     }
 
-    /// Ids of all instances, including hidden ones.
+    /// Returns the IDs of all instances, including unhealthy ones.
     fn ids(&self, image: &ImageName) -> Vec<String> {
         let rows = self.machines[2].get(&format!("/v1/catalog/service/{}?stale", image.0)).unwrap();
         rows.as_array().unwrap().iter().map(|row| row["ServiceID"].as_str().unwrap().to_owned()).collect()
@@ -117,14 +118,15 @@ impl Cluster {
 }
 
 #[test]
-fn a_plain_container_is_found_on_every_machine_until_it_is_removed() {
+fn plain_container_is_discoverable_on_every_machine_until_removed() {
     let cluster = Cluster::start();
     let image = ImageName::new("life");
     let web = image.run(&[]);
     cluster.wait_for(&image, &[&web]);
     let place = (cluster.machines[0].address, web.published_port("80/tcp")).into();
-    let answer = eventually(PATIENCE, "what DNS says can be reached", || request(place, "GET", "/", b""));
-    assert_eq!(answer.0, 404, "an httpd without files");
+    let answer =
+        eventually(PATIENCE, "the address from DNS is reachable", || request(place, "GET", "/", b""));
+    assert_eq!(answer.0, 404, "the httpd has no files to serve");
 
     web.tell(&["stop", "-t", "0"]);
     cluster.wait_for(&image, &[]);
@@ -138,7 +140,7 @@ fn a_plain_container_is_found_on_every_machine_until_it_is_removed() {
     cluster.wait_for(&image, &[&web]);
     web.tell(&["pause"]);
     cluster.wait_for(&image, &[]);
-    assert_eq!(cluster.ids(&image).len(), 1, "it is hidden, not forgotten");
+    assert_eq!(cluster.ids(&image).len(), 1, "the paused container stays in the catalog");
     web.tell(&["unpause"]);
     cluster.wait_for(&image, &[&web]);
 
@@ -150,7 +152,7 @@ fn a_plain_container_is_found_on_every_machine_until_it_is_removed() {
 }
 
 #[test]
-fn a_container_whose_healthcheck_fails_is_hidden_on_every_machine() {
+fn container_with_a_failing_healthcheck_is_hidden_on_every_machine() {
     let cluster = Cluster::start();
     let image = ImageName::new("ill");
     let probe = ["--health-cmd", "test ! -f /ill", "--health-interval", "200ms", "--health-retries", "1"];
@@ -158,13 +160,13 @@ fn a_container_whose_healthcheck_fails_is_hidden_on_every_machine() {
     cluster.wait_for(&image, &[&web, &other]);
     web.execute(&["touch", "/ill"]);
     cluster.wait_for(&image, &[&other]);
-    assert_eq!(cluster.ids(&image).len(), 2, "it is hidden, not forgotten");
+    assert_eq!(cluster.ids(&image).len(), 2, "the unhealthy container stays in the catalog");
     web.execute(&["rm", "/ill"]);
     cluster.wait_for(&image, &[&web, &other]);
 }
 
 #[test]
-fn a_restarted_registrator_corrects_everything_that_it_missed() {
+fn restarted_registrator_reconciles_the_changes_it_missed() {
     let mut cluster = Cluster::start();
     let image = ImageName::new("missed");
     let [removed, stopped, restarted, paused] = [(); 4].map(|()| image.run(&[]));
@@ -178,11 +180,11 @@ fn a_restarted_registrator_corrects_everything_that_it_missed() {
     cluster.start_registrator();
     cluster.wait_for(&image, &[&restarted, &new]);
     let ids = cluster.ids(&image);
-    assert_eq!(ids.len(), 3, "nothing dangles, nothing is doubled: {ids:?}");
+    assert_eq!(ids.len(), 3, "expected no stale or duplicate instances: {ids:?}");
     paused.tell(&["unpause"]);
     cluster.wait_for(&image, &[&restarted, &new, &paused]);
 
-    // Killed immediately after a change, twice.
+    // Kill the registrator immediately after a change, twice.
     let last = image.run(&[]);
     cluster.kill_registrator();
     cluster.start_registrator();
@@ -234,7 +236,8 @@ fn ip(arguments: &[&str]) -> bool {
     Command::new("ip").args(arguments).output().expect("ip is installed (iproute2)").status.success()
 }
 
-/// A machine as in the blog post on progrium/consul: an address, Docker's bridge, and a container.
+/// A machine set up as in the progrium/consul blog post, with a host address, a Docker bridge address and a
+/// container.
 struct DockerMachine {
     address: String,
     bridge: String,
@@ -243,8 +246,8 @@ struct DockerMachine {
 }
 
 impl DockerMachine {
-    /// Runs the command that a user types: `$(docker run --rm corediscover cmd:run … ADDRESS[:JOIN] -d -v
-    /// FOLDER:/data)`.
+    /// Runs the command that a user would type:
+    /// `$(docker run --rm corediscover cmd:run … ADDRESS[:JOIN] -d -v DIRECTORY:/data)`.
     fn start(number: usize, address: &str, bridge: &str, join: &str) -> Self {
         let (name, data) = (unique_name("consul"), tempfile::tempdir().unwrap());
         let line = format!(
@@ -252,7 +255,7 @@ impl DockerMachine {
             image(),
             data.path().display()
         );
-        // The container may exist from now on, even after an error.
+        // Create the guard first, because the container may exist even if the command fails.
         let mut container = Container { name, id: String::new() };
         let output =
             Command::new("sh").args(["-c", &line]).env("HOSTNAME", format!("node{number}")).output().unwrap();
@@ -290,7 +293,7 @@ fn log(container: &Container) -> String {
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
-fn started_by_printed_lines(addresses: &HostAddresses) -> Vec<DockerMachine> {
+fn start_with_cmd_run(addresses: &HostAddresses) -> Vec<DockerMachine> {
     let text: Vec<String> = addresses.0.iter().map(ToString::to_string).collect();
     let (own, bridges) = text.split_at(3);
     vec![
@@ -331,15 +334,15 @@ fn wait_for_one_cluster(machines: &[DockerMachine]) {
 }
 
 #[test]
-fn the_printed_commands_make_one_cluster_of_three_containers() {
+fn commands_printed_by_cmd_run_form_a_cluster_of_three_containers() {
     let addresses = HostAddresses::take(6);
-    let machines = started_by_printed_lines(&addresses);
+    let machines = start_with_cmd_run(&addresses);
     wait_for_one_cluster(&machines);
 
     let body = r#"{"Name": "web", "Port": 8080}"#;
     machines[1].request("PUT", "/v1/agent/service/register", body).unwrap();
     for machine in &machines {
-        eventually(PATIENCE, "the service of one is found on all", || {
+        eventually(PATIENCE, "every machine finds the service", || {
             let asked = [&["web.service.consul"][..], &["+tcp", "web.service.consul"]];
             let found =
                 asked.iter().all(|question| dig(&machine.bridge, question) == [machines[1].address.as_str()]);
@@ -348,8 +351,8 @@ fn the_printed_commands_make_one_cluster_of_three_containers() {
         });
     }
 
-    // Whichever server is the leader: the others continue without it, and it returns with the same name and
-    // addresses.
+    // Whether or not this server is the leader, the others continue without it, and it rejoins with the same
+    // name and addresses.
     let lost = &machines[0];
     lost.container.tell(&["kill"]);
     eventually(PATIENCE, "the lost machine leaves DNS", || {
@@ -357,15 +360,15 @@ fn the_printed_commands_make_one_cluster_of_three_containers() {
             machines[1..].iter().map(|machine| dig(&machine.bridge, &["consul.service.consul"])).collect();
         answers.iter().all(|answer| answer.len() == 2 && !answer.contains(&lost.address)).then_some(())
     });
-    eventually(PATIENCE, "writes go on", || machines[2].request("PUT", "/v1/kv/key", "value"));
+    eventually(PATIENCE, "writes succeed again", || machines[2].request("PUT", "/v1/kv/key", "value"));
     lost.container.tell(&["start"]);
     wait_for_one_cluster(&machines);
-    eventually(PATIENCE, "it has caught up", || {
+    eventually(PATIENCE, "the restarted server has caught up", || {
         let pairs = lost.request("GET", "/v1/kv/key?stale", "")?;
         (pairs[0]["Value"] == "dmFsdWU=").then_some(())
     });
 
-    // All at once, as when the host shuts down. The last ones no longer have a majority.
+    // Stop all containers at once, as a host shutdown does. The last ones to stop have lost quorum.
     let names = machines.iter().map(|machine| machine.container.name.as_str());
     docker(&["stop", "-t", "60"].into_iter().chain(names.clone()).collect::<Vec<_>>());
     for machine in &machines {
@@ -374,34 +377,34 @@ fn the_printed_commands_make_one_cluster_of_three_containers() {
     }
     docker(&["start"].into_iter().chain(names).collect::<Vec<_>>());
     wait_for_one_cluster(&machines);
-    eventually(PATIENCE, "the service is still there", || {
+    eventually(PATIENCE, "the service survives the restart", || {
         let found = dig(&machines[2].bridge, &["web.service.consul"]);
         (found == [machines[1].address.as_str()]).then_some(())
     });
 }
 
 #[test]
-fn a_machine_without_its_disk_rejoins_with_the_same_command() {
+fn machine_that_lost_its_disk_rejoins_with_the_same_command() {
     let addresses = HostAddresses::take(6);
-    let mut machines = started_by_printed_lines(&addresses);
+    let mut machines = start_with_cmd_run(&addresses);
     wait_for_one_cluster(&machines);
-    eventually(PATIENCE, "a key is written", || machines[1].request("PUT", "/v1/kv/key", "value"));
-    // The machine whose command does not name the others.
+    eventually(PATIENCE, "a KV write succeeds", || machines[1].request("PUT", "/v1/kv/key", "value"));
+    // Replace the first machine, whose command has no join address.
     let lost = machines.remove(0);
     let (address, bridge) = (lost.address.clone(), lost.bridge.clone());
     drop(lost);
     machines.insert(0, DockerMachine::start(1, &address, &bridge, ""));
     wait_for_one_cluster(&machines);
-    eventually(PATIENCE, "it has what was written", || {
+    eventually(PATIENCE, "the replaced machine serves the KV entry", || {
         let pairs = machines[0].request("GET", "/v1/kv/key?stale", "")?;
         (pairs[0]["Value"] == "dmFsdWU=").then_some(())
     });
 }
 
 #[test]
-fn a_container_finds_another_by_its_service_name() {
+fn container_resolves_another_container_by_service_name() {
     let addresses = HostAddresses::take(6);
-    let machines = started_by_printed_lines(&addresses);
+    let machines = start_with_cmd_run(&addresses);
     wait_for_one_cluster(&machines);
     let uri = format!("consul://{}:8500", machines[0].address);
     let socket = ["-v", "/var/run/docker.sock:/tmp/docker.sock"];
@@ -410,7 +413,7 @@ fn a_container_finds_another_by_its_service_name() {
     let web = name.run(&[]);
     let port = web.published_port("80/tcp");
     for machine in &machines {
-        eventually(PATIENCE, "it is found on every machine", || {
+        eventually(PATIENCE, "every machine resolves the service", || {
             let found = dig(&machine.bridge, &[&name.question()]) == [machines[0].address.as_str()];
             let srv = dig(&machine.bridge, &["SRV", &name.question()]);
             (found && srv.len() == 1 && srv[0].split(' ').nth(2) == Some(&port.to_string())).then_some(())
@@ -426,9 +429,9 @@ fn a_container_finds_another_by_its_service_name() {
     assert!(text.contains(&format!("Address: {}", machines[0].address)), "{text}");
     let text = inside(&["/bin/wget", "-O-", &uri]);
     assert!(text.contains(&format!("({}:{port})", machines[0].address)), "the search domain is used: {text}");
-    assert!(text.contains("404"), "the other container answers: {text}");
+    assert!(text.contains("404"), "the other container responds: {text}");
     web.tell(&["stop", "-t", "0"]);
-    eventually(PATIENCE, "it is gone", || {
+    eventually(PATIENCE, "the service disappears from DNS", || {
         inside(&["/bin/nslookup", &name.question()]).contains("NXDOMAIN").then_some(())
     });
 }

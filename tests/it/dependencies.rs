@@ -124,7 +124,7 @@ fn check_source(package: &Package) {
 #[track_caller]
 fn check_licence(package: &Package, allowed: &[String]) {
     let name = &package.name;
-    let licence = package.license.as_deref().unwrap_or_else(|| panic!("{name} names no licence"));
+    let licence = package.license.as_deref().unwrap_or_else(|| panic!("{name} declares no licence"));
     let expression = Expression::parse_mode(licence, ParseMode::LAX).unwrap();
     let accepted = expression
         .evaluate(|part| part.license.id().is_some_and(|id| allowed.iter().any(|allow| allow == id.name)));
@@ -159,7 +159,7 @@ fn every_dependency_has_an_allowed_licence_and_source_and_is_not_banned() {
     }
 }
 
-/// The test above implements only these values. With others, it and cargo-deny would disagree.
+/// The test above implements only these values. With other values, it would disagree with cargo-deny.
 #[test]
 fn deny_toml_has_only_settings_that_the_tests_enforce() {
     let Policy { graph, licenses, bans, sources } = policy();
@@ -171,12 +171,12 @@ fn deny_toml_has_only_settings_that_the_tests_enforce() {
     assert_eq!(sources.unknown_registry, "deny");
     assert_eq!(sources.unknown_git, "deny");
     for ban in &bans.deny {
-        assert!(!ban.name.contains(['@', ':']), "a ban of certain versions is not enforced: {}", ban.name);
+        assert!(!ban.name.contains(['@', ':']), "version-specific bans are not enforced: {}", ban.name);
     }
 }
 
 #[test]
-fn the_debian_copyright_file_has_every_allowed_licence() {
+fn debian_copyright_file_lists_every_allowed_licence() {
     let copyright = include_str!("../../units/debian/copyright");
     for licence in policy().licenses.allow {
         // Debian calls the MIT licence Expat, and ignores case in the names of licences.

@@ -1,4 +1,4 @@
-//! DNS of a real agent, tested with `dig`.
+//! Tests a real agent's DNS server with `dig`.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed};
 
-/// Instances of a large service: more than fit in a UDP answer of 512 or 1,232 bytes.
-const CROWD: usize = 300;
+/// The number of instances of a large service: more than fit in a UDP answer of 512 or 1,232 bytes.
+const LARGE_SERVICE_SIZE: usize = 300;
 
 /// The parsed output of dig.
 #[derive(Debug)]
@@ -81,7 +81,7 @@ fn register(machine: &Machine, body: &str) {
 }
 
 #[test]
-fn dig_gets_the_answers_that_consul_gives() {
+fn dns_answers_match_consul() {
     let machine = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
     let own = machine.address.to_string();
@@ -90,7 +90,9 @@ fn dig_gets_the_answers_that_consul_gives() {
         &machine,
         r#"{"Name": "web", "ID": "web2", "Port": 81, "Address": "10.1.2.3", "Tags": ["v2", "eu.north"]}"#,
     );
-    eventually(PATIENCE, "web is there", || (machine.dig(&["web.service.consul"]).len() == 2).then_some(()));
+    eventually(PATIENCE, "both web instances resolve", || {
+        (machine.dig(&["web.service.consul"]).len() == 2).then_some(())
+    });
     let both = [own.as_str(), "10.1.2.3"].map(str::to_owned);
     let sorted = |list: &[String]| list.iter().cloned().collect::<BTreeSet<_>>();
 
@@ -146,7 +148,7 @@ fn dig_gets_the_answers_that_consul_gives() {
     assert_eq!(ask(&machine, &["-x", "10.1.2.3"]).data(), ["web.service.dc1.consul."]);
     assert_eq!(ask(&machine, &["consul.service.consul"]).data(), [own.as_str()]);
 
-    // Names with other record types, missing names, and names outside our zones.
+    // Record types that a name does not have, nonexistent names, and names outside our zones.
     let reply = ask(&machine, &["web.service.consul", "AAAA"]);
     assert_eq!((reply.status.as_str(), reply.answer.len()), ("NOERROR", 0));
     assert!(reply.has_soa(), "{}", reply.text);
@@ -188,26 +190,26 @@ fn dig_gets_the_answers_that_consul_gives() {
 }
 
 #[test]
-fn a_large_service_is_complete_over_tcp_and_truncated_over_udp() {
+fn large_service_is_complete_over_tcp_and_truncated_over_udp() {
     let machine = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
     let address = |number: usize| format!("10.9.{}.{}", number / 250, number % 250 + 1);
-    for number in 0..CROWD {
+    for number in 0..LARGE_SERVICE_SIZE {
         let (node, address) = (format!("n{number}"), address(number));
         let body = format!(
             r#"{{"Node": "{node}", "Address": "{address}", "Service": {{"Service": "crowd", "Port": {number}}}}}"#
         );
         assert!(machine.put("/v1/catalog/register", &body));
     }
-    let all: BTreeSet<String> = (0..CROWD).map(address).collect();
+    let all: BTreeSet<String> = (0..LARGE_SERVICE_SIZE).map(address).collect();
     let of = |reply: &Reply| reply.data().into_iter().map(str::to_owned).collect::<BTreeSet<String>>();
 
     let reply = ask(&machine, &["+tcp", "crowd.service.consul"]);
-    assert_eq!((reply.answer.len(), of(&reply)), (CROWD, all.clone()));
+    assert_eq!((reply.answer.len(), of(&reply)), (LARGE_SERVICE_SIZE, all.clone()));
     let reply = ask(&machine, &["+tcp", "crowd.service.consul", "SRV"]);
     let targets: BTreeSet<&str> =
         reply.answer.iter().map(|record| record[4].rsplit(' ').next().unwrap()).collect();
-    assert_eq!(targets.len(), CROWD);
+    assert_eq!(targets.len(), LARGE_SERVICE_SIZE);
 
     // Without EDNS the answer has three records, chosen at random; with EDNS, as many as fit.
     let mut seen = BTreeSet::new();
@@ -219,7 +221,11 @@ fn a_large_service_is_complete_over_tcp_and_truncated_over_udp() {
         (seen.len() > 9).then_some(())
     });
     let small = ask(&machine, &["+bufsize=1232", "+ignore", "crowd.service.consul"]);
-    assert!(small.edns && small.answer.len() > 3 && small.answer.len() < CROWD, "{}", small.text);
+    assert!(
+        small.edns && small.answer.len() > 3 && small.answer.len() < LARGE_SERVICE_SIZE,
+        "{}",
+        small.text
+    );
     assert!(of(&small).is_subset(&all) && of(&small).len() == small.answer.len());
     let large = ask(&machine, &["+bufsize=4096", "+ignore", "crowd.service.consul"]);
     assert!(large.answer.len() > small.answer.len(), "{}", large.text);
@@ -234,7 +240,7 @@ fn only_names_outside_our_zones_go_to_the_recursor() {
     let upstream = Machine::agent("up", &["-server", "-bootstrap", "-domain", "elsewhere"]).started();
     formed(&[&upstream], 1);
     register(&upstream, r#"{"Name": "api", "Port": 1, "Address": "10.7.7.7"}"#);
-    eventually(PATIENCE, "the upstream knows api", || {
+    eventually(PATIENCE, "the upstream resolves api", || {
         (upstream.dig(&["api.service.elsewhere"]) == ["10.7.7.7"]).then_some(())
     });
     let recursor = upstream.socket(8600).to_string();
@@ -249,15 +255,16 @@ fn only_names_outside_our_zones_go_to_the_recursor() {
         let reply = ask(&machine, &[transport, "no.service.consul"]);
         assert_eq!((reply.status.as_str(), reply.has_soa()), ("NXDOMAIN", true));
     }
-    // For a service with a host name as address: the name, and the records that the recursor returns for it.
-    let reply = eventually(PATIENCE, "alias is there", || {
+    // If a service's address is a host name, the answer has a CNAME and the records that the recursor returns
+    // for it.
+    let reply = eventually(PATIENCE, "alias resolves", || {
         let reply = ask(&machine, &["alias.service.consul"]);
         (reply.status == "NOERROR").then_some(reply)
     });
     let kinds: Vec<(&str, &str)> =
         reply.answer.iter().map(|record| (record[3].as_str(), record[4].as_str())).collect();
     assert_eq!(kinds, [("CNAME", "api.service.elsewhere."), ("A", "10.7.7.7")]);
-    // If the recursor refuses or is gone, other names fail and ours still work.
+    // If the recursor refuses the query or is down, external names fail but our own still resolve.
     assert_eq!(ask(&machine, &["example.com"]).status, "SERVFAIL");
     drop(upstream);
     assert_eq!(ask(&machine, &["api.service.elsewhere"]).status, "SERVFAIL");
@@ -265,8 +272,8 @@ fn only_names_outside_our_zones_go_to_the_recursor() {
     machine.stop();
 }
 
-/// How often the threads that answer DNS have begun to wait.
-fn waits(machine: &Machine) -> u64 {
+/// Returns the total number of voluntary context switches of the DNS threads.
+fn context_switches(machine: &Machine) -> u64 {
     let threads = std::fs::read_dir(format!("/proc/{}/task", machine.id())).unwrap();
     let states =
         threads.filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("status")).ok());
@@ -278,15 +285,16 @@ fn waits(machine: &Machine) -> u64 {
 }
 
 #[test]
-fn nothing_wakes_the_threads_for_dns_while_nobody_asks() {
+fn dns_threads_do_not_wake_up_while_idle() {
     let mut machine = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
     assert_eq!(ask(&machine, &["m1.node.consul"]).data(), [machine.address.to_string()]);
-    // No event can show that nothing happens, so the threads are observed. A disturbed observation is repeated.
-    eventually(PATIENCE, "they sleep for two seconds", || {
-        let before = waits(&machine);
+    // Idleness produces no event to wait for, so watch the threads for a while, and retry if something woke
+    // them.
+    eventually(PATIENCE, "the DNS threads sleep for two seconds", || {
+        let before = context_switches(&machine);
         std::thread::sleep(Duration::from_secs(2));
-        (before > 0 && waits(&machine) == before).then_some(())
+        (before > 0 && context_switches(&machine) == before).then_some(())
     });
     machine.stop();
 }

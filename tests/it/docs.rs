@@ -1,4 +1,4 @@
-//! Checks the documentation: linked files, commands, flags and tests that it names must exist.
+//! Checks that the files, commands, flags and tests that the documentation mentions exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::symlink;
@@ -12,11 +12,11 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The documentation files: path and text.
+/// Returns the path and content of each documentation file.
 fn documents() -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
-    for folder in [root().to_owned(), root().join("docs")] {
-        let Ok(entries) = std::fs::read_dir(&folder) else { continue };
+    for dir in [root().to_owned(), root().join("docs")] {
+        let Ok(entries) = std::fs::read_dir(&dir) else { continue };
         for entry in entries {
             let path = entry.unwrap().path();
             if path.extension().is_some_and(|extension| extension == "md") {
@@ -54,7 +54,7 @@ pub(crate) fn shell_lines(text: &str) -> Vec<String> {
     lines
 }
 
-/// Texts in single backticks.
+/// Returns the inline code spans outside fenced blocks.
 fn inline_code(text: &str) -> Vec<String> {
     let mut fenced = false;
     let mut found = Vec::new();
@@ -68,7 +68,7 @@ fn inline_code(text: &str) -> Vec<String> {
     found
 }
 
-/// All uses of the program in a text: the words after its name.
+/// Returns the arguments of each `corediscover` invocation in `text`.
 fn calls(text: &str) -> Vec<Vec<String>> {
     let mut found = Vec::new();
     for line in shell_lines(text).into_iter().chain(inline_code(text)) {
@@ -94,7 +94,7 @@ fn is_placeholder(word: &str) -> bool {
 }
 
 #[test]
-fn every_command_and_flag_in_the_documents_exists() {
+fn every_documented_command_and_flag_exists() {
     let known: BTreeSet<Vec<String>> = commands().into_iter().collect();
     let mut seen = 0;
     for (path, text) in documents() {
@@ -128,13 +128,13 @@ fn every_command_and_flag_in_the_documents_exists() {
             seen += 1;
         }
     }
-    assert!(seen > 5, "only {seen} calls were found in the documents");
+    assert!(seen > 5, "only {seen} invocations were found in the documentation");
 }
 
 #[test]
-fn commands_in_the_documents_that_only_print_or_write_files_run() {
-    let folder = tempfile::tempdir().unwrap();
-    let programs = folder.path().join("bin");
+fn documented_commands_that_only_generate_output_succeed() {
+    let dir = tempfile::tempdir().unwrap();
+    let programs = dir.path().join("bin");
     std::fs::create_dir(&programs).unwrap();
     symlink(binary(), programs.join("corediscover")).unwrap();
     let system = std::env::var("PATH").unwrap();
@@ -148,7 +148,7 @@ fn commands_in_the_documents_that_only_print_or_write_files_run() {
         for line in shell_lines(&text).into_iter().filter(is_pure) {
             let output = Command::new("sh")
                 .args(["-ec", &line])
-                .current_dir(folder.path())
+                .current_dir(dir.path())
                 .env_clear()
                 .env("PATH", format!("{}:{system}", programs.display()))
                 .stdin(Stdio::null())
@@ -159,12 +159,13 @@ fn commands_in_the_documents_that_only_print_or_write_files_run() {
             run.insert(line);
         }
     }
-    assert!(run.len() > 4, "the documents show how to make user-data and units: {run:?}");
+    assert!(run.len() > 4, "too few examples generate user-data or units: {run:?}");
 }
 
-/// The README's quick way is one of those that the cluster tests type.
+/// The cluster tests run the commands in docs/provision.md, so this ensures that they cover the README's
+/// quick start too.
 #[test]
-fn the_readmes_lines_for_machines_stand_in_the_manual() {
+fn readme_provisioning_commands_also_appear_in_the_manual() {
     let read = |name: &str| std::fs::read_to_string(root().join(name)).unwrap();
     let manual = shell_lines(&read("docs/provision.md"));
     let readme = read("README.md");
@@ -183,11 +184,11 @@ fn flags_of(text: &str) -> BTreeSet<String> {
     flags.map(|flag| flag.trim_start_matches('-').to_owned()).collect()
 }
 
-/// The flags that the help of a command explains.
+/// Returns the flags that a command's help lists.
 pub(crate) fn flags_of_help(command: &[String]) -> BTreeSet<String> {
     let text = help(&command.iter().map(String::as_str).collect::<Vec<_>>());
     let options = text.lines().skip_while(|line| *line != "Options:").skip(1);
-    // Explanations stand further to the right, and may begin with a flag too.
+    // Descriptions are indented further, and may also begin with a flag.
     let is_head = |line: &&str| line.trim_start().starts_with('-') && !line.starts_with("        ");
     let heads = options.filter(is_head);
     let heads = heads.map(|line| line.split("  ").find(|part| part.starts_with('-')).unwrap_or_default());
@@ -196,9 +197,8 @@ pub(crate) fn flags_of_help(command: &[String]) -> BTreeSet<String> {
     flags
 }
 
-/// The reference of commands and the program's help tell the same: commands, and the flags of each.
 #[test]
-fn the_page_of_commands_lists_every_command_with_its_flags_and_no_other() {
+fn command_reference_lists_exactly_the_commands_and_flags_in_the_help() {
     let page = std::fs::read_to_string(root().join("docs/commands.md")).unwrap();
     let mut groups = BTreeMap::new();
     let mut rows = BTreeMap::new();
@@ -224,14 +224,14 @@ fn the_page_of_commands_lists_every_command_with_its_flags_and_no_other() {
         assert_eq!(rows.get(name), Some(flags), "docs/commands.md: `{name}`");
     }
     let unknown: Vec<&String> = rows.keys().filter(|name| !wanted.contains_key(*name)).collect();
-    assert!(unknown.is_empty(), "docs/commands.md has commands that are not there: {unknown:?}");
+    assert!(unknown.is_empty(), "docs/commands.md lists commands that do not exist: {unknown:?}");
 }
 
 #[test]
-fn links_between_documents_lead_to_files() {
+fn links_between_documents_point_to_existing_files() {
     let mut broken = Vec::new();
     for (path, text) in documents() {
-        let folder = path.parent().unwrap();
+        let dir = path.parent().unwrap();
         let links = text.split("](").skip(1).filter_map(|rest| rest.split([')', ' ']).next());
         let files = links.filter(|link| !link.contains("://") && !link.starts_with(['#', '<']));
         let named = inline_code(&text);
@@ -242,12 +242,12 @@ fn links_between_documents_lead_to_files() {
         });
         for link in files {
             let file = link.split('#').next().unwrap();
-            if !folder.join(file).exists() {
+            if !dir.join(file).exists() {
                 broken.push(format!("{}: {link}", path.display()));
             }
         }
         for name in named {
-            if !root().join(name).exists() && !folder.join(name).exists() {
+            if !root().join(name).exists() && !dir.join(name).exists() {
                 broken.push(format!("{}: {name}", path.display()));
             }
         }
@@ -280,7 +280,7 @@ fn links_to_sections_match_a_heading() {
 }
 
 #[test]
-fn every_test_that_the_guarantees_name_exists() {
+fn every_test_named_in_the_guarantees_exists() {
     let page = std::fs::read_to_string(root().join("docs/guarantees.md")).unwrap();
     let sources = sources();
     let is_test = |word: &String| {
@@ -291,8 +291,8 @@ fn every_test_that_the_guarantees_name_exists() {
     };
     let named: Vec<String> = inline_code(&page).into_iter().filter(is_test).collect();
     assert!(named.len() > 20, "{named:?}");
-    let missing: Vec<&String> = named.iter().filter(|name| !is_run(&sources, name)).collect();
-    assert!(missing.is_empty(), "docs/guarantees.md names tests that are not there: {missing:?}");
+    let missing: Vec<&String> = named.iter().filter(|name| !test_exists(&sources, name)).collect();
+    assert!(missing.is_empty(), "docs/guarantees.md names tests that do not exist: {missing:?}");
     // A guarantee is in bold; the tests for it are in the same list item.
     let mut points: Vec<String> = Vec::new();
     let mut inside = false;
@@ -309,18 +309,18 @@ fn every_test_that_the_guarantees_name_exists() {
     assert!(points.len() > 20, "{points:?}");
     let unshown: Vec<&String> =
         points.iter().filter(|point| !inline_code(point).iter().any(is_test)).collect();
-    assert!(unshown.is_empty(), "no test is named for these promises: {unshown:#?}");
+    assert!(unshown.is_empty(), "no test is named for these guarantees: {unshown:#?}");
 }
 
-/// The text of all sources and tests.
+/// Returns all Rust sources, including tests, as one string.
 pub(crate) fn sources() -> String {
     let mut sources = String::new();
-    let mut folders = ["src", "crates", "tests"].map(|folder| root().join(folder)).to_vec();
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).unwrap() {
+    let mut dirs = ["src", "crates", "tests"].map(|dir| root().join(dir)).to_vec();
+    while let Some(dir) = dirs.pop() {
+        for entry in std::fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 sources.push_str(&std::fs::read_to_string(&path).unwrap());
             }
@@ -330,7 +330,7 @@ pub(crate) fn sources() -> String {
 }
 
 /// Whether there is a test function with this name.
-fn is_run(sources: &str, name: &str) -> bool {
+fn test_exists(sources: &str, name: &str) -> bool {
     let Some((before, _)) = sources.split_once(&format!("fn {name}(")) else { return false };
     let attributes = before.rsplit('\n').skip(1).take_while(|line| line.trim_start().starts_with("#["));
     attributes.into_iter().any(|line| line.contains("test"))

@@ -1,4 +1,4 @@
-//! User events between real agents.
+//! Tests user events between real agents.
 
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ fn listed(machine: &Machine) -> Option<Vec<String>> {
 }
 
 #[test]
-fn an_event_reaches_the_agents_that_its_filters_match() {
+fn event_reaches_only_the_agents_that_match_its_filters() {
     let server = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     let join = server.address.to_string();
     let client = Machine::agent("m2", &["-retry-join", &join]).started();
@@ -48,29 +48,30 @@ fn an_event_reaches_the_agents_that_its_filters_match() {
 }
 
 #[test]
-fn a_watch_hands_each_event_to_its_command() {
+fn event_watch_passes_each_event_to_its_handler() {
     let machine = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
-    let folder = tempfile::tempdir().unwrap();
-    let log = folder.path().join("log");
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("log");
     let mut watch = corediscover();
     watch.args(["watch", "-type=event", "-name=deploy", &format!("cat >> '{}'", log.display())]);
     let _running = Running::start("watch", watch.env("CONSUL_HTTP_ADDR", machine.socket(8500).to_string()));
-    let heard = |text: &str| std::fs::read_to_string(&log).unwrap_or_default().contains(text).then_some(());
-    eventually(PATIENCE, "the command hears that there is no event", || heard("[]\n"));
+    let received =
+        |text: &str| std::fs::read_to_string(&log).unwrap_or_default().contains(text).then_some(());
+    eventually(PATIENCE, "the handler receives an empty list", || received("[]\n"));
     for (arguments, payload) in [
         (["event", "-name=deploy", "v1"], "\"Payload\":\"djE=\""),
         (["event", "-name=other", "v3"], ""),
         (["event", "-name=deploy", "v2"], "\"Payload\":\"djI=\""),
     ] {
         assert_eq!(machine.command(&arguments).0, 0);
-        eventually(PATIENCE, "the command hears of the event", || heard(payload));
+        eventually(PATIENCE, "the handler receives the event", || received(payload));
     }
-    assert!(heard("\"other\"").is_none());
+    assert!(received("\"other\"").is_none());
 }
 
 #[test]
-fn an_incomplete_event_is_refused_with_exit_code_1() {
+fn invalid_event_arguments_exit_with_status_1() {
     let nobody = Machine::agent("m1", &[]);
     for (arguments, want) in [
         (&["event"][..], "Event name must be specified\n\n"),

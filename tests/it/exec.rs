@@ -1,4 +1,4 @@
-//! Commands that run on several machines.
+//! Tests `exec`, which runs a command on several machines.
 
 use std::io::Write as _;
 use std::process::Stdio;
@@ -9,16 +9,16 @@ use crate::manual::lines;
 use crate::support::machine::{Machine, formed};
 use crate::support::said;
 
-/// What lets an agent run commands of others.
-const ALLOWS: [&str; 2] = ["-hcl", "disable_remote_exec = false"];
-/// Time for a busy machine to acknowledge a command. `exec` always waits this long after the last response, too.
+/// The flags that enable remote execution on an agent.
+const ENABLE_EXEC: [&str; 2] = ["-hcl", "disable_remote_exec = false"];
+/// Gives a busy machine time to acknowledge a command. `exec` also waits this long after the last response.
 const WAIT: &str = "-wait=15s";
 
 #[test]
-fn a_command_runs_on_the_machines_that_allow_it_alone() {
-    let server = Machine::agent("m1", &[&["-server", "-bootstrap"][..], &ALLOWS].concat()).started();
+fn command_runs_only_on_machines_that_enable_remote_exec() {
+    let server = Machine::agent("m1", &[&["-server", "-bootstrap"][..], &ENABLE_EXEC].concat()).started();
     let join = server.address.to_string();
-    let client = Machine::agent("m2", &[&["-retry-join", &join][..], &ALLOWS].concat()).started();
+    let client = Machine::agent("m2", &[&["-retry-join", &join][..], &ENABLE_EXEC].concat()).started();
     let closed = Machine::agent("m3", &["-retry-join", &join]).started();
     formed(&[&server, &client, &closed], 3);
 
@@ -35,14 +35,14 @@ fn a_command_runs_on_the_machines_that_allow_it_alone() {
     assert_eq!((code, text.as_str()), (0, "0 / 0 node(s) completed / acknowledged\n"));
     assert!(errors.contains("disable_remote_exec = false"), "{errors}");
 
-    // Neither keys nor events are left.
+    // `exec` leaves no KV entries or events behind.
     assert_eq!(server.command(&["kv", "get", "-keys", "_rexec/"]).1, "");
     assert_eq!(server.get("/v1/event/list"), Some(json!([])));
 }
 
 #[test]
-fn the_manuals_commands_for_all_machines_run() {
-    let machine = Machine::agent("db1", &[&["-dev"][..], &ALLOWS].concat()).started();
+fn documented_exec_examples_run() {
+    let machine = Machine::agent("db1", &[&["-dev"][..], &ENABLE_EXEC].concat()).started();
     formed(&[&machine], 1);
     assert!(machine.put("/v1/agent/service/register", r#"{"Name": "web"}"#));
     let [kernels, disks, script] = lines("Remote commands");

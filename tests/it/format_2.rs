@@ -1,4 +1,5 @@
-//! The data directories and the snapshot file of release 0.2 (`tests/fixtures/format-2`) open with all their content.
+//! Tests that data directories and a snapshot file from release 0.2 (`tests/fixtures/format-2`) load without
+//! data loss.
 
 use std::path::Path;
 
@@ -10,7 +11,7 @@ use crate::support::machine::{Machine, PATIENCE};
 use crate::support::{corediscover, eventually, said};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-2");
-/// A token with a role that may write the service `web` and the keys below `web/`.
+/// A token whose role can write the service `web` and the KV entries under `web/`.
 const WEB: &str = "22222222-2222-4222-8222-222222222222";
 const KEY: &str = "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
 
@@ -45,20 +46,20 @@ fn assert_has_all_data(server: &Machine) {
 }
 
 #[test]
-fn a_server_of_release_0_2_starts_with_all_its_data() {
+fn release_0_2_server_starts_with_all_its_data() {
     let server = with_data("server", &["-server", "-bootstrap"]);
     assert_has_all_data(&server);
     assert_eq!(get(&server, "/v1/agent/services")["web"]["Meta"]["team"], "a");
     assert_eq!(get(&server, "/v1/agent/checks")["service:db"]["Type"], "ttl");
     assert!(get(&server, "/v1/operator/keyring")[0]["Keys"].get(KEY).is_some());
-    eventually(PATIENCE, "DNS has its stored token", || {
+    eventually(PATIENCE, "DNS uses the persisted token", || {
         server.dig(&["web.service.consul"]).contains(&server.address.to_string()).then_some(())
     });
     assert!(server.dig(&["db.service.consul"]).is_empty());
 }
 
 #[test]
-fn a_client_of_release_0_2_serves_its_replica_under_acls_without_servers() {
+fn release_0_2_client_serves_its_replica_under_acls_without_servers() {
     let client = with_data("client", &[]);
     eventually(PATIENCE, "DNS answers", || {
         client.dig(&["web.service.consul"]).contains(&"127.77.20.1".to_owned()).then_some(())
@@ -68,7 +69,7 @@ fn a_client_of_release_0_2_serves_its_replica_under_acls_without_servers() {
 }
 
 #[test]
-fn a_snapshot_file_of_release_0_2_is_restored_whole() {
+fn release_0_2_snapshot_file_is_restored_completely() {
     let server = machine("new", &["-server", "-bootstrap"]).started();
     let first = eventually(PATIENCE, "ACLs are bootstrapped", || {
         let (status, _, body) = server.request("PUT", "/v1/acl/bootstrap", b"")?;

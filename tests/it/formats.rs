@@ -1,5 +1,6 @@
-//! Files from the first release (`tests/fixtures/format-1`) can be read, and files from a later release are refused.
-#![allow(clippy::disallowed_methods, reason = "what a crash would leave of a test's files does not matter")]
+//! Tests that files from the first release (`tests/fixtures/format-1`) can be read, and that files in a newer
+//! format are rejected.
+#![allow(clippy::disallowed_methods, reason = "test files do not need crash-safe writes")]
 
 use std::fs;
 use std::path::Path;
@@ -7,36 +8,36 @@ use std::path::Path;
 use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed};
 
-/// The folder with the fixtures, which must never be regenerated.
+/// The fixture directory. The fixtures must never be regenerated.
 ///
-/// `survivor` is from the second of five servers after three were killed; it had just promised the first one to let
-/// it recover the cluster. `former` is from a server that was replaced while it was away. `copy` is the rest of a
-/// data directory that was copied from a running machine.
+/// `survivor` comes from the second of five servers after three were killed; it had just promised to let the
+/// first server recover the cluster. `former` comes from a server that was replaced while it was offline.
+/// `copy` is what remains of a data directory that was copied from a running machine.
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-1");
-/// The cluster of `survivor`, the server that it made the promise to, and its own address.
+/// The cluster ID of `survivor`, the server that received its promise, and its previous address.
 const LOST_CLUSTER: &str = "169062a5-e0f3-49a7-8b77-39d164ec7858";
-const FOUNDER: &str = "m1";
+const RECOVERING_SERVER: &str = "m1";
 const SURVIVOR_WAS_AT: &str = "127.77.9.2:8301";
 /// A file that a later release might write.
-const LATER: &[u8] = br#"{"format": 2, "data": {"everything": "is different"}}"#;
-/// ACLs that deny what no rule allows, and an agent that keeps its tokens.
+const NEWER_FORMAT: &[u8] = br#"{"format": 2, "data": {"everything": "is different"}}"#;
+/// Enables ACLs with a default policy of deny and token persistence.
 const ACLS: &str = "acl {\n enabled = true\n default_policy = \"deny\"\n enable_token_persistence = true\n}";
-/// The archive of the log from a server's first life.
+/// The archived Raft directory of a server's first generation.
 const ARCHIVE: &str = "raft.retired-0";
 
-/// How a file shows its format.
+/// How a file records its format version.
 #[derive(Debug, PartialEq)]
 enum Kind {
     /// JSON with a field `format`.
     Json,
-    /// These bytes, followed by the number.
+    /// These magic bytes, followed by the version.
     Binary(&'static [u8; 8]),
-    /// No number: a single line with a fixed meaning, or an empty lock file.
+    /// Unversioned: a single line with a fixed meaning, or an empty lock file.
     Plain,
 }
 
-/// All files that an agent stores, as paths in the data directory with `*` for any name. Archived raft folders have
-/// the same files.
+/// All files that an agent stores, as paths in the data directory, where `*` matches any name. Archived Raft
+/// directories contain the same files as `raft`.
 const FILES: [(&str, Kind); 19] = [
     ("agent.lock", Kind::Plain),
     ("protection", Kind::Plain),
@@ -59,10 +60,10 @@ const FILES: [(&str, Kind); 19] = [
     ("raft/snapshots/*.snapshot", Kind::Binary(b"CDSNAPSH")),
 ];
 
-/// The paths of all files in a folder.
-fn files(folder: &Path) -> Vec<String> {
+/// Returns the relative paths of all files under a directory.
+fn files(dir: &Path) -> Vec<String> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).unwrap() {
+    for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_str().unwrap().to_owned();
         if path.is_dir() {
@@ -75,7 +76,7 @@ fn files(folder: &Path) -> Vec<String> {
 }
 
 /// Whether a path matches the pattern.
-fn is_one_of(path: &str, pattern: &str) -> bool {
+fn matches_pattern(path: &str, pattern: &str) -> bool {
     let archived = path.strip_prefix(ARCHIVE).map(|below| format!("raft{below}"));
     let path = archived.as_deref().unwrap_or(path);
     let Some((before, behind)) = pattern.split_once('*') else { return path == pattern };
@@ -83,13 +84,13 @@ fn is_one_of(path: &str, pattern: &str) -> bool {
     name.is_some_and(|name| !name.contains('/'))
 }
 
-/// Fails if a file has a format that is not listed here.
+/// Fails if the data directory has a file that is not in [`FILES`] or is not in the listed format.
 #[track_caller]
 fn assert_all_known(machine: &Machine) {
     for path in files(&machine.data()) {
-        let known = FILES.iter().find(|(pattern, _)| is_one_of(&path, pattern));
+        let known = FILES.iter().find(|(pattern, _)| matches_pattern(&path, pattern));
         let Some((_, kind)) = known else {
-            panic!("{path} is in no table of formats: give it a number, a fixture and a line in FILES")
+            panic!("{path} has no known format: add a format version, a fixture and an entry in FILES")
         };
         let bytes = fs::read(machine.data().join(&path)).unwrap();
         match kind {
@@ -124,7 +125,7 @@ fn machine(name: &str, flags: &[&str], fixture: &str) -> Machine {
 }
 
 #[test]
-fn a_server_of_the_first_release_starts_with_its_data() {
+fn release_0_1_server_starts_with_its_data() {
     let mut machine = machine("fixture", &["-server", "-bootstrap"], "server");
     machine.start();
     formed(&[&machine], 1);
@@ -143,13 +144,13 @@ fn a_server_of_the_first_release_starts_with_its_data() {
     assert_eq!(checks["disk"]["Name"], "Disk");
     assert_eq!(checks["_node_maintenance"]["Notes"], "fixture");
     let tags = &machine.get("/v1/agent/self").unwrap()["Member"]["Tags"];
-    assert_eq!(tags["cluster"], "6ee2ac94-10db-410c-ba51-608a2924ba01", "it is the same cluster");
-    assert!(machine.put("/v1/kv/new", "value"), "it accepts writes");
+    assert_eq!(tags["cluster"], "6ee2ac94-10db-410c-ba51-608a2924ba01", "the cluster ID is unchanged");
+    assert!(machine.put("/v1/kv/new", "value"), "the server accepts writes");
     assert!(!machine.log().contains("set aside"), "{}", machine.log());
 }
 
 #[test]
-fn a_machine_that_the_first_release_ran_with_acl_is_open_until_somebody_begins_with_them() {
+fn machine_upgraded_from_release_0_1_enforces_acls_only_after_acl_bootstrap() {
     let flags = ["-server", "-bootstrap", "-hcl", ACLS];
     let mut old = machine("fixture", &flags, "server");
     let mut new = Machine::agent("new", &flags);
@@ -160,20 +161,20 @@ fn a_machine_that_the_first_release_ran_with_acl_is_open_until_somebody_begins_w
     old.start();
     new.start();
     formed(&[&old], 1);
-    assert!(old.log().contains("open to everybody who reaches it"), "{}", old.log());
+    assert!(old.log().contains("open to anyone who can reach it"), "{}", old.log());
     let (_, status, _) = old.command(&["status"]);
-    assert!(status.contains("its configuration asks for ACLs, which begin with the first"), "{status}");
-    eventually(PATIENCE, "a new machine has ACLs from its start", || refuses(&new));
+    assert!(status.contains("enables ACLs, but they are not enforced until the first"), "{status}");
+    eventually(PATIENCE, "a new machine enforces ACLs from the start", || refuses(&new));
     let (code, _, error) = old.command(&["acl", "bootstrap"]);
     assert_eq!((code, &*error), (0, ""));
-    eventually(PATIENCE, "ACLs count", || refuses(&old));
+    eventually(PATIENCE, "ACLs are enforced", || refuses(&old));
     old.stop();
     old.start();
-    eventually(PATIENCE, "they count after a restart", || refuses(&old));
+    eventually(PATIENCE, "ACLs are enforced after a restart", || refuses(&old));
 }
 
 #[test]
-fn what_tokens_may_see_is_known_after_a_restart_without_servers() {
+fn persisted_token_permissions_apply_after_a_restart_without_servers() {
     let flags = ["-hcl", ACLS];
     let (mut knows, mut knows_not) = (machine("a", &flags, "client"), machine("b", &flags, "client"));
     for machine in [&knows, &knows_not] {
@@ -185,33 +186,40 @@ fn what_tokens_may_see_is_known_after_a_restart_without_servers() {
     eventually(PATIENCE, "DNS answers from the replica", || {
         (knows.dig(&["redis.service.consul"]) == ["127.77.7.2"]).then_some(())
     });
-    eventually(PATIENCE, "the other one runs", || knows_not.request("GET", "/v1/status/leader", b""));
+    eventually(PATIENCE, "the agent without acl.json responds", || {
+        knows_not.request("GET", "/v1/status/leader", b"")
+    });
     assert!(knows_not.dig(&["redis.service.consul"]).is_empty());
     knows.stop();
     assert_all_known(&knows);
 }
 
 #[test]
-fn the_stored_acl_policy_of_the_cluster_is_enforced_without_servers() {
+fn persisted_cluster_acl_policy_is_enforced_without_servers() {
     let mut machine = machine("client", &[], "client");
     copy(&Path::new(FIXTURES).join("acl-policy"), &machine.data());
     machine.start();
-    let (status, ..) = eventually(PATIENCE, "it responds", || machine.request("GET", "/v1/agent/self", b""));
+    let (status, ..) =
+        eventually(PATIENCE, "the agent responds", || machine.request("GET", "/v1/agent/self", b""));
     assert_eq!(status, 403);
     assert!(machine.dig(&["redis.service.consul"]).is_empty());
 }
 
 #[test]
-fn a_client_of_the_first_release_answers_from_its_replica_without_servers() {
+fn release_0_1_client_serves_its_replica_without_servers() {
     let mut machine = machine("client", &[], "client");
     machine.start();
     eventually(PATIENCE, "DNS answers from the replica", || {
         (machine.dig(&["redis.service.consul"]) == ["127.77.7.2"]).then_some(())
     });
-    assert!(!machine.log().contains("is dropped") && !machine.log().contains("damaged"), "{}", machine.log());
+    assert!(
+        !machine.log().contains("discarding the saved catalog replica") && !machine.log().contains("damaged"),
+        "{}",
+        machine.log()
+    );
 }
 
-/// Tells the server to recover its cluster; returns the exit code and the error.
+/// Runs `operator recover` on the server, and returns the exit code and stderr.
 fn recover(survivor: &Machine, more: &[&str]) -> (i32, String) {
     let order = [&["operator", "recover", "-cluster", LOST_CLUSTER], more].concat();
     let (code, _, error) = survivor.command(&order);
@@ -220,12 +228,12 @@ fn recover(survivor: &Machine, more: &[&str]) -> (i32, String) {
 
 fn survivor() -> Machine {
     let machine = machine("m2", &["-server", "-bootstrap-expect", "5"], "survivor").started();
-    eventually(PATIENCE, "it answers", || machine.get("/v1/agent/self"));
+    eventually(PATIENCE, "the agent responds", || machine.get("/v1/agent/self"));
     machine
 }
 
 #[test]
-fn a_promise_of_the_first_release_holds_until_it_is_overridden() {
+fn release_0_1_recovery_promise_holds_until_overridden() {
     let mut machine = survivor();
     assert!(
         machine.log().contains(&format!("previous address address={SURVIVOR_WAS_AT}")),
@@ -240,33 +248,36 @@ fn a_promise_of_the_first_release_holds_until_it_is_overridden() {
     machine.stop();
     assert!(machine.data().join(ARCHIVE).is_dir());
     let written = fs::read_to_string(machine.data().join("address.json")).unwrap();
-    assert!(written.contains(&format!("\"{}:8301\"", machine.address)), "where it is now: {written}");
+    assert!(
+        written.contains(&format!("\"{}:8301\"", machine.address)),
+        "the current address is missing: {written}"
+    );
     assert_all_known(&machine);
 }
 
 #[test]
-fn a_promise_of_a_newer_version_is_refused_by_file_name() {
+fn recovery_promise_in_a_newer_format_is_rejected_with_its_path() {
     let machine = survivor();
     let path = machine.data().join("succession.json");
-    fs::write(&path, LATER).unwrap();
+    fs::write(&path, NEWER_FORMAT).unwrap();
     for more in [&[][..], &["-force"]] {
         let (code, error) = recover(&machine, more);
         assert_eq!(code, 1);
         assert!(error.contains(&*path.display().to_string()) && error.contains("format 2"), "{error}");
     }
-    assert_eq!(fs::read(&path).unwrap(), LATER, "it is not touched");
+    assert_eq!(fs::read(&path).unwrap(), NEWER_FORMAT, "the file is unchanged");
 }
 
 #[test]
-fn a_replaced_server_of_the_first_release_starts_as_a_client() {
+fn replaced_release_0_1_server_starts_as_a_client() {
     let flags = ["-server", "-bootstrap-expect", "3"];
-    // Also if it was killed before its log was archived.
+    // The second case is a server that was killed before its log was archived.
     for (fixture, log) in [("former", false), ("survivor", true)] {
         let mut machine = machine("m2", &flags, fixture);
         let life = "raft-life.json";
         fs::copy(Path::new(FIXTURES).join("former").join(life), machine.data().join(life)).unwrap();
         machine.start();
-        let own = eventually(PATIENCE, "it answers", || machine.get("/v1/agent/self"));
+        let own = eventually(PATIENCE, "the agent responds", || machine.get("/v1/agent/self"));
         assert_eq!(own["Config"]["Server"], false, "{fixture}: {own}");
         assert_eq!(own["Member"]["Tags"]["role"], "node", "{fixture}: {own}");
         machine.stop();
@@ -277,7 +288,7 @@ fn a_replaced_server_of_the_first_release_starts_as_a_client() {
 }
 
 #[test]
-fn a_copy_detected_by_the_first_release_stays_refused() {
+fn copied_data_directory_detected_by_release_0_1_is_still_rejected() {
     let mut machine = machine("copy", &[], "copy");
     machine.start();
     assert_eq!(machine.ended(), Some(1), "{}", machine.log());
@@ -286,7 +297,7 @@ fn a_copy_detected_by_the_first_release_stays_refused() {
 }
 
 #[test]
-fn the_keys_of_a_cluster_are_read_from_their_file() {
+fn encryption_keys_are_read_from_the_keyring_file() {
     let machine = machine("keyed", &["-server", "-bootstrap"], "keyed").started();
     formed(&[&machine], 1);
     let (code, text, error) = machine.command(&["keyring", "-list-primary"]);
@@ -321,15 +332,15 @@ fn every_stored_file_has_a_known_format_and_a_fixture() {
     let fixtures = files(Path::new(FIXTURES));
     for (pattern, _) in FILES.iter().filter(|(_, kind)| *kind != Kind::Plain) {
         let is_one = |path: &String| {
-            is_one_of(path, pattern)
-                || path.split_once('/').is_some_and(|(_, below)| is_one_of(below, pattern))
+            matches_pattern(path, pattern)
+                || path.split_once('/').is_some_and(|(_, below)| matches_pattern(below, pattern))
         };
-        assert!(fixtures.iter().any(is_one), "there is no fixture of {pattern}");
+        assert!(fixtures.iter().any(is_one), "there is no fixture for {pattern}");
     }
 }
 
 #[test]
-fn a_data_directory_of_a_newer_version_is_refused_by_file_name() {
+fn data_file_in_a_newer_format_is_rejected_with_its_path() {
     for (fixture, flags, file) in [
         ("server", &["-server", "-bootstrap"][..], "gossip-birth.json"),
         ("server", &["-server", "-bootstrap"], "raft/owner.json"),
@@ -346,14 +357,14 @@ fn a_data_directory_of_a_newer_version_is_refused_by_file_name() {
     ] {
         let mut machine = machine("fixture", flags, fixture);
         let path = machine.data().join(file);
-        fs::write(&path, LATER).unwrap();
+        fs::write(&path, NEWER_FORMAT).unwrap();
         machine.start();
         assert_eq!(machine.ended(), Some(1), "{file}: {}", machine.log());
         let log = machine.log();
         for word in [&*path.display().to_string(), "format 2", "\nhint: ", "newer version"] {
             assert!(log.contains(word), "{file}: `{word}` is not in: {log}");
         }
-        assert_eq!(fs::read(&path).unwrap(), LATER, "{file} is not touched");
+        assert_eq!(fs::read(&path).unwrap(), NEWER_FORMAT, "{file} must be unchanged");
     }
 
     // The replica is only a copy: if it cannot be read, it is fetched again.
@@ -363,9 +374,11 @@ fn a_data_directory_of_a_newer_version_is_refused_by_file_name() {
     bytes[8] = 2;
     fs::write(&path, &bytes).unwrap();
     machine.start();
-    eventually(PATIENCE, "it says so and lives", || {
+    eventually(PATIENCE, "the agent discards the replica and starts", || {
         let log = machine.log();
-        (log.contains("is dropped") && log.contains("format 2") && log.contains("agent running"))
-            .then_some(())
+        (log.contains("discarding the saved catalog replica")
+            && log.contains("format 2")
+            && log.contains("agent running"))
+        .then_some(())
     });
 }

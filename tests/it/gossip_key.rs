@@ -1,4 +1,5 @@
-//! The cluster key with real agents: gossip is unreadable, who lacks the key is refused, and keys change while everything goes on.
+//! Tests the cluster key with real agents: gossip is encrypted, agents without the key are rejected, and keys
+//! can be rotated without downtime.
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, TcpListener, TcpStream, UdpSocket};
@@ -15,31 +16,31 @@ const KEY: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
 const OTHER_KEY: &str = "AgICAgICAgICAgICAgICAg==";
 /// The beginning of an encrypted packet: format, version, and the length of the key's id.
 const ENCRYPTED: [u8; 3] = [2, 1, 4];
-/// What a refused agent logs.
+/// Part of the message that a rejected agent logs.
 const KEY_NEEDED: &str = "whose key this machine does not have";
-/// Several probes in each direction.
+/// Enough datagrams for several probes in each direction.
 const DATAGRAMS_MIN: usize = 8;
 
-/// What a relay has passed on.
+/// The traffic that a relay has forwarded.
 #[derive(Debug, Default)]
-struct Heard {
+struct Capture {
     datagrams: Vec<Vec<u8>>,
-    /// Pieces of connections.
+    /// Chunks read from TCP connections.
     streams: Vec<Vec<u8>>,
 }
 
-/// Gossip between two agents that takes the way over an address in between.
+/// A proxy that forwards and records the gossip between two agents.
 struct Relay {
     address: Ipv4Addr,
-    heard: Arc<Mutex<Heard>>,
+    captured: Arc<Mutex<Capture>>,
 }
 
 impl Relay {
-    /// Connections go to `target`; datagrams to whichever of the two has not sent them.
+    /// Starts a relay that forwards connections to `target`, and datagrams from either agent to the other.
     fn between(other: Ipv4Addr, target: Ipv4Addr) -> Self {
-        let (address, heard) = (loopback(), Arc::<Mutex<Heard>>::default());
+        let (address, captured) = (loopback(), Arc::<Mutex<Capture>>::default());
         let socket = UdpSocket::bind((address, GOSSIP)).unwrap();
-        let copies = heard.clone();
+        let copies = captured.clone();
         std::thread::spawn(move || {
             let mut buffer = vec![0; usize::from(u16::MAX)];
             while let Ok((length, from)) = socket.recv_from(&mut buffer) {
@@ -50,7 +51,7 @@ impl Relay {
             }
         });
         let listener = TcpListener::bind((address, GOSSIP)).unwrap();
-        let copies = heard.clone();
+        let copies = captured.clone();
         std::thread::spawn(move || {
             for near in listener.incoming().flatten() {
                 let Ok(far) = TcpStream::connect((target, GOSSIP)) else { continue };
@@ -61,11 +62,11 @@ impl Relay {
                 }
             }
         });
-        Self { address, heard }
+        Self { address, captured }
     }
 }
 
-fn pass_on(mut from: TcpStream, mut to: TcpStream, copies: &Mutex<Heard>) {
+fn pass_on(mut from: TcpStream, mut to: TcpStream, copies: &Mutex<Capture>) {
     let mut buffer = vec![0; usize::from(u16::MAX)];
     while let Ok(length @ 1..) = from.read(&mut buffer) {
         copies.lock().unwrap().streams.push(buffer[..length].to_vec());
@@ -81,8 +82,8 @@ fn contains(bytes: &[u8], word: &str) -> bool {
     bytes.windows(word.len()).any(|part| part == word.as_bytes())
 }
 
-/// What can be heard between a server and a client with these flags.
-fn overheard(flags: &[&str]) -> Heard {
+/// Captures the gossip between a server and a client that run with `flags`.
+fn capture_gossip(flags: &[&str]) -> Capture {
     let server = Machine::agent("the-server", &[&["-server", "-bootstrap"], flags].concat()).started();
     let mut client = Machine::agent("the-client", flags);
     let (to_server, to_client) =
@@ -92,11 +93,11 @@ fn overheard(flags: &[&str]) -> Heard {
     client.start();
     formed(&[&server, &client], 2);
     eventually(PATIENCE, "the agents probe each other", || {
-        (to_client.heard.lock().unwrap().datagrams.len() >= DATAGRAMS_MIN).then_some(())
+        (to_client.captured.lock().unwrap().datagrams.len() >= DATAGRAMS_MIN).then_some(())
     });
     let (mut all, more) = (
-        std::mem::take(&mut *to_server.heard.lock().unwrap()),
-        std::mem::take(&mut *to_client.heard.lock().unwrap()),
+        std::mem::take(&mut *to_server.captured.lock().unwrap()),
+        std::mem::take(&mut *to_client.captured.lock().unwrap()),
     );
     all.datagrams.extend(more.datagrams);
     all.streams.extend(more.streams);
@@ -104,33 +105,33 @@ fn overheard(flags: &[&str]) -> Heard {
 }
 
 #[test]
-fn with_a_cluster_key_nothing_of_the_gossip_is_in_clear() {
+fn cluster_key_encrypts_all_gossip() {
     let names = ["the-server", "the-client"];
-    let plain = overheard(&[]);
+    let plain = capture_gossip(&[]);
     for name in names {
-        assert!(plain.datagrams.iter().any(|packet| contains(packet, name)), "this test would see {name}");
-        assert!(plain.streams.iter().any(|piece| contains(piece, name)), "this test would see {name}");
+        assert!(plain.datagrams.iter().any(|packet| contains(packet, name)), "plaintext lacks {name}");
+        assert!(plain.streams.iter().any(|piece| contains(piece, name)), "plaintext lacks {name}");
     }
-    let heard = overheard(&["-encrypt", KEY]);
-    assert!(!heard.streams.is_empty());
-    for packet in &heard.datagrams {
+    let captured = capture_gossip(&["-encrypt", KEY]);
+    assert!(!captured.streams.is_empty());
+    for packet in &captured.datagrams {
         assert!(packet.starts_with(&ENCRYPTED), "{}", packet.escape_ascii());
     }
-    for piece in heard.datagrams.iter().chain(&heard.streams) {
+    for piece in captured.datagrams.iter().chain(&captured.streams) {
         let readable = names.iter().find(|name| contains(piece, name));
         assert_eq!(readable, None, "{}", piece.escape_ascii());
     }
 }
 
 #[test]
-fn without_the_right_key_an_agent_is_refused_and_founds_no_other_cluster() {
+fn agent_without_the_right_key_is_rejected_and_forms_no_separate_cluster() {
     let server = Machine::agent("keyed", &["-server", "-bootstrap", "-encrypt", KEY]).started();
     formed(&[&server], 1);
     let join = server.address.to_string();
     let flags = ["-server", "-bootstrap-expect", "1", "-retry-join", &join, "-retry-interval", "1s"];
     for (name, more) in [("keyless", &[][..]), ("stranger", &["-encrypt", OTHER_KEY])] {
         let machine = Machine::agent(name, &[&flags[..], more].concat()).started();
-        eventually(PATIENCE, "it hears twice that a key is needed", || {
+        eventually(PATIENCE, "the agent logs twice that it lacks the key", || {
             (machine.log().matches(KEY_NEEDED).count() >= 2).then_some(())
         });
         assert_eq!(machine.leader(), None, "{name}");
@@ -139,7 +140,8 @@ fn without_the_right_key_an_agent_is_refused_and_founds_no_other_cluster() {
     assert_eq!(members.as_array().map(Vec::len), Some(1), "{members}");
 }
 
-/// The command lines of a section of docs/security.md. A test names each of them, so it fails when there are more.
+/// Returns the command lines in a section of docs/security.md. The caller binds each line to a name, so its
+/// test fails when the section gains a line.
 #[track_caller]
 fn lines<const COUNT: usize>(section: &str) -> [String; COUNT] {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/security.md");
@@ -148,15 +150,15 @@ fn lines<const COUNT: usize>(section: &str) -> [String; COUNT] {
     shell_lines(text.split("\n## ").next().unwrap()).try_into().unwrap()
 }
 
-/// Types a line, which must succeed.
+/// Runs a shell command line, asserts that it succeeds, and returns its stdout.
 #[track_caller]
-fn typed(machine: &Machine, line: &str) -> String {
+fn run_line(machine: &Machine, line: &str) -> String {
     let (code, text, error) = machine.types(line);
     assert_eq!(code, 0, "{line}: {error}");
     text
 }
 
-/// Waits until a machine says that so many members have a key.
+/// Waits until `keyring -list` shows these member counts, one per key.
 #[track_caller]
 fn until_listed(machine: &Machine, counts: &[&str]) {
     eventually(PATIENCE, &format!("{} lists {counts:?}", machine.name), || {
@@ -168,19 +170,19 @@ fn until_listed(machine: &Machine, counts: &[&str]) {
 }
 
 #[test]
-fn a_cluster_changes_its_key_and_takes_back_who_was_started_with_the_old_one() {
+fn agent_configured_with_the_old_key_rejoins_after_key_rotation() {
     let server = Machine::agent("m1", &["-server", "-bootstrap", "-encrypt", KEY]).started();
     let join = server.address.to_string();
     let mut client = Machine::agent("m2", &["-retry-join", &join, "-encrypt", KEY]).started();
     formed(&[&server, &client], 2);
     let [make, install, use_it, list, remove] = lines("Changing the key");
     for line in [&make, &install, &use_it] {
-        typed(&server, line);
+        run_line(&server, line);
     }
     let new = std::fs::read_to_string(server.home().join("new-key")).unwrap();
-    assert!(typed(&server, &list).contains(new.trim()));
+    assert!(run_line(&server, &list).contains(new.trim()));
     until_listed(&client, &["[2/2]", "[2/2]"]);
-    typed(&server, &remove.replace("OLD", KEY));
+    run_line(&server, &remove.replace("OLD", KEY));
     until_listed(&client, &["[2/2]"]);
     client.stop();
     client.start();
@@ -189,23 +191,23 @@ fn a_cluster_changes_its_key_and_takes_back_who_was_started_with_the_old_one() {
 }
 
 #[test]
-fn a_running_cluster_gets_a_key_machine_by_machine_and_gives_it_up() {
+fn running_cluster_enables_encryption_per_machine_and_can_allow_plaintext_again() {
     let server = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     let first = server.address.to_string();
     let join = ["-retry-join", &first, "-retry-interval", "1s"];
     let client = Machine::agent("m2", &join).started();
     formed(&[&server, &client], 2);
     let [make, begin, list, allow] = lines("Giving a running cluster a key");
-    typed(&server, &make);
+    run_line(&server, &make);
     std::fs::copy(server.home().join("cluster-key"), client.home().join("cluster-key")).unwrap();
-    typed(&server, &begin);
-    assert!(typed(&server, &list).contains("[1/2]"));
-    assert!(client.put("/v1/kv/a", "1"), "the cluster goes on");
-    typed(&client, &begin);
+    run_line(&server, &begin);
+    assert!(run_line(&server, &list).contains("[1/2]"));
+    assert!(client.put("/v1/kv/a", "1"), "the cluster still accepts writes");
+    run_line(&client, &begin);
     until_listed(&server, &["[2/2]"]);
-    typed(&server, "corediscover keyring -plain-text refuse");
+    run_line(&server, "corediscover keyring -plain-text refuse");
     let late = Machine::agent("m3", &join).started();
-    eventually(PATIENCE, "it hears that a key is needed", || late.log().contains(KEY_NEEDED).then_some(()));
-    typed(&client, &allow);
+    eventually(PATIENCE, "m3 logs that it lacks the key", || late.log().contains(KEY_NEEDED).then_some(()));
+    run_line(&client, &allow);
     formed(&[&server, &client, &late], 3);
 }

@@ -1,4 +1,5 @@
-//! Host names resolve without glibc's NSS, whatever `nsswitch.conf` says. An agent on port 53 is the DNS server.
+//! Tests that host names resolve without glibc's NSS, regardless of `nsswitch.conf`. An agent on port 53 acts
+//! as the DNS server.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::{TcpListener, UdpSocket};
@@ -10,7 +11,7 @@ use crate::support::etcd::{Etcd, tls_file};
 use crate::support::machine::Machine;
 use crate::support::{PATIENCE, Running, eventually, loopback, said, target};
 
-/// Its own name is `dns.node.consul`.
+/// Starts the agent that acts as the DNS server. Its own name is `dns.node.consul`.
 fn dns_server() -> Machine {
     let server = Machine::agent("dns", &["-server", "-bootstrap", "-dns-port", "53"]).started();
     register(&server, "ready", "127.0.0.1");
@@ -75,7 +76,7 @@ fn joins_and_checks_resolve_names_without_loading_nss_modules() {
     udp.set_read_timeout(Some(PATIENCE)).unwrap();
     udp.recv(&mut [0]).expect("the UDP check sends a datagram");
 
-    // Changes of files and of records apply to the next run of a check.
+    // Changes to files and DNS records take effect on the next run of a check.
     until_check(&agent, &by_hosts, "critical", "no such host");
     etc.write("hosts", &format!("{web} later\n"));
     register(&server, "web_1", &closed.to_string());
@@ -92,7 +93,7 @@ fn joins_and_checks_resolve_names_without_loading_nss_modules() {
 }
 
 #[test]
-fn commands_use_the_configured_dns_servers_and_report_why_a_name_does_not_resolve() {
+fn commands_use_the_configured_dns_servers_and_explain_lookup_failures() {
     let server = dns_server();
     let (closed, silent, dns) = (loopback(), loopback(), server.socket(53).ip());
     let _silent = UdpSocket::bind((silent, 53)).unwrap();
@@ -125,7 +126,7 @@ fn commands_use_the_configured_dns_servers_and_report_why_a_name_does_not_resolv
     etc.write("resolve/stub-resolv.conf", &format!("nameserver {closed}\n"));
     succeeds("dns.node.consul");
 
-    // `-server-at` is resolved by the blocking form.
+    // `-server-at` uses the blocking resolver.
     let flags = ["-server-at", "named.service.consul", "-bootstrap"];
     let named = Machine::agent("named", &flags).launched_by(etc.launcher());
     register(&server, "named", &named.socket(0).ip().to_string());
@@ -135,7 +136,7 @@ fn commands_use_the_configured_dns_servers_and_report_why_a_name_does_not_resolv
 }
 
 #[test]
-fn etcd_is_reached_by_name_and_its_certificate_must_have_that_name() {
+fn etcd_host_name_is_resolved_and_verified_against_its_certificate() {
     let etcd = Etcd::start_encrypted();
     let etc = Etc::new();
     etc.write("hosts", "127.0.0.1 not-in-the-certificate\n");
@@ -149,16 +150,16 @@ fn etcd_is_reached_by_name_and_its_certificate_must_have_that_name() {
     };
     for api in ["v2", "v3"] {
         let (right, wrong) = (start(api, "localhost"), start(api, "not-in-the-certificate"));
-        eventually(PATIENCE, "it leads", || right.leader());
+        eventually(PATIENCE, "the machine becomes the leader", || right.leader());
         assert_no_nss_module(right.id());
-        eventually(PATIENCE, "the certificate is refused", || {
+        eventually(PATIENCE, "the certificate is rejected", || {
             wrong.log().contains("--etcd-ca").then_some(())
         });
     }
 }
 
 #[test]
-fn docker_over_tcp_is_reached_by_name() {
+fn docker_tcp_host_name_is_resolved() {
     let listener = TcpListener::bind((loopback(), 0)).unwrap();
     listener.set_nonblocking(true).unwrap();
     let address = listener.local_addr().unwrap();

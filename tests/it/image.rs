@@ -1,4 +1,4 @@
-//! The image built by `make image`: it contains a single static binary.
+//! Tests the image built by `make image`, which contains a single static binary.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::ExitStatusExt as _;
@@ -16,7 +16,7 @@ use crate::support::{eventually, said};
 /// The image under test.
 const IMAGE: &str = "corediscover:latest";
 
-/// The image's name; fails with a hint if it was not built.
+/// Returns the image's name. Panics with a hint if the image has not been built.
 #[track_caller]
 pub(crate) fn image() -> &'static str {
     let found =
@@ -37,7 +37,7 @@ pub(crate) fn start(word: &str, options: &[&str], arguments: &[&str]) -> Contain
     Container { name, id }
 }
 
-/// Runs a command of the image; returns exit code, stdout and stderr.
+/// Runs a command in the image, and returns the exit code, stdout and stderr.
 fn run(options: &[&str], arguments: &[&str]) -> (Option<i32>, String, String) {
     let output = Command::new("docker")
         .args(["run", "--rm"])
@@ -113,22 +113,22 @@ fn errors_and_exit_codes_are_the_same_with_backtraces() {
     }
 }
 
-/// Copies the binary out of the image into a folder; gives its path, and the container that it came from.
-fn released(folder: &Path) -> (PathBuf, Container) {
+/// Copies the binary from the image into a directory. Returns its path and the container that it came from.
+fn extract_binary(dir: &Path) -> (PathBuf, Container) {
     let name = unique_name("file");
     let id = docker(&["create", "--name", &name, image()]);
     let container = Container { name, id };
-    let file = folder.join("corediscover");
+    let file = dir.join("corediscover");
     docker(&["cp", &format!("{}:/bin/corediscover", container.name), file.to_str().unwrap()]);
     (file, container)
 }
 
 #[test]
-fn a_crash_names_the_functions_that_led_to_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let (program, _container) = released(folder.path());
-    std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
-    // A user whose limit lets it have this one process, so that no thread can be started. The limit does not count for root.
+fn panic_prints_a_backtrace_with_function_names() {
+    let dir = tempfile::tempdir().unwrap();
+    let (program, _container) = extract_binary(dir.path());
+    std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
+    // Limit the user to one process, so that spawning a thread fails. The limit does not apply to root.
     let user = (1_000_000 + std::process::id()).to_string();
     let output = Command::new("setpriv")
         .args(["--reuid", &user, "--regid", &user, "--clear-groups", "prlimit", "--nproc=1"])
@@ -146,15 +146,15 @@ fn a_crash_names_the_functions_that_led_to_it() {
 }
 
 #[test]
-fn the_binary_needs_no_libraries() {
+fn binary_is_statically_linked() {
     const INTERPRETER: usize = 3;
     const NEEDED: usize = 1;
-    let folder = tempfile::tempdir().unwrap();
-    let (file, container) = released(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let (file, container) = extract_binary(dir.path());
     let bytes = std::fs::read(&file).unwrap();
     let (programs, tags) = elf_types(&bytes);
-    assert!(!programs.contains(&INTERPRETER), "no dynamic linker is asked for");
-    assert!(!tags.contains(&NEEDED), "no library is asked for");
+    assert!(!programs.contains(&INTERPRETER), "the binary requires a dynamic linker");
+    assert!(!tags.contains(&NEEDED), "the binary requires a shared library");
     let shell = format!("docker export {} | tar -t", container.name);
     let listed = Command::new("sh").args(["-c", &shell]).output().unwrap();
     let listed = String::from_utf8(listed.stdout).unwrap();
@@ -173,11 +173,11 @@ fn the_binary_needs_no_libraries() {
         "config/agent.json",
         "data/",
     ];
-    assert_eq!(own, [&wanted[..], &["tmp/"]].concat(), "nothing else is in the image");
+    assert_eq!(own, [&wanted[..], &["tmp/"]].concat(), "the image must contain exactly these files");
 }
 
 #[test]
-fn every_name_and_command_of_the_image_works() {
+fn image_entry_points_and_commands_work() {
     let version = env!("CARGO_PKG_VERSION");
     let (code, text, _) = run(&[], &["--version"]);
     assert_eq!(code, Some(0));
@@ -193,7 +193,7 @@ fn every_name_and_command_of_the_image_works() {
 }
 
 #[test]
-fn the_image_prints_the_command_that_starts_it() {
+fn cmd_run_prints_the_command_that_starts_the_image() {
     let bridge = corediscover::host::docker_bridge::address().unwrap().unwrap();
     let (code, line, errors) = run(&[], &["cmd:run", "10.0.0.1", "-d"]);
     assert_eq!((code, errors.as_str()), (Some(0), ""));
@@ -214,12 +214,14 @@ fn the_image_prints_the_command_that_starts_it() {
 }
 
 #[test]
-fn a_container_runs_an_agent_that_stops_properly_and_keeps_its_data() {
+fn containerised_agent_stops_cleanly_and_keeps_its_data() {
     let agent = start("agent", &[], &["-server", "-bootstrap"]);
     let own = address(&agent, "bridge");
     let row =
         |status: &str| [agent.name.clone(), format!("{own}:8301"), status.to_owned(), "server".to_owned()];
-    eventually(PATIENCE, "it is a member", || (members(&agent.name) == [row("alive")]).then_some(()));
+    eventually(PATIENCE, "the agent is an alive member", || {
+        (members(&agent.name) == [row("alive")]).then_some(())
+    });
     eventually(PATIENCE, "DNS answers on port 53, UDP and TCP", || {
         let asked = [&["consul.service.consul"][..], &["+tcp", "consul.service.consul"]];
         asked.iter().all(|arguments| dig(&own, arguments) == [own.as_str()]).then_some(())
@@ -229,13 +231,13 @@ fn a_container_runs_an_agent_that_stops_properly_and_keeps_its_data() {
         request(format!("{own}:8500").parse().unwrap(), "PUT", &path, b"kept")
             .filter(|answer| answer.0 == 200)
     };
-    eventually(PATIENCE, "a key is written", || put("kept"));
+    eventually(PATIENCE, "a KV write succeeds", || put("kept"));
     docker(&["stop", "-t", "60", &agent.name]);
     let ended = docker(&["inspect", "-f", "{{.State.Status}} {{.State.ExitCode}}", &agent.name]);
     assert_eq!(ended, "exited 0", "{}", docker(&["logs", &agent.name]));
     docker(&["start", &agent.name]);
     let again = address(&agent, "bridge");
-    eventually(PATIENCE, "the key is still there", || {
+    eventually(PATIENCE, "the KV entry survives the restart", || {
         let pairs = get(&again, "/v1/kv/kept?consistent")?;
         (pairs[0]["Value"] == "a2VwdA==").then_some(())
     });
@@ -255,18 +257,21 @@ fn logs(container: &Container) -> String {
     stdout + &stderr
 }
 
-/// Waits until the container's agent accepts a write with the management token, and checks that it refuses one without.
+/// Waits until the container's agent accepts a write with the management token, and asserts that it rejects a
+/// write without a token.
 #[track_caller]
 fn assert_denies_by_default(agent: &Container) {
     let api = format!("{}:8500", address(agent, "bridge")).parse().unwrap();
     let put = |path: &str| request(api, "PUT", path, b"kept").map(|response| response.0);
-    eventually(PATIENCE, "a key is written", || put("/v1/kv/a?token=s3cret").filter(|status| *status == 200));
+    eventually(PATIENCE, "a KV write succeeds", || {
+        put("/v1/kv/a?token=s3cret").filter(|status| *status == 200)
+    });
     assert_eq!(put("/v1/kv/a"), Some(403));
     assert!(!logs(agent).contains("s3cret"), "{}", logs(agent));
 }
 
 #[test]
-fn the_directories_and_variables_of_consuls_image_are_used() {
+fn directories_and_variables_of_the_consul_image_are_supported() {
     let [config, data] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     for (name, content) in [
         ("a.json", DENY),
@@ -299,7 +304,7 @@ fn the_directories_and_variables_of_consuls_image_are_used() {
 }
 
 #[test]
-fn state_in_data_is_kept_when_a_volume_at_consul_data_appears() {
+fn existing_state_in_data_takes_precedence_over_a_new_consul_data_volume() {
     let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let (old_mount, new_mount) = (mount(old.path(), "/data"), mount(new.path(), "/consul/data"));
     let acls = format!("--env=CONSUL_LOCAL_CONFIG={DENY}");
@@ -309,7 +314,7 @@ fn state_in_data_is_kept_when_a_volume_at_consul_data_appears() {
     docker(&["stop", "-t", "60", &first.name]);
     let second = start("second", &[&old_mount, &new_mount, &acls], &arguments);
     let own = address(&second, "bridge");
-    eventually(PATIENCE, "the key is still there", || get(&own, "/v1/kv/a?consistent&token=s3cret"));
+    eventually(PATIENCE, "the KV entry still exists", || get(&own, "/v1/kv/a?consistent&token=s3cret"));
     assert!(
         logs(&second).contains("/consul/data is not used, because /data already holds"),
         "{}",
@@ -319,7 +324,7 @@ fn state_in_data_is_kept_when_a_volume_at_consul_data_appears() {
 }
 
 #[test]
-fn a_bad_variable_of_consuls_image_stops_the_agent_without_showing_secrets() {
+fn invalid_consul_image_variable_stops_the_agent_without_leaking_secrets() {
     for (variable, cause) in [
         (
             format!("CONSUL_LOCAL_CONFIG={}", DENY.trim_end_matches('}')),
@@ -345,9 +350,9 @@ fn a_bad_variable_of_consuls_image_stops_the_agent_without_showing_secrets() {
     }
 }
 
-/// Types a line about the container `consul` at a terminal, where this container has the name. Returns the exit code and what is
-/// on the terminal.
-fn typed(container: &Container, line: &str) -> (Option<i32>, String) {
+/// Runs a command line on a terminal, replacing the container name `consul` with the name of `container`.
+/// Returns the exit code and the terminal output.
+fn run_on_terminal(container: &Container, line: &str) -> (Option<i32>, String) {
     let line = line.replacen(" consul ", &format!(" {} ", container.name), 1);
     let output = Command::new("script")
         .args(["--quiet", "--return", "--command", &line, "/dev/null"])
@@ -357,9 +362,9 @@ fn typed(container: &Container, line: &str) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&output.stdout).replace('\r', ""))
 }
 
-/// What people have typed since the days of Consul 0.5, when it had these commands.
+/// Covers the commands that have been in common use since Consul 0.5.
 #[test]
-fn the_usual_lines_for_a_container_of_consul_work() {
+fn common_docker_exec_commands_for_a_consul_container_work() {
     let agent = start("typed", &[], &["-server", "-bootstrap"]);
     let own = address(&agent, "bridge");
     let api = format!("{own}:8500").parse().unwrap();
@@ -369,7 +374,7 @@ fn the_usual_lines_for_a_container_of_consul_work() {
     });
     let found = eventually(PATIENCE, "the service is shown", || {
         let line = "docker exec -it consul consul watch -service=redis -type=service";
-        let (code, text) = typed(&agent, line);
+        let (code, text) = run_on_terminal(&agent, line);
         let found: Value = serde_json::from_str(text.get(text.find('[')?..=text.rfind(']')?)?).ok()?;
         (code == Some(0) && found[0].is_object()).then_some(found)
     });
@@ -377,7 +382,7 @@ fn the_usual_lines_for_a_container_of_consul_work() {
     assert_eq!(place, (&json!(own), &json!(32782)));
     assert_eq!(found[0]["Checks"][0]["CheckID"], "serfHealth");
 
-    let (code, help) = typed(&agent, "docker exec -it consul consul --help");
+    let (code, help) = run_on_terminal(&agent, "docker exec -it consul consul --help");
     assert_eq!(code, Some(0), "{help}");
     let of_agent =
         ["agent", "event", "exec", "force-leave", "info", "join", "keygen", "leave", "lock", "maint"];
@@ -385,7 +390,7 @@ fn the_usual_lines_for_a_container_of_consul_work() {
         assert!(help.contains(&format!("\n    {command:<15}")), "{command}: {help}");
     }
     let join = format!("join {own}");
-    for (command, wanted, told) in [
+    for (command, wanted, expected) in [
         ("members", 0, agent.name.as_str()),
         ("info", 0, "\n\tleader = true\n"),
         ("version", 0, "Consul v"),
@@ -400,8 +405,8 @@ fn the_usual_lines_for_a_container_of_consul_work() {
         ("reload", 0, "Configuration reload triggered\n"),
         ("keyring -list", 1, "Keyring is empty (encryption not enabled)"),
     ] {
-        let (code, text) = typed(&agent, &format!("docker exec -it consul consul {command}"));
-        assert!(code == Some(wanted) && text.contains(told), "{command}: {code:?}: {text}");
+        let (code, text) = run_on_terminal(&agent, &format!("docker exec -it consul consul {command}"));
+        assert!(code == Some(wanted) && text.contains(expected), "{command}: {code:?}: {text}");
     }
 }
 
@@ -423,7 +428,7 @@ impl Drop for Network {
 }
 
 #[test]
-fn in_several_networks_the_agent_advertises_the_default_routes_address() {
+fn agent_on_several_networks_advertises_the_default_route_address() {
     let networks = ["one", "two"].map(Network::create);
     let name = unique_name("several");
     let id =
@@ -433,7 +438,7 @@ fn in_several_networks_the_agent_advertises_the_default_routes_address() {
     docker(&["start", &agent.name]);
     let process = docker(&["inspect", "-f", "{{.State.Pid}}", &agent.name]);
     let own = networks.each_ref().map(|network| address(&agent, &network.0));
-    let advertised = eventually(PATIENCE, "it runs", || {
+    let advertised = eventually(PATIENCE, "the agent has a leader", || {
         let state = docker(&["inspect", "-f", "{{.State.Running}}", &agent.name]);
         assert_eq!(state, "true", "{:?}", Command::new("docker").args(["logs", &agent.name]).output());
         let leader = own.iter().find_map(|address| get(address, "/v1/status/leader"))?;

@@ -1,4 +1,4 @@
-//! Locks on a cluster of real processes.
+//! Tests locks on a cluster of real processes.
 
 use std::time::{Duration, Instant};
 
@@ -8,10 +8,10 @@ use crate::support::{eventually, soak};
 
 /// The shortest TTL that Consul allows.
 const TTL: Duration = Duration::from_secs(10);
-/// Bound of `make soak` for the end of a session: twice the TTL, and a margin.
-const OVER: Duration = Duration::from_secs(40);
+/// The time within which a session must expire under `make soak`: twice the TTL plus a margin.
+const EXPIRY_LIMIT: Duration = Duration::from_secs(40);
 
-/// Sends a PUT; returns its answer if it succeeded.
+/// Sends a PUT request, and returns the response body on success.
 fn put(machine: &Machine, path: &str, body: &str) -> Option<String> {
     let (status, _, body) = machine.request("PUT", path, body.as_bytes())?;
     (status == 200).then(|| String::from_utf8(body).unwrap())
@@ -19,13 +19,13 @@ fn put(machine: &Machine, path: &str, body: &str) -> Option<String> {
 
 fn session(machine: &Machine) -> String {
     let body = r#"{"TTL": "10s", "LockDelay": "0s", "Checks": []}"#;
-    let answer = eventually(PATIENCE, "a session", || put(machine, "/v1/session/create", body));
+    let answer = eventually(PATIENCE, "a session is created", || put(machine, "/v1/session/create", body));
     let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
     answer["ID"].as_str().unwrap().to_owned()
 }
 
 #[test]
-fn a_lock_outlives_its_leader_and_ends_when_its_session_is_not_renewed() {
+fn lock_survives_a_leader_failure_and_is_released_when_its_session_expires() {
     let etcd = Etcd::start();
     let mut machines: Vec<Machine> = (1..=4)
         .map(|number| Machine::bootstrap(&format!("machine-{number}"), &etcd.url(), 3).started())
@@ -50,8 +50,8 @@ fn a_lock_outlives_its_leader_and_ends_when_its_session_is_not_renewed() {
         put(&machines[1], &format!("/v1/session/renew/{two}"), "")?;
         (acquire(&machines[1], &two)? == "true").then_some(())
     });
-    assert!(renewed.elapsed() > TTL, "the session had its full time: {:?}", renewed.elapsed());
-    soak::at_most("the end of the session", renewed.elapsed(), OVER);
+    assert!(renewed.elapsed() > TTL, "the session expired before its TTL: {:?}", renewed.elapsed());
+    soak::at_most("session expiry", renewed.elapsed(), EXPIRY_LIMIT);
     let held = machines[2].get("/v1/kv/lock").unwrap();
     assert_eq!(held[0]["Session"], two);
     assert_eq!(held[0]["LockIndex"], 2);

@@ -1,4 +1,4 @@
-//! The log: followed over HTTP, written to a file, as JSON, and at another level after a reload.
+//! Tests logging: streaming over HTTP, log files, JSON output, and changing the level with a reload.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed};
 
-/// Follows the log of a machine; each line of the result is one of the log, or of HTTP's chunks.
+/// Streams a machine's log. The result contains log lines and the framing lines of HTTP chunked encoding.
 fn follow(machine: &Machine, parameters: &str) -> impl Iterator<Item = String> + use<> {
     let mut stream = TcpStream::connect(machine.socket(8500)).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -20,7 +20,7 @@ fn follow(machine: &Machine, parameters: &str) -> impl Iterator<Item = String> +
 }
 
 #[test]
-fn the_log_is_followed_at_any_level_and_ends_with_the_agent() {
+fn monitor_streams_the_log_at_any_level_until_the_agent_stops() {
     let mut machine = Machine::agent("followed", &["-server", "-bootstrap", "-log-level", "warn"]).started();
     formed(&[&machine], 1);
     let mut text = follow(&machine, "loglevel=info");
@@ -31,15 +31,15 @@ fn the_log_is_followed_at_any_level_and_ends_with_the_agent() {
     let line = json.find(|line| line.contains(wanted)).unwrap();
     let line: Value = serde_json::from_str(&line).unwrap();
     assert_eq!(line["@level"], "info");
-    assert!(!machine.log().contains(wanted), "the agent's own log has another level");
+    assert!(!machine.log().contains(wanted), "the agent's own log stays at level warn");
     machine.stop();
-    assert!(text.last().is_some(), "the answer ends");
+    assert!(text.last().is_some(), "the stream ends");
 }
 
 #[test]
-fn a_log_file_gets_json_and_a_reload_changes_the_level() {
-    let folder = tempfile::tempdir().unwrap();
-    let (settings, file) = (folder.path().join("agent.json"), folder.path().join("log/agent.log"));
+fn log_file_is_json_and_reload_changes_the_level() {
+    let dir = tempfile::tempdir().unwrap();
+    let (settings, file) = (dir.path().join("agent.json"), dir.path().join("log/agent.log"));
     let write = |level: &str| {
         let text = serde_json::json!({
             "log_level": level, "log_json": true, "log_file": file, "log_rotate_bytes": 2000, "log_rotate_max_files": 1
@@ -58,7 +58,7 @@ fn a_log_file_gets_json_and_a_reload_changes_the_level() {
     let line = read().lines().find(|line| line.contains("configuration reloaded")).map(str::to_owned);
     let line: Value = serde_json::from_str(&line.unwrap()).unwrap();
     assert_eq!(line["@level"], "info");
-    eventually(PATIENCE, "a full file is replaced, and one old one is kept", || {
+    eventually(PATIENCE, "the log is rotated and one old file is kept", || {
         reload();
         (std::fs::read_dir(file.parent().unwrap()).unwrap().count() == 2).then_some(())
     });

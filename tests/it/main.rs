@@ -1,5 +1,5 @@
 //! The integration tests: one binary with one module per feature, using real processes.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod acl;
 mod acl_policy;

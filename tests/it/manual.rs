@@ -44,7 +44,11 @@ fn every_example_in_the_operators_manual_is_run_by_a_test() {
     let mut count = 0;
     for page in PAGES.map(page) {
         let mut sections = page.split("\n## ");
-        assert_eq!(command_lines(sections.next().unwrap()), [""; 0], "commands before the first section");
+        assert_eq!(
+            command_lines(sections.next().unwrap()),
+            [""; 0],
+            "a page has commands before its first section"
+        );
         for section in sections {
             let (name, text) = section.split_once('\n').unwrap();
             if !command_lines(text).is_empty() {

@@ -1,4 +1,4 @@
-//! Host names resolve with DNS servers that glibc tolerates, although they are slow, lame or sloppy.
+//! Tests that host names resolve through slow, lame or non-conforming DNS servers that glibc tolerates.
 
 use std::net::{Ipv4Addr, UdpSocket};
 
@@ -9,7 +9,8 @@ use crate::support::etc::Etc;
 use crate::support::machine::Machine;
 use crate::support::{PATIENCE, eventually, loopback, said};
 
-/// Serves until the tests end. `agent` is the right address for every name; a lame server has no addresses.
+/// Starts a DNS server that runs until the tests exit. The correct address for every name is `agent`. A lame
+/// server returns no addresses.
 fn serve(agent: Ipv4Addr, is_lame: bool) -> Ipv4Addr {
     let (address, wrong) = (loopback(), loopback());
     let socket = UdpSocket::bind((address, 53)).unwrap();

@@ -1,4 +1,4 @@
-//! Prepared queries on real agents, also when no server is left.
+//! Tests prepared queries on real agents, including after all servers are lost.
 
 use serde_json::json;
 
@@ -6,7 +6,7 @@ use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed};
 
 #[test]
-fn a_client_runs_prepared_queries_when_all_servers_are_gone() {
+fn client_executes_prepared_queries_while_all_servers_are_down() {
     let mut server = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     let join = server.address.to_string();
     let mut client = Machine::agent("m2", &["-join", &join]).started();
@@ -27,13 +27,13 @@ fn a_client_runs_prepared_queries_when_all_servers_are_gone() {
         let found = names.map(|name| machine.dig(&[name]));
         (found == [vec!["10.1.2.3".to_owned()], vec!["10.1.2.3".to_owned()], Vec::new()]).then_some(())
     };
-    eventually(PATIENCE, "both answer", || answers(&server).and(answers(&client)));
+    eventually(PATIENCE, "both agents answer the queries", || answers(&server).and(answers(&client)));
 
     server.kill();
     eventually(PATIENCE, "the client answers without the server", || answers(&client));
     client.stop();
     client.start();
-    eventually(PATIENCE, "the client answers from its disk", || answers(&client));
+    eventually(PATIENCE, "the client answers from its saved replica", || answers(&client));
     let found = client.get("/v1/query/shop/execute?stale").unwrap();
     assert_eq!((&found["Nodes"][0]["Node"]["Node"], &found["DNS"]["TTL"]), (&json!("m2"), &json!("5s")));
 }
