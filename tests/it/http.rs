@@ -1,4 +1,4 @@
-//! The HTTP API with two servers and a client agent, where requests often go to another agent than the one concerned.
+//! Tests the HTTP API with two servers and a client. Many requests go to an agent that does not own the data.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -10,10 +10,11 @@ use serde_json::{Value, json};
 use crate::support::machine::{Machine, PATIENCE, formed, request};
 use crate::support::{eventually, loopback};
 
-/// Timeout of the blocking queries, longer than the test waits for a response. So a response proves that a change woke the query.
+/// The timeout of blocking queries. It exceeds the test's own timeout, so a response proves that a change
+/// woke the query.
 const WAIT: &str = "wait=10m";
 
-/// Two servers and a client.
+/// Starts two servers and a client.
 fn cluster() -> [Machine; 3] {
     let first = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     let join = first.address.to_string();
@@ -24,10 +25,10 @@ fn cluster() -> [Machine; 3] {
 }
 
 /// A pending blocking query.
-struct Blocked(TcpStream);
+struct BlockingQuery(TcpStream);
 
-impl Blocked {
-    /// Sends the query, which must not be answered at once.
+impl BlockingQuery {
+    /// Sends the query and asserts that there is no immediate response.
     fn on(machine: &Machine, path: &str) -> Self {
         let mut stream = TcpStream::connect(machine.socket(8500)).unwrap();
         let head = format!("GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n");
@@ -76,7 +77,7 @@ fn reads_and_writes_work_on_every_machine_in_every_mode() {
 
     // A blocking query on a client returns after a registration at another agent.
     let path = "/v1/health/service/web?passing";
-    let blocked = Blocked::on(
+    let blocked = BlockingQuery::on(
         client,
         &format!("{path}&stale&{WAIT}&index={}", index(client, &format!("{path}&stale"))),
     );
@@ -84,17 +85,17 @@ fn reads_and_writes_work_on_every_machine_in_every_mode() {
     let answer = blocked.answer();
     assert!(answer.starts_with("HTTP/1.1 200 ") && answer.contains(r#""Service":"web""#), "{answer}");
     for machine in &machines {
-        eventually(PATIENCE, "web by DNS", || {
+        eventually(PATIENCE, "web resolves in DNS", || {
             (machine.dig(&["web.service.consul"]) == [second.address.to_string()]).then_some(())
         });
     }
 
-    // Keys: a client forwards reads, writes and comparisons to a server.
+    // A client forwards KV reads, writes and check-and-set operations to a server.
     assert!(client.put("/v1/kv/a%2Fb?flags=7", "one"));
     for machine in &machines {
         for mode in ["", "&consistent", "&stale"] {
             // A stale read may come from a server that is slightly behind.
-            let (_, head, body) = eventually(PATIENCE, "the key is read", || {
+            let (_, head, body) = eventually(PATIENCE, "the KV entry is readable", || {
                 machine.request("GET", &format!("/v1/kv/a/b?raw{mode}"), b"").filter(|answer| answer.0 == 200)
             });
             assert_eq!(body, b"one", "{mode}");
@@ -116,14 +117,14 @@ fn reads_and_writes_work_on_every_machine_in_every_mode() {
     assert_eq!(put("/v1/kv/new?cas=0", "first"), (200, "true".to_owned()));
     assert_eq!(first.request("GET", "/v1/kv/a/b?raw&consistent", b"").unwrap().2, b"two");
     let blocked =
-        Blocked::on(client, &format!("/v1/kv/a/b?raw&{WAIT}&index={}", index(client, "/v1/kv/a/b")));
+        BlockingQuery::on(client, &format!("/v1/kv/a/b?raw&{WAIT}&index={}", index(client, "/v1/kv/a/b")));
     assert!(first.put("/v1/kv/a/b", "woken"));
     assert!(blocked.answer().ends_with("\r\n\r\nwoken"));
     let (status, head, body) = client.request("GET", "/v1/kv/none", b"").unwrap();
     assert_eq!((status, body.len()), (404, 0));
     assert!(header(&head, "x-consul-index").is_some());
 
-    // Header fields of the catalog and health endpoints.
+    // Response headers of the catalog and health endpoints.
     for machine in &machines {
         for (query, mode) in [("", "leader"), ("?consistent", "consistent"), ("?stale", "stale")] {
             let (status, head, _) =
@@ -135,23 +136,28 @@ fn reads_and_writes_work_on_every_machine_in_every_mode() {
         }
     }
 
-    // Services that others register on an agent's node are removed; those on a node without an agent stay.
+    // An agent removes services that were registered on its node through the catalog API. Services on a node
+    // without an agent stay.
     let foreign = |node: &str, address: &Ipv4Addr| {
         json!({ "Node": node, "Address": address, "Service": { "Service": "foreign", "ID": "f", "Port": 1 } })
             .to_string()
     };
     assert!(first.put("/v1/catalog/register", &foreign("m3", &client.address)));
     assert!(first.put("/v1/catalog/register", &foreign("outside", &Ipv4Addr::new(10, 0, 0, 9))));
-    eventually(PATIENCE, "only the node without an agent keeps it", || {
+    eventually(PATIENCE, "only the node without an agent keeps the service", || {
         (client.dig(&["foreign.service.consul"]) == ["10.0.0.9"]).then_some(())
     });
     assert!(first.put("/v1/catalog/deregister", r#"{"Node": "outside"}"#));
-    eventually(PATIENCE, "it is gone", || client.dig(&["foreign.service.consul"]).is_empty().then_some(()));
+    eventually(PATIENCE, "the external service leaves DNS", || {
+        client.dig(&["foreign.service.consul"]).is_empty().then_some(())
+    });
 
     // Deregistration.
     assert!(second.put("/v1/agent/service/deregister/web", ""));
     for machine in &machines {
-        eventually(PATIENCE, "web is gone", || machine.dig(&["web.service.consul"]).is_empty().then_some(()));
+        eventually(PATIENCE, "web leaves DNS", || {
+            machine.dig(&["web.service.consul"]).is_empty().then_some(())
+        });
         let rows = machine.get("/v1/catalog/service/web").unwrap();
         assert_eq!(rows, json!([]));
     }
@@ -161,7 +167,7 @@ fn reads_and_writes_work_on_every_machine_in_every_mode() {
 }
 
 #[test]
-fn a_restarted_agent_keeps_its_services_and_checks_even_under_a_new_name() {
+fn restarted_agent_keeps_services_and_checks_even_when_renamed() {
     let [first, second, mut client] = cluster();
     let ttl = json!({ "CheckID": "beat", "TTL": "10m" });
     register(
@@ -178,9 +184,9 @@ fn a_restarted_agent_keeps_its_services_and_checks_even_under_a_new_name() {
     status(&first, "web", "passing");
     let services = client.get("/v1/agent/services").unwrap();
     assert_eq!(services["web"]["Meta"], json!({ "k": "v" }));
-    // The states of checks are saved with a short delay, which could be lost in a crash.
+    // Check states are saved after a short delay. Wait for that, or the crash could lose them.
     let states = client.data().join("checks/state/all.json");
-    eventually(PATIENCE, "the state of checks is on disk", || {
+    eventually(PATIENCE, "the check states are on disk", || {
         std::fs::read_to_string(&states).ok()?.contains("fine").then_some(())
     });
     client.kill();
@@ -190,7 +196,7 @@ fn a_restarted_agent_keeps_its_services_and_checks_even_under_a_new_name() {
     let checks = client.get("/v1/agent/checks").unwrap();
     assert_eq!((&checks["beat"]["Status"], &checks["beat"]["Output"]), (&json!("passing"), &json!("fine")));
     assert_eq!(checks.as_object().unwrap().len(), 2, "{checks}");
-    let rows = eventually(PATIENCE, "web is found again", || {
+    let rows = eventually(PATIENCE, "web is passing again", || {
         let rows = second.get("/v1/health/service/web?passing")?;
         (rows.as_array()?.len() == 1).then_some(rows)
     });
@@ -200,7 +206,7 @@ fn a_restarted_agent_keeps_its_services_and_checks_even_under_a_new_name() {
     client.stop();
     client.replace_argument("m3", "renamed");
     client.start();
-    eventually(PATIENCE, "the new name has the service, the old one is gone", || {
+    eventually(PATIENCE, "the service moves to the new node name and the old node is removed", || {
         let rows = first.get("/v1/catalog/service/web")?;
         let nodes = first.get("/v1/catalog/nodes")?;
         let names: Vec<&str> = nodes.as_array()?.iter().filter_map(|node| node["Node"].as_str()).collect();
@@ -210,7 +216,7 @@ fn a_restarted_agent_keeps_its_services_and_checks_even_under_a_new_name() {
     assert!(first.dig(&["m3.node.consul"]).is_empty());
 }
 
-/// A web server whose answers the test sets.
+/// A web server whose response status the test controls.
 struct Website {
     address: SocketAddr,
     status: Arc<AtomicU16>,
@@ -239,12 +245,12 @@ impl Website {
 }
 
 #[test]
-fn services_leave_and_return_to_dns_according_to_their_checks() {
+fn services_leave_and_reenter_dns_as_their_checks_change() {
     let machine = Machine::agent("m1", &["-dev"]).started();
     formed(&[&machine], 1);
     let website = Website::start();
     let url = format!("http://{}/health", website.address);
-    // On an address of its own, so that nobody takes the port while it is closed.
+    // Use a dedicated address, so that no other process takes the port while it is closed.
     let port = TcpListener::bind((loopback(), 0)).unwrap();
     let target = port.local_addr().unwrap();
     let every = "200ms";
@@ -288,9 +294,9 @@ fn services_leave_and_return_to_dns_according_to_their_checks() {
     until("port", true);
     drop(port);
 
-    // A TTL check without further reports.
+    // A TTL check that gets no further updates expires.
     assert!(machine.put("/v1/agent/check/update/beat", r#"{"Status": "passing", "Output": "beating"}"#));
-    eventually(PATIENCE, "the heart has stopped", || {
+    eventually(PATIENCE, "the TTL check expires", || {
         let checks = machine.get("/v1/health/checks/beat?stale")?;
         let expired = "TTL expired (last output before timeout follows): beating";
         (checks[0]["Status"] == "critical" && checks[0]["Output"] == expired).then_some(())
@@ -321,16 +327,16 @@ fn without_a_leader_only_stale_reads_work() {
     assert!(second.put("/v1/kv/kept", "1"));
     register(&second, &json!({ "Name": "web", "Port": 80 }));
     for machine in [&second, &client] {
-        eventually(PATIENCE, "web is known", || {
+        eventually(PATIENCE, "web resolves in DNS", || {
             (!machine.dig(&["web.service.consul"]).is_empty()).then_some(())
         });
     }
-    // One of two servers has no majority.
-    eventually(PATIENCE, "two voters", || {
+    // Once both servers vote, losing either of them loses the quorum.
+    eventually(PATIENCE, "there are two voters", || {
         (first.get("/v1/status/peers")?.as_array()?.len() == 2).then_some(())
     });
     first.kill();
-    eventually(PATIENCE, "no leader", || (second.get("/v1/status/leader")? == "").then_some(()));
+    eventually(PATIENCE, "there is no leader", || (second.get("/v1/status/leader")? == "").then_some(()));
     for machine in [&second, &client] {
         let (status, _, body) = machine.request("GET", "/v1/catalog/services", b"").unwrap();
         assert_eq!((status, String::from_utf8_lossy(&body).as_ref()), (500, "No cluster leader"));
@@ -348,5 +354,5 @@ fn without_a_leader_only_stale_reads_work() {
     assert!(std::fs::read_to_string(&file).unwrap().contains("\"kept\""));
     first.start();
     formed(&[&first, &second, &client], 3);
-    eventually(PATIENCE, "writes go on", || client.put_once("/v1/kv/a", "b").then_some(()));
+    eventually(PATIENCE, "writes succeed again", || client.put_once("/v1/kv/a", "b").then_some(()));
 }

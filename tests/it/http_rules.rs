@@ -1,4 +1,4 @@
-//! Several addresses of the HTTP API, a unix socket among them, and what `http_config` refuses and adds.
+//! Tests the HTTP API on a Unix socket plus a TCP address, with the restrictions and headers of `http_config`.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
@@ -10,7 +10,7 @@ use corediscover::host::files::{MODE_PRIVATE, write_atomic};
 use crate::support::corediscover;
 use crate::support::machine::{Machine, formed};
 
-fn ask(socket: &Path, method: &str, path: &str) -> String {
+fn unix_request(socket: &Path, method: &str, path: &str) -> String {
     let mut stream = UnixStream::connect(socket).unwrap();
     let head =
         format!("{method} {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
@@ -21,7 +21,7 @@ fn ask(socket: &Path, method: &str, path: &str) -> String {
 }
 
 #[test]
-fn a_unix_socket_and_an_address_serve_together_under_the_operators_rules() {
+fn serves_unix_socket_and_tcp_address_and_enforces_http_config() {
     let folder = tempfile::tempdir().unwrap();
     let (settings, socket) = (folder.path().join("agent.json"), folder.path().join("http.sock"));
     let machine =
@@ -40,13 +40,16 @@ fn a_unix_socket_and_an_address_serve_together_under_the_operators_rules() {
     formed(&[&machine], 1);
     assert_eq!(std::fs::metadata(&socket).unwrap().permissions().mode() & 0o777, 0o770);
 
-    // A test's machine is on 127.0.0.0/8, which may only read.
+    // Test machines are on 127.0.0.0/8, which `allow_write_http_from` does not include.
     let (status, head, body) = machine.request("PUT", "/v1/kv/a", b"x").unwrap();
     assert_eq!((status, body.as_slice()), (403, &b"Access is restricted"[..]));
     assert!(head.contains("access-control-allow-origin: *"), "{head}");
-    assert!(ask(&socket, "PUT", "/v1/kv/a").ends_with("true"), "the file's permissions decide there");
+    assert!(
+        unix_request(&socket, "PUT", "/v1/kv/a").ends_with("true"),
+        "only file permissions restrict the socket"
+    );
     assert_eq!(machine.request("GET", "/v1/kv/a?raw", b"").unwrap().0, 200);
-    assert!(ask(&socket, "PUT", "/v1/agent/force-leave/x").starts_with("HTTP/1.1 403 "));
+    assert!(unix_request(&socket, "PUT", "/v1/agent/force-leave/x").starts_with("HTTP/1.1 403 "));
 
     let mut command = corediscover();
     command.args(["members"]).env("CONSUL_HTTP_ADDR", format!("unix://{}", socket.display()));

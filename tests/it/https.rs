@@ -1,4 +1,4 @@
-//! The HTTP API over TLS: certificates from files and made at the start, renewed ones, clients with and without them.
+//! Tests the HTTP API over TLS: configured and self-signed certificates, renewal, and client certificates.
 
 use std::path::Path;
 
@@ -9,8 +9,8 @@ use crate::support::corediscover;
 use crate::support::etcd::tls_file;
 use crate::support::machine::{Machine, formed};
 
-/// A port that no test's machine uses for something else. The certificates are for 127.0.0.1 alone, so commands give the
-/// name in them.
+/// The HTTPS port, which test machines use for nothing else. The certificates do not cover the machines'
+/// addresses, so commands must set the server name.
 const PORT: &str = "8501";
 
 fn copy(name: &str, to: &Path, mode: u32) -> String {
@@ -18,8 +18,8 @@ fn copy(name: &str, to: &Path, mode: u32) -> String {
     to.display().to_string()
 }
 
-/// Asks for the leader with these variables; returns exit code and all output.
-fn ask(machine: &Machine, variables: &[(&str, &str)]) -> (Option<i32>, String) {
+/// Lists the Raft peers over HTTPS with these environment variables. Returns the exit status and all output.
+fn list_peers(machine: &Machine, variables: &[(&str, &str)]) -> (Option<i32>, String) {
     let mut command = corediscover();
     command.args(["operator", "raft", "list-peers"]);
     command.env("CONSUL_HTTP_ADDR", format!("https://{}:{PORT}", machine.address));
@@ -29,19 +29,19 @@ fn ask(machine: &Machine, variables: &[(&str, &str)]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn without_a_certificate_https_works_for_clients_that_do_not_verify() {
+fn self_signed_https_works_only_for_clients_that_skip_verification() {
     let machine = Machine::agent("made", &["-server", "-bootstrap", "-https-port", PORT]).started();
     formed(&[&machine], 1);
-    let (code, text) = ask(&machine, &[("CONSUL_HTTP_SSL_VERIFY", "false")]);
+    let (code, text) = list_peers(&machine, &[("CONSUL_HTTP_SSL_VERIFY", "false")]);
     assert_eq!(code, Some(0), "{text}");
-    let (code, text) = ask(&machine, &[]);
+    let (code, text) = list_peers(&machine, &[]);
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains("ertificate") && text.contains("-ca-file"), "{text}");
-    assert!(machine.log().contains("a certificate made just now"), "{}", machine.log());
+    assert!(machine.log().contains("a temporary self-signed certificate"), "{}", machine.log());
 }
 
 #[test]
-fn clients_need_a_certificate_where_it_is_asked_for_and_a_reload_takes_a_renewed_one() {
+fn verify_incoming_requires_client_certificate_and_reload_loads_renewed_certificate() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     let certificate = copy("server.pem", &at("cert.pem"), MODE_PUBLIC);
@@ -57,21 +57,17 @@ fn clients_need_a_certificate_where_it_is_asked_for_and_a_reload_takes_a_renewed
     let file = at("agent.json").display().to_string();
     let machine = Machine::agent("verified", &["-server", "-bootstrap", "-config-file", &file]).started();
     formed(&[&machine], 1);
-    assert!(
-        machine.log().contains("every user of this machine can read the private key"),
-        "{}",
-        machine.log()
-    );
+    assert!(machine.log().contains(&format!("the private key {key} is world-readable")), "{}", machine.log());
 
     let (authority, other) = (tls_file("ca.pem"), tls_file("other-ca.pem"));
     let (client, client_key) = (tls_file("client.pem"), tls_file("client-key.pem"));
     let named = ("CONSUL_TLS_SERVER_NAME", "localhost");
     let trusting = [named, ("CONSUL_CACERT", &authority)];
     let known = [("CONSUL_CLIENT_CERT", client.as_str()), ("CONSUL_CLIENT_KEY", &client_key)];
-    let (code, text) = ask(&machine, &[&trusting[..], &known].concat());
+    let (code, text) = list_peers(&machine, &[&trusting[..], &known].concat());
     assert_eq!(code, Some(0), "{text}");
     for refused in [trusting.to_vec(), [&[named, ("CONSUL_CACERT", other.as_str())][..], &known].concat()] {
-        let (code, text) = ask(&machine, &refused);
+        let (code, text) = list_peers(&machine, &refused);
         assert_eq!(code, Some(1), "{refused:?}: {text}");
     }
 
@@ -82,16 +78,16 @@ fn clients_need_a_certificate_where_it_is_asked_for_and_a_reload_takes_a_renewed
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     let mut checks = report["checks"].as_array().unwrap().iter();
     let cluster = checks.find(|check| check["name"] == "cluster").unwrap();
-    assert!(cluster["not_checked"][0].is_null(), "doctor asks the agent: {report:#}");
+    assert!(cluster["not_checked"][0].is_null(), "doctor must reach the agent: {report:#}");
 
-    // A certificate without its key changes nothing; the right pair is taken.
+    // A reload with a mismatched key fails and changes nothing. A matching pair is accepted.
     copy("client.pem", &at("cert.pem"), MODE_PUBLIC);
     let (code, _, errors) = machine.command(&["reload"]);
     assert_eq!(code, 1, "{errors}");
     assert!(errors.contains("cannot be used together"), "{errors}");
-    assert_eq!(ask(&machine, &[&trusting[..], &known].concat()).0, Some(0));
+    assert_eq!(list_peers(&machine, &[&trusting[..], &known].concat()).0, Some(0));
     copy("client-key.pem", &at("key.pem"), MODE_PRIVATE);
     assert_eq!(machine.command(&["reload"]).0, 0);
-    let (code, text) = ask(&machine, &[&trusting[..], &known].concat());
+    let (code, text) = list_peers(&machine, &[&trusting[..], &known].concat());
     assert_eq!(code, Some(0), "{text}");
 }

@@ -1,4 +1,5 @@
-//! `corediscover reboot`: reboots only when an update asks for it and the cluster agrees. The reboot is another command here.
+//! Tests `corediscover reboot`, which reboots only when an update requires it and the cluster allows it. The
+//! tests replace the reboot with another command.
 
 use std::fs::File;
 
@@ -10,7 +11,7 @@ use crate::support::{Running, corediscover, eventually, faketime_library, loopba
 const LOCK: &str = "/v1/operator/reboot-lock";
 
 #[test]
-fn a_machine_reboots_when_an_update_asks_for_it_and_gives_the_lock_back_afterwards() {
+fn reboots_when_an_update_requires_it_and_then_releases_the_lock() {
     let machine = Machine::agent("updated", &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
     let folder = tempfile::tempdir().unwrap();
@@ -34,13 +35,13 @@ fn a_machine_reboots_when_an_update_asks_for_it_and_gives_the_lock_back_afterwar
 
     let (code, printed, errors) = machine.command(&["reboot", "release"]);
     assert_eq!((code, printed.as_str()), (0, ""), "{errors}");
-    assert!(errors.contains("no machine has the reboot lock"), "{errors}");
+    assert!(errors.contains("no machine holds the reboot lock"), "{errors}");
 }
 
 #[test]
-fn status_raises_an_alarm_about_a_machine_that_never_comes_back_from_its_reboot() {
+fn status_warns_about_a_machine_that_never_returns_from_reboot() {
     let server = Machine::agent("server", &["-server", "-bootstrap"]).started();
-    // Its clock is 20 and a half minutes behind, so it went to reboot that long ago.
+    // This machine's clock is 20.5 minutes behind, so its reboot appears to have started that long ago.
     let clock = vec![
         "env".to_owned(),
         format!("LD_PRELOAD={}", faketime_library().display()),
@@ -59,10 +60,10 @@ fn status_raises_an_alarm_about_a_machine_that_never_comes_back_from_its_reboot(
     });
     lost.kill();
 
-    // The age in the alarm grows while the test runs.
+    // The number of minutes in the warning grows while the test runs.
     let is_alarm = |warning: &str| {
-        let rest = " minutes ago and is not back in order; no other machine may reboot";
-        (20..30).any(|minutes| warning == format!("lost went to reboot {minutes}{rest}"))
+        let rest = " minutes ago and has not recovered; no other machine may reboot";
+        (20..30).any(|minutes| warning == format!("lost started rebooting {minutes}{rest}"))
     };
     let (code, text, errors) = server.command(&["status"]);
     let has_alarm = text.lines().filter_map(|line| line.strip_prefix("warning: ")).any(is_alarm);

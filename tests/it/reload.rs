@@ -1,4 +1,4 @@
-//! Reloading the configuration of a running agent by HTTP, by the command, and by SIGHUP.
+//! Tests reloading a running agent's configuration through the HTTP API, the `reload` command and SIGHUP.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use crate::support::etcd::Etcd;
 use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed};
 
-/// Writes a configuration with these services into the folder.
+/// Writes a configuration file with these services to the directory.
 fn write(folder: &Path, services: &[&str]) {
     let definitions: Vec<String> =
         services.iter().map(|name| format!(r#"{{"name": "{name}", "port": 80}}"#)).collect();
@@ -30,7 +30,7 @@ fn until_found(machine: &Machine, found: &[&str], gone: &[&str]) {
 }
 
 #[test]
-fn a_reload_by_http_command_or_sighup_applies_changed_services() {
+fn reload_by_http_command_or_sighup_applies_changed_services() {
     let folder = tempfile::tempdir().unwrap();
     write(folder.path(), &["one"]);
     let flags = ["-server", "-bootstrap", "-config-dir", &folder.path().display().to_string()];
@@ -55,7 +55,7 @@ fn a_reload_by_http_command_or_sighup_applies_changed_services() {
 }
 
 #[test]
-fn an_invalid_file_changes_nothing_and_is_named_by_command_and_log() {
+fn reload_with_invalid_file_changes_nothing_and_names_the_file() {
     let folder = tempfile::tempdir().unwrap();
     write(folder.path(), &["one"]);
     let flags = ["-server", "-bootstrap", "-config-dir", &folder.path().display().to_string()];
@@ -83,7 +83,7 @@ fn an_invalid_file_changes_nothing_and_is_named_by_command_and_log() {
     };
     assert_eq!(lines(&machine), 2);
     machine.signal(Signal::SIGHUP);
-    eventually(PATIENCE, "the journal names the file", || (lines(&machine) == 3).then_some(()));
+    eventually(PATIENCE, "the log names the file", || (lines(&machine) == 3).then_some(()));
     until_found(&machine, &["one"], &["two", "three"]);
 
     std::fs::remove_file(&bad).unwrap();

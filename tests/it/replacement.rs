@@ -1,4 +1,4 @@
-//! Replacing servers that die or leave, with real processes on loopback.
+//! Tests the replacement of servers that fail or leave, with real processes on loopback addresses.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +7,10 @@ use crate::support::etcd::Etcd;
 use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed};
 
-/// Replaces dead servers quickly.
+/// Flags that make autopilot replace dead servers quickly.
 pub(crate) const SOON: [&str; 2] = ["-replace-after", "2s"];
 
-/// `count` servers that found a cluster, then clients; all with `flags`.
+/// Starts `servers` servers that form a cluster, then `clients` clients. Every agent gets `flags`.
 pub(crate) fn cluster(servers: usize, clients: usize, flags: &[&str]) -> Vec<Machine> {
     let expect = servers.to_string();
     let mut machines: Vec<Machine> = Vec::new();
@@ -28,7 +28,7 @@ pub(crate) fn cluster(servers: usize, clients: usize, flags: &[&str]) -> Vec<Mac
     let all: Vec<&Machine> = machines.iter().collect();
     formed(&all, servers + clients);
     for machine in &machines {
-        eventually(PATIENCE, "everybody says which cluster it is in", || {
+        eventually(PATIENCE, "every member has a cluster tag", || {
             let members = machine.get("/v1/agent/members")?;
             let told = members.as_array()?.iter().all(|member| member["Tags"]["cluster"].is_string());
             told.then_some(())
@@ -64,8 +64,8 @@ fn until_voters(machine: &Machine, wanted: &BTreeSet<String>) {
 }
 
 #[track_caller]
-fn writes_go_on(machine: &Machine, key: &str) {
-    eventually(PATIENCE, &format!("{} writes", machine.name), || {
+fn wait_for_write(machine: &Machine, key: &str) {
+    eventually(PATIENCE, &format!("a write through {} succeeds", machine.name), || {
         machine.put_once(&format!("/v1/kv/{key}"), key).then_some(())
     });
 }
@@ -75,10 +75,10 @@ fn reads(machine: &Machine, key: &str) -> bool {
 }
 
 fn leader_of(machine: &Machine) -> String {
-    eventually(PATIENCE, &format!("{} knows a leader", machine.name), || machine.leader())
+    eventually(PATIENCE, &format!("{} reports a leader", machine.name), || machine.leader())
 }
 
-/// Removes a server that is not the leader from the list.
+/// The index of a follower among the first `servers` machines.
 pub(crate) fn follower(machines: &[Machine], servers: usize) -> usize {
     let leader = leader_of(&machines[0]);
     let leads = |machine: &Machine| leader == format!("{}:8300", machine.address);
@@ -107,12 +107,12 @@ fn until_replacement_is_logged<'a>(machines: impl IntoIterator<Item = &'a Machin
 #[test]
 fn a_dead_server_is_replaced_and_returns_as_a_client() {
     let mut machines = cluster(3, 1, &SOON);
-    writes_go_on(&machines[3], "before");
+    wait_for_write(&machines[3], "before");
     let mut dead = machines.remove(follower(&machines, 3));
     dead.kill();
     for machine in &machines {
         until_voters(machine, &addresses(&machines));
-        writes_go_on(machine, &format!("by-{}", machine.name));
+        wait_for_write(machine, &format!("by-{}", machine.name));
         assert!(reads(machine, "before"));
     }
     until_replacement_is_logged(&machines, &dead);
@@ -120,18 +120,20 @@ fn a_dead_server_is_replaced_and_returns_as_a_client() {
     eventually(PATIENCE, "the old server is a client", || {
         (role(&machines[0], &dead).as_deref() == Some("node")).then_some(())
     });
-    eventually(PATIENCE, "its log is kept", || {
+    eventually(PATIENCE, "the old Raft log is archived", || {
         dead.data().join("raft.retired-0/owner.json").is_file().then_some(())
     });
     assert!(!dead.data().join("raft").exists());
-    writes_go_on(&dead, "by-the-returned");
-    eventually(PATIENCE, "its DNS finds the servers", || dead.dig(&["consul.service.consul"]).pop());
+    wait_for_write(&dead, "by-the-returned");
+    eventually(PATIENCE, "the old server resolves the servers in DNS", || {
+        dead.dig(&["consul.service.consul"]).pop()
+    });
     assert!(dead.is_alive());
     until_voters(&dead, &addresses(&machines));
-    // It stays a client after another restart, although its flags say server.
+    // The machine stays a client after another restart, although it is started with `-server`.
     dead.stop();
     dead.start();
-    writes_go_on(&dead, "after-a-restart");
+    wait_for_write(&dead, "after-a-restart");
     until_voters(&dead, &addresses(&machines));
     assert_eq!(role(&machines[0], &dead).as_deref(), Some("node"));
 }
@@ -149,39 +151,39 @@ fn a_promoted_client_is_still_a_server_after_a_restart() {
         machine.start();
     }
     let promoted = machines.last().unwrap();
-    eventually(PATIENCE, "all lead or follow again", || promoted.leader());
+    eventually(PATIENCE, "the cluster has a leader again", || promoted.leader());
     until_voters(promoted, &addresses(&machines));
-    writes_go_on(promoted, "after");
-    eventually(PATIENCE, "it is a server", || {
+    wait_for_write(promoted, "after");
+    eventually(PATIENCE, "the promoted client is a server", || {
         (role(&machines[0], promoted).as_deref() == Some("consul")).then_some(())
     });
 }
 
 #[test]
-fn a_server_that_leaves_is_replaced_first() {
+fn a_server_is_replaced_before_it_leaves() {
     let mut machines = cluster(3, 1, &[]);
     let mut leaving = machines.remove(follower(&machines, 3));
     let (code, ..) = leaving.command(&["leave"]);
     assert_eq!(code, 0);
     until_voters(&machines[0], &addresses(&machines));
     assert_eq!(leaving.ended(), Some(0));
-    is_replaced_while_it_leaves(&leaving, &machines);
-    writes_go_on(&machines[2], "after");
+    assert_replaced_while_leaving(&leaving, &machines);
+    wait_for_write(&machines[2], "after");
 }
 
-/// Checks that the server was replaced while it was leaving, not after it had stopped waiting.
-fn is_replaced_while_it_leaves(leaving: &Machine, others: &[Machine]) {
+/// Asserts that the server was replaced while it was leaving, not after its wait for a replacement timed out.
+fn assert_replaced_while_leaving(leaving: &Machine, others: &[Machine]) {
     let log = leaving.log();
-    assert!(log.contains("another machine is taking the place"), "{log}");
+    assert!(log.contains("another machine is replacing this server"), "{log}");
     assert!(!log.contains("no other machine replaced this server"), "{log}");
     let line = until_replacement_is_logged(others.iter().chain([leaving]), leaving);
-    assert!(line.contains("why=it leaves"), "{line}");
+    assert!(line.contains("why=it is leaving"), "{line}");
     let said = others.iter().chain([leaving]).map(Machine::log).collect::<String>();
     assert!(!said.contains("audit: a server was added"), "{said}");
 }
 
 #[test]
-fn a_leader_that_leaves_is_replaced_first() {
+fn a_leader_is_replaced_before_it_leaves() {
     let mut machines = cluster(3, 1, &[]);
     let leader = leader_of(&machines[0]);
     let position = machines.iter().position(|machine| leader == format!("{}:8300", machine.address)).unwrap();
@@ -189,12 +191,12 @@ fn a_leader_that_leaves_is_replaced_first() {
     assert_eq!(leaving.command(&["leave"]).0, 0);
     until_voters(&machines[0], &addresses(&machines));
     assert_eq!(leaving.ended(), Some(0));
-    is_replaced_while_it_leaves(&leaving, &machines);
-    writes_go_on(&machines[2], "after");
+    assert_replaced_while_leaving(&leaving, &machines);
+    wait_for_write(&machines[2], "after");
 }
 
 #[test]
-fn two_servers_of_five_that_die_at_once_are_replaced_one_after_the_other() {
+fn two_simultaneously_failed_servers_are_replaced_one_at_a_time() {
     let mut machines = cluster(5, 2, &SOON);
     let first = follower(&machines, 5);
     let mut dead = vec![machines.remove(first)];
@@ -204,9 +206,9 @@ fn two_servers_of_five_that_die_at_once_are_replaced_one_after_the_other() {
         machine.kill();
     }
     until_voters(&machines[0], &addresses(&machines));
-    writes_go_on(machines.last().unwrap(), "after");
+    wait_for_write(machines.last().unwrap(), "after");
     until_voters(&machines[1], &addresses(&machines));
-    // The first word of each log line is its time.
+    // Each log line starts with a timestamp.
     let replaced = |old: &Machine| -> jiff::Timestamp {
         let line = until_replacement_is_logged(&machines, old);
         line.split_whitespace().next().unwrap().parse().unwrap()
@@ -216,15 +218,15 @@ fn two_servers_of_five_that_die_at_once_are_replaced_one_after_the_other() {
 }
 
 #[test]
-fn the_number_of_servers_can_be_raised_and_lowered_by_an_operator() {
+fn operator_can_raise_and_lower_the_server_count() {
     let machines = cluster(3, 2, &SOON);
-    writes_go_on(&machines[4], "before");
+    wait_for_write(&machines[4], "before");
     let [five, _, _, _] = lines("Servers");
     let (code, text, error) = machines[4].types(&five);
     assert_eq!((code, text.as_str()), (0, "The number of servers is set to 5\n"), "{error}");
     until_voters(&machines[0], &addresses(&machines));
     for machine in &machines {
-        writes_go_on(machine, &format!("five-{}", machine.name));
+        wait_for_write(machine, &format!("five-{}", machine.name));
     }
     assert_eq!(machines[0].command(&["operator", "servers", "set", "3"]).0, 0);
     eventually(PATIENCE, "three servers are left", || (voters(&machines[0])?.len() == 3).then_some(()));
@@ -232,40 +234,40 @@ fn the_number_of_servers_can_be_raised_and_lowered_by_an_operator() {
     let clients: Vec<&Machine> =
         machines.iter().filter(|machine| !left.contains(&machine.address.to_string())).collect();
     for client in &clients {
-        eventually(PATIENCE, "it is a client", || {
+        eventually(PATIENCE, "the demoted server is a client", || {
             (role(&machines[0], client).as_deref() == Some("node")).then_some(())
         });
-        writes_go_on(client, &format!("three-{}", client.name));
+        wait_for_write(client, &format!("three-{}", client.name));
         assert!(reads(client, "before"));
-        eventually(PATIENCE, "its log is kept", || {
+        eventually(PATIENCE, "the old Raft log is archived", || {
             client.data().join("raft.retired-0").is_dir().then_some(())
         });
     }
     let (code, _, error) = machines[0].command(&["operator", "servers", "set", "40"]);
     assert_eq!(code, 1);
-    assert!(error.contains("not between 1 and 9"), "{error}");
-    // A former server becomes a server again, with a new raft id.
+    assert!(error.contains("must be between 1 and 9, not 40"), "{error}");
+    // A former server becomes a server again, with a new Raft id.
     assert_eq!(machines[0].command(&["operator", "servers", "set", "5"]).0, 0);
     until_voters(clients[0], &addresses(&machines));
     for machine in &machines {
-        writes_go_on(machine, &format!("again-{}", machine.name));
+        wait_for_write(machine, &format!("again-{}", machine.name));
     }
 }
 
 #[test]
-fn an_operator_can_carry_out_a_proposed_replacement() {
+fn operator_can_apply_a_proposed_replacement() {
     let mut machines = cluster(3, 1, &["-replace-after", "2s", "-replace", "propose"]);
     let before = addresses(&machines[..3]);
     let mut dead = machines.remove(follower(&machines, 3));
     dead.kill();
     let text = eventually(PATIENCE, "the proposal is shown", || {
         let (_, text, _) = machines[0].command(&["operator", "raft"]);
-        text.contains("Proposal: m4 in the place of").then_some(text)
+        text.contains("Proposal: m4 to replace").then_some(text)
     });
     assert!(text.contains(&dead.name), "{text}");
     assert_eq!(voters(&machines[0]), Some(before));
     let (_, status, _) = machines[0].command(&["status"]);
-    assert!(status.contains("`operator servers replace` carries it out"), "{status}");
+    assert!(status.contains("apply it with `operator servers replace`"), "{status}");
     let (code, _, error) = machines[0].command(&["operator", "servers", "replace"]);
     assert_eq!(code, 0, "{error}");
     until_voters(&machines[0], &addresses(&machines));
@@ -288,10 +290,10 @@ fn a_dead_server_without_a_possible_replacement_stays_a_voter() {
     });
     assert!(text.contains(&format!("{} is dead", dead.name)), "{text}");
     assert_eq!(voters(&machines[0]), Some(before.clone()));
-    writes_go_on(&machines[0], "after");
+    wait_for_write(&machines[0], "after");
     dead.start();
-    eventually(PATIENCE, "it votes again", || dead.leader());
-    writes_go_on(&dead, "by-the-returned");
+    eventually(PATIENCE, "the restarted server reports a leader", || dead.leader());
+    wait_for_write(&dead, "by-the-returned");
     assert_eq!(voters(&dead), Some(before));
 }
 
@@ -321,10 +323,13 @@ fn raft_and_autopilot_commands_work_as_in_consul() {
     eventually(PATIENCE, "another server leads", || machines[0].leader().filter(|now| *now != before));
     let (status, _, body) = machines[1].request("POST", "/v1/operator/raft/transfer-leader", b"").unwrap();
     assert_eq!((status, body.as_slice()), (200, br#"{"Success":true}"#.as_slice()));
-    let health =
-        eventually(PATIENCE, "autopilot is content", || machines[3].get("/v1/operator/autopilot/health"));
+    let health = eventually(PATIENCE, "autopilot reports a healthy cluster", || {
+        machines[3].get("/v1/operator/autopilot/health")
+    });
     assert_eq!((health["Healthy"].as_bool(), health["FailureTolerance"].as_u64()), (Some(true), Some(1)));
-    let state = eventually(PATIENCE, "and tells of it", || machines[3].get("/v1/operator/autopilot/state"));
+    let state = eventually(PATIENCE, "autopilot reports its state", || {
+        machines[3].get("/v1/operator/autopilot/state")
+    });
     assert_eq!(state["Voters"].as_array().unwrap().len(), 3);
     let changes = ["-cleanup-dead-servers=false", "-max-trailing-logs=300", "-upgrade-version-tag=build"];
     let set = [&["operator", "autopilot", "set-config"][..], &changes].concat();
@@ -342,17 +347,17 @@ fn raft_and_autopilot_commands_work_as_in_consul() {
     let (code, text, error) = machines[3].command(&["operator", "raft", "remove-peer", "-address", &address]);
     assert_eq!((code, text), (0, format!("Removed peer with address \"{address}\"\n")), "{error}");
     eventually(PATIENCE, "two servers are left", || (voters(&machines[3])?.len() == 2).then_some(()));
-    eventually(PATIENCE, "the removed one is a client", || {
+    eventually(PATIENCE, "the removed server is a client", || {
         (role(&machines[3], victim).as_deref() == Some("node")).then_some(())
     });
-    writes_go_on(victim, "as-a-client");
+    wait_for_write(victim, "as-a-client");
 }
 
 #[test]
-fn after_a_lost_quorum_one_server_founds_a_successor_that_the_others_join() {
+fn after_quorum_loss_one_server_forms_a_successor_that_others_join() {
     let mut machines = cluster(3, 1, &[]);
-    writes_go_on(&machines[3], "before");
-    let old = eventually(PATIENCE, "its tags name the cluster", || cluster_of(&machines[0], &machines[0]));
+    wait_for_write(&machines[3], "before");
+    let old = eventually(PATIENCE, "the server has a cluster tag", || cluster_of(&machines[0], &machines[0]));
     let mut lost: Vec<Machine> = machines.drain(1..3).collect();
     for machine in &mut lost {
         machine.kill();
@@ -363,23 +368,23 @@ fn after_a_lost_quorum_one_server_founds_a_successor_that_the_others_join() {
     assert!(advice.contains(&format!("operator recover -cluster {old}")), "{advice}");
     let (code, _, error) = client.command(&["operator", "recover", "-cluster", &old]);
     assert_eq!(code, 1);
-    assert!(error.contains("recover the cluster at a server"), "{error}");
+    assert!(error.contains("recover the cluster on a server"), "{error}");
     eventually(PATIENCE, "the cluster is recovered", || {
         let (code, ..) = survivor.command(&["operator", "recover", "-cluster", &old]);
         (code == 0).then_some(())
     });
-    writes_go_on(survivor, "by-the-survivor");
+    wait_for_write(survivor, "by-the-survivor");
     assert!(reads(survivor, "before"));
-    writes_go_on(client, "by-the-client");
+    wait_for_write(client, "by-the-client");
     assert!(reads(client, "before"));
-    let new = eventually(PATIENCE, "the client is in the successor", || {
+    let new = eventually(PATIENCE, "the client is in the successor cluster", || {
         cluster_of(survivor, client).filter(|cluster| *cluster != old)
     });
-    assert!(survivor.data().join("raft.retired-0").is_dir(), "what was there is kept");
+    assert!(survivor.data().join("raft.retired-0").is_dir(), "the old Raft log must be archived");
     let (code, text, _) = survivor.command(&["operator", "recover", "-cluster", &old]);
-    assert_eq!(code, 0, "what is done is done once");
+    assert_eq!(code, 0, "recovery must be idempotent");
     assert!(text.contains(&new), "{text}");
-    // The lost servers are a majority of the old cluster, but must not continue as that.
+    // The lost servers are a majority of the old cluster, but must not revive it.
     for machine in &mut lost {
         machine.start();
     }
@@ -388,51 +393,51 @@ fn after_a_lost_quorum_one_server_founds_a_successor_that_the_others_join() {
             let archived = machine.data().join("raft.retired-0").is_dir();
             (archived && cluster_of(survivor, machine).as_ref() == Some(&new)).then_some(())
         });
-        writes_go_on(machine, &format!("by-the-lost-{}", machine.name));
+        wait_for_write(machine, &format!("by-the-lost-{}", machine.name));
         assert!(reads(machine, "by-the-survivor"));
     }
     eventually(PATIENCE, "there are three servers again", || (voters(survivor)?.len() == 3).then_some(()));
-    writes_go_on(survivor, "in-the-end");
+    wait_for_write(survivor, "in-the-end");
     assert!(reads(&lost[0], "in-the-end"));
-    // After a restart all machines are still in the successor.
+    // After a restart, the machines are still in the successor cluster.
     for machine in &mut lost {
         machine.stop();
         machine.start();
-        writes_go_on(machine, &format!("restarted-{}", machine.name));
+        wait_for_write(machine, &format!("restarted-{}", machine.name));
     }
 }
 
 #[test]
-fn if_two_servers_are_told_to_recover_only_one_founds_a_successor() {
+fn recovery_on_two_servers_forms_only_one_successor() {
     let mut machines = cluster(5, 0, &[]);
-    writes_go_on(&machines[0], "before");
-    let old = eventually(PATIENCE, "its tags name the cluster", || cluster_of(&machines[0], &machines[0]));
+    wait_for_write(&machines[0], "before");
+    let old = eventually(PATIENCE, "the server has a cluster tag", || cluster_of(&machines[0], &machines[0]));
     let mut lost = machines.split_off(2);
     for machine in &mut lost {
         machine.kill();
     }
     let order = ["operator", "recover", "-cluster", &old];
-    eventually(PATIENCE, "one of them recovers the cluster", || {
+    eventually(PATIENCE, "one of the servers recovers the cluster", || {
         let told = machines.iter().map(|machine| machine.command(&order)).collect::<Vec<_>>();
         told.iter().any(|(code, ..)| *code == 0).then_some(())
     });
-    let new = eventually(PATIENCE, "both are in one successor", || {
+    let new = eventually(PATIENCE, "both servers are in the same successor cluster", || {
         let [one, other] = [0, 1].map(|number| cluster_of(&machines[number], &machines[number]));
         one.filter(|cluster| *cluster != old && other.as_ref() == Some(cluster))
     });
     for machine in &machines {
         let (code, text, error) = machine.command(&order);
-        assert!(code == 0 && text.contains(&new), "what is done is done once: {text}{error}");
+        assert!(code == 0 && text.contains(&new), "recovery must be idempotent: {text}{error}");
     }
     for mut machine in lost {
         machine.start();
         machines.push(machine);
     }
     for machine in &machines {
-        eventually(PATIENCE, "everybody is in the successor", || {
+        eventually(PATIENCE, "every machine is in the successor cluster", || {
             (cluster_of(machine, machine).as_ref() == Some(&new)).then_some(())
         });
-        writes_go_on(machine, &format!("by-{}", machine.name));
+        wait_for_write(machine, &format!("by-{}", machine.name));
         assert!(reads(machine, "before"));
     }
     eventually(PATIENCE, "all machines report the same leader", || {
@@ -447,8 +452,8 @@ fn after_a_recovery_new_machines_find_the_successor_through_etcd() {
     let mut machines: Vec<Machine> =
         (1..=3).map(|number| Machine::bootstrap(&format!("m{number}"), &etcd.url(), 3).started()).collect();
     formed(&machines.iter().collect::<Vec<_>>(), 3);
-    writes_go_on(&machines[0], "before");
-    let old = eventually(PATIENCE, "its tags name the cluster", || cluster_of(&machines[0], &machines[0]));
+    wait_for_write(&machines[0], "before");
+    let old = eventually(PATIENCE, "the server has a cluster tag", || cluster_of(&machines[0], &machines[0]));
     let mut lost = machines.split_off(1);
     for machine in &mut lost {
         machine.kill();
@@ -458,41 +463,41 @@ fn after_a_recovery_new_machines_find_the_successor_through_etcd() {
         let (code, ..) = survivor.command(&["operator", "recover", "-cluster", &old]);
         (code == 0).then_some(())
     });
-    writes_go_on(&survivor, "after");
-    let certificate = eventually(PATIENCE, "etcd knows the successor", || {
+    wait_for_write(&survivor, "after");
+    let certificate = eventually(PATIENCE, "etcd has the successor's bootstrap certificate", || {
         let text = etcd.pairs("/consul.io/bootstrap/cluster").pop()?.1;
         let certificate: serde_json::Value = serde_json::from_str(&text).unwrap();
         (certificate["cluster_id"] != old.as_str()).then_some(certificate)
     });
-    let tells = eventually(PATIENCE, "its tags name the successor", || {
+    let successor = eventually(PATIENCE, "the survivor's cluster tag names the successor", || {
         cluster_of(&survivor, &survivor).filter(|cluster| *cluster != old)
     });
     assert_eq!(
         (certificate["cluster_id"].as_str(), certificate["epoch"].as_u64()),
-        (Some(tells.as_str()), Some(2))
+        (Some(successor.as_str()), Some(2))
     );
     assert_eq!(certificate["closed"][0], old.as_str());
     let late = Machine::bootstrap("m4", &etcd.url(), 3).started();
-    writes_go_on(&late, "by-a-machine-that-came-late");
+    wait_for_write(&late, "by-a-machine-that-came-late");
     assert!(reads(&late, "before"));
     for machine in &mut lost {
         machine.start();
     }
     for machine in &lost {
         eventually(PATIENCE, "a lost server has joined the successor", || {
-            (cluster_of(&survivor, machine).as_deref() == Some(tells.as_str())).then_some(())
+            (cluster_of(&survivor, machine).as_deref() == Some(successor.as_str())).then_some(())
         });
-        writes_go_on(machine, &format!("by-the-lost-{}", machine.name));
+        wait_for_write(machine, &format!("by-the-lost-{}", machine.name));
         assert!(reads(machine, "after"));
     }
     survivor.stop();
     survivor.start();
-    writes_go_on(&survivor, "after-a-restart");
-    let again = eventually(PATIENCE, "its tags name a cluster", || cluster_of(&survivor, &survivor));
-    assert_eq!(again, tells);
+    wait_for_write(&survivor, "after-a-restart");
+    let again = eventually(PATIENCE, "the survivor has a cluster tag", || cluster_of(&survivor, &survivor));
+    assert_eq!(again, successor);
 }
 
-/// The cluster that a member announces.
+/// The cluster id in the gossip tags of the member `of`, as reported by `machine`.
 fn cluster_of(machine: &Machine, of: &Machine) -> Option<String> {
     let members = machine.get("/v1/agent/members")?;
     let member = members.as_array()?.iter().find(|member| member["Name"] == of.name.as_str())?.clone();

@@ -1,4 +1,5 @@
-//! Replication between servers and clients: clients receive the discovery data, and their requests reach the leader.
+//! Tests replication between servers and clients: clients receive the discovery data, and their requests
+//! reach the leader.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -95,7 +96,7 @@ async fn until(what: &str, mut look: impl FnMut() -> bool) {
     }
 }
 
-/// Registers a node. The write is repeated if it fails, as it may when the leader changes.
+/// Registers a node. Retries on failure, which can happen when the leader changes.
 async fn register(consensus: &impl Consensus, name: String) {
     let deadline = Instant::now() + PATIENCE;
     while let Err(error) = consensus.propose(node(&name)).await {
@@ -105,7 +106,7 @@ async fn register(consensus: &impl Consensus, name: String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_writes_through_any_server_and_keeps_its_data_without_them() {
+async fn client_writes_through_any_server_and_keeps_its_replica_without_servers() {
     let mut members = servers().await;
     let tasks = Tasks::default();
     let addresses = members.iter().map(|member| member.peer.address).collect();
@@ -117,7 +118,7 @@ async fn a_client_writes_through_any_server_and_keeps_its_data_without_them() {
     assert_eq!(names(&replica), ["a"], "a client reads its own writes");
     members[1].server.propose(node("b")).await.unwrap();
     client.barrier(ReadMode::Consistent).await.unwrap();
-    assert_eq!(names(&replica), ["a", "b"], "and those of others");
+    assert_eq!(names(&replica), ["a", "b"], "a client reads the writes of other agents");
 
     let write = KvWrite {
         key: "k".to_owned(),
@@ -135,14 +136,14 @@ async fn a_client_writes_through_any_server_and_keeps_its_data_without_them() {
         "{answer:?}"
     );
     assert!(freshness.known_leader);
-    assert!(replica.load().kv_query(&query).rows.is_empty(), "keys stay with the servers");
+    assert!(replica.load().kv_query(&query).rows.is_empty(), "KV entries must not be replicated to clients");
     assert_eq!(client.status().await.peers.len(), 3);
 
     // Stop the server that the client follows.
     let followed = client.followed().unwrap();
     let position = members.iter().position(|member| member.peer.address == followed).unwrap();
     members.remove(position).tasks.run_until(async {}).await.unwrap();
-    until("another server is followed", || client.followed().is_some_and(|now| now != followed)).await;
+    until("the client follows another server", || client.followed().is_some_and(|now| now != followed)).await;
     register(&client, "c".to_owned()).await;
     client.barrier(ReadMode::Default).await.unwrap();
     assert_eq!(names(&replica), ["a", "b", "c"]);
@@ -151,7 +152,7 @@ async fn a_client_writes_through_any_server_and_keeps_its_data_without_them() {
         member.tasks.run_until(async {}).await.unwrap();
     }
     until("no server is left", || client.followed().is_none()).await;
-    assert_eq!(names(&replica), ["a", "b", "c"], "the replica answers without servers");
+    assert_eq!(names(&replica), ["a", "b", "c"], "the replica must keep its data without servers");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,5 @@
-//! Encrypted connections between agents: certificates of an authority that `tls` makes, foreign and expired ones, and the
-//! cluster's key.
+//! Tests encrypted connections between agents: certificates from a CA created by `corediscover tls`,
+//! untrusted and expired certificates, and the cluster's encryption key.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::{bare_command, built, corediscover, eventually, said};
 
-/// What an agent of release 0.1 sends first.
+/// The first message that an agent of release 0.1 sends.
 const OLD_HELLO: &[u8] = include_bytes!("../fixtures/protocol-1/rpc/hello.of-nobody");
 
-/// A folder with an authority and what it has signed.
+/// A directory with a CA and the certificates that it has signed.
 struct Authority(tempfile::TempDir);
 
 impl Authority {
@@ -34,7 +34,7 @@ impl Authority {
         self.0.path().join(name)
     }
 
-    /// Runs a command of `tls`; returns the files that it has saved.
+    /// Runs a `tls` subcommand and returns the files that it saved.
     fn make(&self, words: &[&str]) -> Vec<PathBuf> {
         self.saved_by(corediscover().arg("tls").args(words))
     }
@@ -45,12 +45,12 @@ impl Authority {
         printed.lines().map(|line| self.path(line.strip_prefix("==> Saved ").unwrap())).collect()
     }
 
-    /// A certificate for this kind of agent; certificate and private key.
+    /// Issues a certificate for this kind of agent. Returns the paths of the certificate and the private key.
     fn sign(&self, kind: &str) -> Vec<PathBuf> {
         self.make(&["cert", "create", kind])
     }
 
-    /// A configuration by which agents talk only to those that have a certificate too.
+    /// Writes a configuration file that requires mutual TLS between agents, and returns its path.
     fn configuration(&self, files: &[PathBuf]) -> String {
         let text = json!({
             "tls": {
@@ -70,14 +70,14 @@ fn configuration(path: &Path, text: &Value) -> String {
     path.display().to_string()
 }
 
-fn until_told(machine: &Machine, words: &str) {
+fn wait_for_log(machine: &Machine, words: &str) {
     eventually(PATIENCE, &format!("{} logs `{words}`", machine.name), || {
         machine.log().contains(words).then_some(())
     });
 }
 
 #[test]
-fn agents_with_certificates_serve_those_of_the_same_authority_alone() {
+fn agents_accept_only_certificates_from_their_own_ca() {
     let ours = Authority::new();
     let mut machines: Vec<Machine> = Vec::new();
     for name in ["s1", "s2", "s3"] {
@@ -99,14 +99,14 @@ fn agents_with_certificates_serve_those_of_the_same_authority_alone() {
     let file = other.configuration(&other.sign("-client"));
     let foreign = Machine::agent("foreign", &["-join", &join, "-config-file", &file]).started();
     let bare = Machine::agent("bare", &["-join", &join]).started();
-    until_told(&foreign, "a certificate is not accepted");
-    until_told(&bare, "certificate needed");
+    wait_for_log(&foreign, "certificate rejected");
+    wait_for_log(&bare, "certificate needed");
     assert_eq!((foreign.leader(), bare.leader()), (None, None));
 }
 
 #[test]
-fn a_certificate_for_https_that_is_not_valid_now_is_told_at_the_start_and_at_a_reload() {
-    const WARNING: &str = "clients refuse the certificate for HTTPS: it ";
+fn warns_about_expired_or_future_https_certificate_on_start_and_reload() {
+    const WARNING: &str = "clients will reject the HTTPS certificate: it ";
     let ours = Authority::new();
     let used = [ours.path("https.pem"), ours.path("https-key.pem")];
     let install = |days_from_now: &str| {
@@ -124,18 +124,23 @@ fn a_certificate_for_https_that_is_not_valid_now_is_told_at_the_start_and_at_a_r
     let flags = ["-server", "-bootstrap", "-https-port", "8501", "-config-file", file.to_str().unwrap()];
     let server = Machine::agent("server", &flags).started();
     formed(&[&server], 1);
-    until_told(&server, &format!("{WARNING}expired at 2"));
+    wait_for_log(&server, &format!("{WARNING}expired at 2"));
 
     for days_from_now in ["+0d", "+3d"] {
         install(days_from_now);
         assert_eq!(server.command(&["reload"]).0, 0);
     }
-    until_told(&server, &format!("{WARNING}is not valid before 2"));
-    assert_eq!(server.log().matches(WARNING).count(), 2, "none for the valid one: {}", server.log());
+    wait_for_log(&server, &format!("{WARNING}is not valid before 2"));
+    assert_eq!(
+        server.log().matches(WARNING).count(),
+        2,
+        "a valid certificate must cause no warning: {}",
+        server.log()
+    );
 }
 
 #[test]
-fn an_expired_certificate_is_told_and_a_reload_takes_the_next_one() {
+fn logs_expired_certificate_and_loads_its_replacement_on_reload() {
     let ours = Authority::new();
     let file = ours.configuration(&ours.sign("-server"));
     let server = Machine::agent("server", &["-server", "-bootstrap", "-config-file", &file]).started();
@@ -152,8 +157,8 @@ fn an_expired_certificate_is_told_and_a_reload_takes_the_next_one() {
     install(&expired);
     let (join, file) = (server.address.to_string(), ours.configuration(&used));
     let client = Machine::agent("client", &["-join", &join, "-config-file", &file]).started();
-    until_told(&client, "other agents do not accept this machine's certificate");
-    until_told(&server, "a certificate is not accepted");
+    wait_for_log(&client, "other agents do not accept this machine's certificate");
+    wait_for_log(&server, "certificate rejected");
     assert_eq!(client.leader(), None);
 
     install(&ours.sign("-client"));
@@ -163,7 +168,7 @@ fn an_expired_certificate_is_told_and_a_reload_takes_the_next_one() {
 }
 
 #[test]
-fn without_the_clusters_key_a_machine_hears_that_it_needs_one() {
+fn peer_without_the_encryption_key_gets_a_key_needed_error() {
     let folder = tempfile::tempdir().unwrap();
     let (code, key, errors) = said(&corediscover().arg("keygen").output().unwrap());
     assert_eq!(code, 0, "{errors}");
@@ -185,7 +190,7 @@ fn without_the_clusters_key_a_machine_hears_that_it_needs_one() {
 }
 
 #[test]
-fn private_keys_are_for_their_owner_and_an_authority_is_never_replaced() {
+fn private_keys_have_mode_600_and_ca_is_never_overwritten() {
     let ours = Authority::new();
     let again = corediscover().args(["tls", "ca", "create"]).current_dir(ours.0.path()).output().unwrap();
     assert_eq!(said(&again), (1, String::new(), "consul-agent-ca.pem already exists.\n".to_owned()));

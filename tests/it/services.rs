@@ -1,4 +1,4 @@
-//! Services that people register by hand, and the archive for those who help.
+//! Tests registering services with the `services` command, and the support archive that `debug` creates.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -10,7 +10,7 @@ use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::{Running, corediscover, eventually};
 
 #[test]
-fn services_are_registered_by_flags_and_by_files() {
+fn registers_services_from_flags_and_files() {
     let machine = Machine::agent("m1", &["-dev"]).started();
     formed(&[&machine], 1);
     let (code, text, errors) = machine.command(&[
@@ -59,7 +59,7 @@ fn services_are_registered_by_flags_and_by_files() {
 }
 
 #[test]
-fn the_log_names_services_that_dns_cannot_find_and_checks_that_two_services_share() {
+fn logs_service_names_invalid_in_dns_and_duplicate_check_ids() {
     let machine = Machine::agent("m1", &["-dev"]).started();
     formed(&[&machine], 1);
     for name in ["web.v1", "db"] {
@@ -71,7 +71,7 @@ fn the_log_names_services_that_dns_cannot_find_and_checks_that_two_services_shar
     }
 }
 
-/// The files of an archive, with their content.
+/// Extracts an archive and returns a function that reads a file from it.
 fn unpacked(machine: &Machine, archive: &str) -> impl Fn(&str) -> Option<String> {
     let folder = machine.home().join("unpacked");
     fs::create_dir(&folder).unwrap();
@@ -81,7 +81,7 @@ fn unpacked(machine: &Machine, archive: &str) -> impl Fn(&str) -> Option<String>
 }
 
 #[test]
-fn debug_packs_what_the_agent_answers_when_the_time_is_over_or_a_signal_comes() {
+fn debug_archives_the_requested_targets_when_interrupted() {
     let machine = Machine::agent("m1", &["-dev"]).started();
     formed(&[&machine], 1);
     let mut command = corediscover();
@@ -90,12 +90,12 @@ fn debug_packs_what_the_agent_answers_when_the_time_is_over_or_a_signal_comes() 
     command.stdout(Stdio::null());
     let mut running = Running::start("debug", &mut command);
     let metrics = machine.home().join("found/metrics.json");
-    eventually(PATIENCE, "metrics are there", || {
+    eventually(PATIENCE, "metrics are captured", || {
         fs::metadata(&metrics).ok().filter(|file| file.len() > 0).map(drop)
     });
     running.signal(Signal::SIGINT);
     assert_eq!(running.exit_code(PATIENCE), Some(0));
-    assert!(!machine.home().join("found").exists(), "the files are in the archive alone");
+    assert!(!machine.home().join("found").exists(), "only the archive may remain");
 
     let file = unpacked(&machine, "found.tar.gz");
     let json = |name: &str| serde_json::from_str::<Value>(&file(name).unwrap()).unwrap();
@@ -103,7 +103,7 @@ fn debug_packs_what_the_agent_answers_when_the_time_is_over_or_a_signal_comes() 
     assert_eq!(json("found/members.json")[0]["Name"], json!("m1"));
     assert_eq!(json("found/index.json")["Targets"], json!(["agent", "members", "metrics"]));
     assert!(file("found/metrics.json").unwrap().contains("\"Gauges\""));
-    assert_eq!(file("found/host.json"), None, "it was not asked for");
+    assert_eq!(file("found/host.json"), None, "`host` was not a capture target");
 
     let (code, _, errors) = machine.command(&["debug", "-capture=nothing"]);
     assert_eq!((code, errors.as_str()), (1, "==> Capture validation failed: target not found: nothing\n"));

@@ -1,4 +1,4 @@
-//! What a shell knows about the program: completion in a real bash, and manual pages.
+//! Tests shell completion (in a real bash) and the manual pages.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use crate::cli::commands;
 use crate::support::{binary, corediscover};
 
-/// What a command prints; it must end well.
+/// Runs a command, asserts that it succeeds, and returns its stdout.
 #[track_caller]
 fn printed(arguments: &[&str]) -> String {
     let output = corediscover().args(arguments).output().unwrap();
@@ -17,7 +17,7 @@ fn printed(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Types at an interactive bash that knows the completions, and gives what was on the terminal.
+/// Types `keys` into an interactive bash with the completions loaded, and returns the terminal output.
 fn type_at_bash(keys: &str) -> String {
     let folder = tempfile::tempdir().unwrap();
     symlink(binary(), folder.path().join("corediscover")).unwrap();
@@ -37,13 +37,13 @@ fn type_at_bash(keys: &str) -> String {
 
 #[test]
 fn bash_completes_commands_flags_and_values() {
-    // `version --format json`: its answer shows that each of the three words was completed.
+    // This completes to `version --format json`. The JSON output shows that all three words were completed.
     let seen = type_at_bash("corediscover vers\t--for\tjs\t");
     assert!(seen.contains(r#""Version": ""#), "{seen}");
 }
 
 #[test]
-fn completions_are_there_for_zsh_and_fish_and_refused_for_unknown_shells() {
+fn generates_zsh_and_fish_completions_and_rejects_unknown_shells() {
     assert!(printed(&["completions", "zsh"]).starts_with("#compdef corediscover\n"));
     assert!(printed(&["completions", "fish"]).contains("complete -c corediscover "));
     let output = corediscover().args(["completions", "tcsh"]).output().unwrap();
@@ -68,7 +68,7 @@ fn every_command_has_a_manual_page_that_man_can_show() {
     }
     assert_eq!(printed(&["man"]), fs::read_to_string(pages.join("corediscover.1")).unwrap());
     for name in written {
-        // `man` runs the same program; these options leave plain text.
+        // `man` also renders pages with groff. These options produce plain text.
         let output = Command::new("groff")
             .args(["-man", "-Tascii", "-P-cbou"])
             .arg(pages.join(&name))

@@ -1,10 +1,10 @@
-//! Clusters of one or two machines: how they grow, and what is left when the only server is lost.
+//! Tests clusters of one or two machines: growing them, and recovering from the loss of the only server.
 
 use crate::manual::lines;
 use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed};
 
-/// One server and clients that joined it.
+/// Starts one server and `clients` clients that join it.
 fn one_server(clients: usize) -> Vec<Machine> {
     let mut machines = vec![Machine::agent("m1", &["-server", "-bootstrap-expect", "1"]).started()];
     let join = machines[0].address.to_string();
@@ -15,33 +15,38 @@ fn one_server(clients: usize) -> Vec<Machine> {
     machines
 }
 
-/// Waits until `status` says this.
+/// Waits until the output of `status` contains `wanted`, and returns that output.
 #[track_caller]
-fn status_says(machine: &Machine, wanted: &str) -> String {
-    eventually(PATIENCE, &format!("{}: status says `{wanted}`", machine.name), || {
+fn wait_for_status(machine: &Machine, wanted: &str) -> String {
+    eventually(PATIENCE, &format!("{}: status prints `{wanted}`", machine.name), || {
         let (_, text, _) = machine.command(&["status"]);
         text.contains(wanted).then_some(text)
     })
 }
 
 #[test]
-fn status_prints_the_command_that_makes_three_servers_of_three_machines() {
+fn status_suggests_the_command_to_grow_to_three_servers() {
     let machines = one_server(2);
-    let text = status_says(&machines[2], "1 server for 3 machines: ");
+    let text = wait_for_status(&machines[2], "1 server for 3 machines: ");
     let [three, _, _, _] = lines("One or two machines");
-    assert!(text.contains(&format!(" `{three}` makes it three")), "{text}");
+    assert!(text.contains(&format!("Run `{three}` for three servers")), "{text}");
     let (code, _, error) = machines[2].types(&three);
     assert_eq!(code, 0, "{error}");
-    let text = status_says(&machines[2], "3 voters, 1 may fail");
+    let text = wait_for_status(&machines[2], "3 voters, 1 may fail");
     assert!(!text.contains("for 3 machines"), "{text}");
 }
 
 #[test]
-fn a_client_goes_on_without_the_only_server_and_gets_the_keys_from_a_backup() {
+fn client_recovers_from_losing_the_only_server_and_imports_a_backup() {
     let mut machines = one_server(1);
     let client = machines.remove(1);
-    let text = status_says(&client, "Without m1 nothing can be written, and only it has the keys: ");
-    assert!(text.contains("If m1 is lost for good: `corediscover operator recover` on the other machine"));
+    let text = wait_for_status(
+        &client,
+        "m1 is the only server: without it, writes fail and the KV entries are unavailable",
+    );
+    assert!(
+        text.contains("If m1 is lost for good, run `corediscover operator recover` on the other machine")
+    );
     assert!(client.put("/v1/kv/app/port", "6379"));
     assert!(client.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80}"#));
     let external = r#"{"Node": "printer", "Address": "10.9.9.9", "Service": {"Service": "print"}}"#;
@@ -52,19 +57,19 @@ fn a_client_goes_on_without_the_only_server_and_gets_the_keys_from_a_backup() {
         catalog().filter(|names| names.contains("web") && names.contains("print"))
     });
 
-    // As long as the server answers, nothing is founded.
+    // Recovery is rejected while the server is reachable.
     let [_, look, recover, import] = lines("One or two machines");
     let told = client.types(&look).2;
     let (_, cluster) = told.split_once("operator recover -cluster ").unwrap();
     let cluster = &cluster[..36];
-    assert!(told.contains("no keys") && told.contains("-force"), "{told}");
+    assert!(told.contains("no KV entries") && told.contains("-force"), "{told}");
     let recover = recover.replace("ID", cluster);
     let (code, _, error) = client.types(&recover);
     assert!(code == 1 && error.contains("nothing to recover"), "{error}");
 
     machines[0].kill();
-    status_says(&client, "`corediscover doctor` says what to start, and the way back ");
-    let printed = eventually(PATIENCE, "the client founds a successor", || {
+    wait_for_status(&client, "Run `corediscover doctor` to see what to start, or how to recover ");
+    let printed = eventually(PATIENCE, "the client forms a successor cluster", || {
         let (code, text, _) = client.types(&recover);
         (code == 0).then_some(text)
     });
@@ -74,12 +79,12 @@ fn a_client_goes_on_without_the_only_server_and_gets_the_keys_from_a_backup() {
     let names = catalog().unwrap();
     assert!(names.contains("web") && names.contains("print"), "{names}");
 
-    // The lost server comes back after all, and joins.
+    // The lost server returns and joins the successor cluster.
     machines[0].start();
-    eventually(PATIENCE, "the old server has joined the successor, and keeps its log aside", || {
+    eventually(PATIENCE, "the old server joins the successor and archives its Raft log", || {
         machines[0].data().join("raft.retired-0").is_dir().then_some(())
     });
-    eventually(PATIENCE, "it reads the successor's keys", || {
+    eventually(PATIENCE, "the old server reads the successor's KV entries", || {
         (machines[0].read("/v1/kv/app/port?raw") == (200, b"6379".to_vec())).then_some(())
     });
 }

@@ -1,4 +1,4 @@
-//! Snapshots of real clusters.
+//! Tests saving and restoring snapshots of real clusters.
 
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -12,13 +12,13 @@ const EXTERNAL: &str =
     r#"{"Node": "ext", "Address": "10.9.8.7", "Service": {"Service": "mail", "Port": 25}}"#;
 
 #[test]
-fn a_cluster_that_is_restored_from_a_snapshot_serves() {
+fn cluster_restored_from_a_snapshot_serves_reads_and_writes() {
     let [save, restore, export, import, tree] = lines("Backup");
     let server = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     let join = server.address.to_string();
     let client = Machine::agent("m2", &["-retry-join", &join]).started();
     formed(&[&server, &client], 2);
-    // More than one part in the log.
+    // This value is large enough that the restore is split over several Raft log entries.
     let large = "x".repeat(400_000);
     assert!(server.put("/v1/kv/large", &large) && server.put("/v1/kv/a", "1"));
     assert!(server.put("/v1/catalog/register", EXTERNAL));
@@ -42,11 +42,11 @@ fn a_cluster_that_is_restored_from_a_snapshot_serves() {
             assert_eq!(machine.read("/v1/kv/a?raw"), (200, b"1".to_vec()));
             assert_eq!(machine.read("/v1/kv/large?raw").1.len(), large.len());
             assert_eq!(machine.read("/v1/kv/b").0, 404);
-            eventually(PATIENCE, "DNS knows the restored service", || {
+            eventually(PATIENCE, "the restored service resolves in DNS", || {
                 (machine.dig(&["mail.service.consul"]) == ["10.9.8.7"]).then_some(())
             });
         }
-        // Agents register again what the snapshot does not have.
+        // Agents re-register anything that the snapshot lacks.
         formed(machines, machines.len());
         assert!(asked.put("/v1/kv/after", "3"));
         assert_eq!(asked.read("/v1/kv/after?raw"), (200, b"3".to_vec()));
@@ -65,7 +65,7 @@ fn a_cluster_that_is_restored_from_a_snapshot_serves() {
 }
 
 #[test]
-fn files_that_are_missing_or_no_snapshots_end_with_exit_code_1() {
+fn missing_or_invalid_snapshot_files_exit_with_status_1() {
     let folder = tempfile::tempdir().unwrap();
     let bad = folder.path().join("bad").display().to_string();
     write_atomic(bad.as_ref(), b"garbage\n", MODE_PRIVATE).unwrap();

@@ -1,17 +1,17 @@
-//! What operators watch: metrics for Prometheus and for statsd, under the names that Consul's dashboards draw.
+//! Tests that Prometheus and statsd metrics have the names that Consul dashboards use.
 
 use std::net::UdpSocket;
 
 use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed};
 
-/// The value of a metric in Prometheus's text.
+/// The value of a metric in the Prometheus text format.
 fn value(page: &str, metric: &str) -> Option<f64> {
     page.lines().find_map(|line| line.strip_prefix(metric)?.strip_prefix(' ')?.parse().ok())
 }
 
 #[test]
-fn prometheus_and_statsd_get_what_a_server_does() {
+fn exports_server_metrics_to_prometheus_and_statsd() {
     let statsd = UdpSocket::bind("127.0.0.1:0").unwrap();
     statsd.set_read_timeout(Some(PATIENCE)).unwrap();
     let text = format!(
@@ -33,7 +33,7 @@ fn prometheus_and_statsd_get_what_a_server_does() {
         assert_eq!(status, 200);
         Some(String::from_utf8(body).unwrap())
     };
-    let page = eventually(PATIENCE, "the server is seen to be healthy", || {
+    let page = eventually(PATIENCE, "autopilot reports the server as healthy", || {
         page().filter(|page| value(page, "consul_autopilot_healthy") == Some(1.0))
     });
     for (metric, wanted) in [
@@ -53,7 +53,7 @@ fn prometheus_and_statsd_get_what_a_server_does() {
     assert!(median > 0.0 && median < 60_000.0, "{median} ms");
 
     let mut datagram = [0; 2048];
-    eventually(PATIENCE, "statsd gets the gauges of this machine", || {
+    eventually(PATIENCE, "statsd receives this machine's gauges", || {
         let length = statsd.recv(&mut datagram).unwrap();
         let text = std::str::from_utf8(&datagram[..length]).unwrap();
         text.lines().any(|line| line.ends_with(".server.isLeader:1|g")).then_some(())

@@ -1,5 +1,5 @@
-//! Joining another cluster is refused; a machine that is alone in its cluster can move to a larger one without losing
-//! data.
+//! Tests that an agent cannot join a second cluster, and that a single-machine cluster can move to a larger
+//! one without losing data.
 
 use std::path::Path;
 use std::process::Output;
@@ -10,11 +10,11 @@ use crate::manual::lines;
 use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::{corediscover, eventually};
 
-/// The keys of two clusters.
+/// The encryption keys of two clusters.
 const KEY: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
 const OTHER_KEY: &str = "AgICAgICAgICAgICAgICAg==";
 
-/// A cluster of three servers.
+/// Starts a cluster of three servers.
 fn trio() -> Vec<Machine> {
     let mut machines: Vec<Machine> = Vec::new();
     for name in ["a1", "a2", "a3"] {
@@ -36,13 +36,13 @@ fn printed(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// The names of all members that this machine knows, including dead ones.
+/// The names of all members that this machine lists, including dead ones.
 fn members(machine: &Machine) -> Vec<String> {
     let members = machine.get("/v1/agent/members").unwrap();
     members.as_array().unwrap().iter().map(|member| member["Name"].as_str().unwrap().to_owned()).collect()
 }
 
-/// The error of a join that would merge two clusters.
+/// Runs a `join` that would merge two clusters, asserts that it fails, and returns the error.
 #[track_caller]
 fn refused(machine: &Machine, other: &Machine) -> String {
     let output = run(machine, &["join", &other.address.to_string()]);
@@ -57,7 +57,7 @@ fn refused(machine: &Machine, other: &Machine) -> String {
 }
 
 #[test]
-fn clusters_are_not_merged_and_a_single_machine_can_move_with_its_data() {
+fn clusters_never_merge_but_a_lone_machine_can_move_with_its_data() {
     let trio = trio();
     let there = &trio[0];
     let mut lone = Machine::agent("lone", &["-server", "-bootstrap-expect", "1"]).started();
@@ -69,41 +69,45 @@ fn clusters_are_not_merged_and_a_single_machine_can_move_with_its_data() {
     assert!(lone.put("/v1/catalog/register", &external.to_string()));
     assert!(lone.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80}"#));
 
-    // By the command, from both sides.
+    // The `join` command fails in both directions.
     let text = refused(&lone, there);
-    for cluster in ["(3 members, 1 key, 0 services, begun ", "(1 member, 2 keys, 2 services, begun "] {
+    for cluster in ["(3 members, 1 key, 0 services, created ", "(1 member, 2 keys, 2 services, created "] {
         assert!(text.contains(cluster), "{text}");
     }
-    assert!(text.contains("hint: to move this machine there"), "{text}");
+    assert!(
+        text.contains("hint: to export this machine's KV entries and services to a file and move it"),
+        "{text}"
+    );
     let text = refused(there, &lone);
-    assert!(!text.contains("operator reset"), "a larger cluster must not be told to move: {text}");
+    assert!(!text.contains("operator reset"), "a larger cluster must not get the hint to move: {text}");
 
-    // By its configuration, even directly after a restart before its log is read.
+    // `-retry-join` fails too, even right after a restart, before the agent has read its Raft log.
     lone.stop();
     lone.append_flags(&["-retry-join", &there.address.to_string()]);
     lone.start();
-    let found = eventually(PATIENCE, "it reports that its configuration names another cluster", || {
-        lone.get("/v1/agent/other-clusters").filter(|found| found != &json!([]))
-    });
+    let found =
+        eventually(PATIENCE, "the agent reports that it is configured to join another cluster", || {
+            lone.get("/v1/agent/other-clusters").filter(|found| found != &json!([]))
+        });
     assert_eq!(found[0]["Address"], format!("{}:8301", there.address));
     assert_eq!(found[0]["Members"], 3);
     let status = run(&lone, &["status"]);
-    assert!(printed(&status.stdout).contains("warning: this agent is told to join"), "{status:?}");
+    assert!(printed(&status.stdout).contains("warning: this agent is configured to join"), "{status:?}");
     assert_eq!(members(&lone), ["lone"]);
     for machine in &trio {
         assert_eq!(members(machine), ["a1", "a2", "a3"]);
         assert!(
             !machine.log().contains("member joined member=\"lone\""),
-            "it was never let in:\n{}",
+            "the lone machine must never be admitted:\n{}",
             machine.log()
         );
     }
 
-    moves(&mut lone, there);
+    move_to_other_cluster(&mut lone, there);
 }
 
 #[test]
-fn a_machine_whose_other_members_are_down_does_not_get_the_hint_to_move() {
+fn no_hint_to_move_when_other_members_are_only_down() {
     let pair = |names: [&str; 2]| {
         let first = Machine::agent(names[0], &["-server", "-bootstrap-expect", "2"]).started();
         let join = first.address.to_string();
@@ -115,16 +119,17 @@ fn a_machine_whose_other_members_are_down_does_not_get_the_hint_to_move() {
     let ([mut left, mut down], [there, _other]) = (pair(["a1", "a2"]), pair(["b1", "b2"]));
     down.kill();
     left.kill();
-    // After a restart, gossip knows no other members.
+    // After a restart, the gossip member list contains no other members.
     left.start();
-    eventually(PATIENCE, "it answers", || left.get("/v1/agent/self"));
+    eventually(PATIENCE, "the agent responds", || left.get("/v1/agent/self"));
     let text = refused(&left, &there);
     assert!(text.contains("(2 members") && !text.contains("operator reset"), "{text}");
 }
 
-/// The refusals lead from the first `join` into the other cluster, with its key. This test stands in for ssh and systemctl.
+/// Following the hints in the errors, starting with the first `join`, moves the machine to the other cluster
+/// and gives it that cluster's key. The test performs the ssh and systemctl steps itself.
 #[test]
-fn a_machine_with_another_key_is_told_how_to_move_and_takes_the_key_there_along() {
+fn machine_with_another_key_moves_by_following_the_hints() {
     let there = Machine::agent("there", &["-server", "-bootstrap", "-encrypt", KEY]).started();
     let join = there.address.to_string();
     let fellow = Machine::agent("fellow", &["-encrypt", KEY, "-retry-join", &join]).started();
@@ -136,7 +141,7 @@ fn a_machine_with_another_key_is_told_how_to_move_and_takes_the_key_there_along(
     let output = run(&lone, &["join", &join]);
     let text = printed(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{text}");
-    let cause = "whose key this machine does not have; this agent's is ";
+    let cause = "whose key this machine does not have; this agent's cluster is ";
     assert!(text.contains(cause), "{text}");
     assert!(text.contains(" (1 member, 0 keys, ") && text.contains(&format!(": ssh {join} ")), "{text}");
     for words in [" keyring -print | ", " keyring -install - && ", &format!(" join {join}:8301")] {
@@ -155,10 +160,10 @@ fn a_machine_with_another_key_is_told_how_to_move_and_takes_the_key_there_along(
         ["operator", "reset", "--data-dir", &data, "--keep-services", "--join", &join, "--encrypt", &key];
     let (code, _, error) = lone.command(&reset);
     assert_eq!(code, 0, "{error}");
-    // Its flags still name the key of its old cluster.
+    // The machine's flags still contain the key of its old cluster.
     lone.start();
     formed(&[&there, &fellow, &lone], 3);
-    eventually(PATIENCE, "all have the key, and nobody the old one of the newcomer", || {
+    eventually(PATIENCE, "all machines have the cluster's key and none has the old key", || {
         let (_, list, _) = there.command(&["keyring", "-list"]);
         (list.contains(&format!("{KEY} [3/3]")) && !list.contains(OTHER_KEY)).then_some(())
     });
@@ -175,7 +180,7 @@ fn a_machine_with_a_key_can_move_to_a_cluster_without_one() {
     formed(&[&lone], 1);
     let output = run(&lone, &["join", &join]);
     let text = printed(&output.stderr);
-    assert!(text.contains("which has no key; this agent's is "), "{text}");
+    assert!(text.contains("which has no key; this agent's cluster is "), "{text}");
     assert!(text.contains(" keyring -plain-text allow && "), "{text}");
     let (code, _, error) = lone.command(&["keyring", "-plain-text", "allow"]);
     assert_eq!(code, 0, "{error}");
@@ -191,7 +196,7 @@ fn a_machine_with_a_key_can_move_to_a_cluster_without_one() {
     assert_eq!(code, 1, "the cluster still has no key: {text}");
 }
 
-/// The fixture must never be regenerated: users may have old exports like this.
+/// Never regenerate the fixture: users may still have exports in this format.
 #[test]
 fn an_export_in_format_1_can_be_imported() {
     let machine = Machine::agent("new", &["-server", "-bootstrap-expect", "1"]).started();
@@ -214,16 +219,17 @@ fn an_export_in_format_1_can_be_imported() {
     assert_eq!(printer[0]["Checks"][0]["Status"], "warning");
 }
 
-/// Follows the manual step by step. This test stands in for systemctl.
-fn moves(lone: &mut Machine, there: &Machine) {
+/// Moves `lone` to the other cluster with the commands in the docs. The test performs the systemctl steps
+/// itself.
+fn move_to_other_cluster(lone: &mut Machine, there: &Machine) {
     let [export, stop, reset, start, import] = lines("Two clusters");
     assert_eq!(
         [stop, start],
         ["stop", "start"].map(|verb| format!("systemctl {verb} corediscover-agent.service"))
     );
     let (_, text, error) = lone.types(&export);
-    assert!(text.starts_with("2 keys and 2 services are in "), "{text}{error}");
-    assert_eq!(lone.types(&export).0, 1, "nothing is overwritten");
+    assert!(text.starts_with("Exported 2 keys and 2 services to "), "{text}{error}");
+    assert_eq!(lone.types(&export).0, 1, "an existing export must not be overwritten");
     let reset = reset.replace("/var/lib/corediscover", &lone.data().display().to_string());
     let reset = reset.replace("10.0.0.1", &there.address.to_string());
     let (_, _, early) = lone.types(&reset);
@@ -232,7 +238,7 @@ fn moves(lone: &mut Machine, there: &Machine) {
     let (_, done, error) = lone.types(&reset);
     let (_, aside) = done.split_once(" is in ").unwrap_or_else(|| panic!("{done}{error}"));
     let (aside, _) = aside.split_once("; ").unwrap();
-    assert!(Path::new(aside).join("raft/log").is_dir(), "its log is still there: {aside}");
+    assert!(Path::new(aside).join("raft/log").is_dir(), "the old Raft log must be kept: {aside}");
     lone.start();
     eventually(PATIENCE, "the machine is in the larger cluster, with its service", || {
         let web = there.get("/v1/catalog/service/web")?;

@@ -1,4 +1,4 @@
-//! `corediscover up` as a process: it works, reports problems, and cleans up.
+//! Tests `corediscover up` as a process: starting a cluster, reporting problems, and cleaning up.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
@@ -13,7 +13,7 @@ use crate::support::etcd::Etcd;
 use crate::support::machine::{PATIENCE, request};
 use crate::support::{Running, bare_command, binary, corediscover, eventually};
 
-/// Runs `up` on its own loopback network, with its own folder for temporary files.
+/// Runs `up` on its own loopback network, with its own temporary directory.
 struct Up {
     base: Ipv4Addr,
     scratch: tempfile::TempDir,
@@ -22,7 +22,7 @@ struct Up {
 impl Up {
     fn new() -> Self {
         static NEXT: AtomicU8 = AtomicU8::new(0);
-        // support::loopback counts up from 127.x.0.1 and never gets this far.
+        // `support::loopback` counts up from 127.x.0.1 and never reaches this range.
         let network = 200 + NEXT.fetch_add(1, Ordering::Relaxed);
         let run = 16 + (std::process::id() % 200) as u8;
         let scratch = tempfile::Builder::new().prefix("corediscover-test-up-").tempdir().unwrap();
@@ -38,7 +38,7 @@ impl Up {
         command
     }
 
-    /// Runs the command until it ends; returns exit code, stdout and stderr.
+    /// Runs the command to completion and returns its exit status, stdout and stderr.
     fn run(&self, arguments: &[&str]) -> (Option<i32>, String, String) {
         let output = self.command(arguments).output().unwrap();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -67,7 +67,7 @@ impl Up {
         let mut found = Vec::new();
         for entry in std::fs::read_dir("/proc").unwrap().flatten() {
             let Some(id) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-            // The process may have ended meanwhile.
+            // The process may have exited in the meantime.
             let environment = std::fs::read(entry.path().join("environ")).unwrap_or_default();
             if String::from_utf8_lossy(&environment).contains(&mark) {
                 found.push(id);
@@ -77,7 +77,7 @@ impl Up {
     }
 
     #[track_caller]
-    fn nothing_is_left(&self) {
+    fn assert_cleaned_up(&self) {
         assert_eq!(self.processes(), Vec::<u32>::new());
         let files: Vec<_> = list(self.scratch.path()).into_iter().filter(|name| name != "said").collect();
         assert!(files.is_empty(), "{files:?}");
@@ -106,12 +106,12 @@ fn check_prints_a_summary_and_cleans_up() {
     assert_eq!(report["voters"].as_array().unwrap().len(), 3);
     assert!(report["leader"].as_str().unwrap().ends_with(":8300"));
     assert!(report["ready_seconds"].as_f64().unwrap() > 0.0);
-    up.nothing_is_left();
+    up.assert_cleaned_up();
     // The addresses are free again. Without --json the summary is a sentence.
     let (code, text, errors) = up.run(&["--check", "--no-docker", "--machines", "1"]);
     assert_eq!(code, Some(0), "{text}{errors}");
-    assert!(text.starts_with("ok: 1 machines, 1 servers, leader "), "{text}");
-    up.nothing_is_left();
+    assert!(text.starts_with("ok: 1 machine, 1 server, leader "), "{text}");
+    up.assert_cleaned_up();
 }
 
 #[test]
@@ -127,12 +127,12 @@ fn a_failed_check_names_the_problem_and_cleans_up() {
     assert!(missing.contains("machine-3") && missing.contains(&address), "{missing}");
     assert!(errors.contains(&address) && errors.contains("in use"), "{errors}");
     assert!(errors.contains("hint: ") && errors.contains("--base"), "{errors}");
-    up.nothing_is_left();
-    // Also without --check.
+    up.assert_cleaned_up();
+    // The same error is reported without --check.
     let (code, _, errors) = up.run(&["--no-docker"]);
     assert_eq!(code, Some(1));
     assert!(errors.contains(&address) && errors.contains("hint: "), "{errors}");
-    up.nothing_is_left();
+    up.assert_cleaned_up();
 
     for (arguments, text) in [
         (&["--machines", "0"][..], "--machines 0"),
@@ -151,11 +151,11 @@ fn a_failed_check_names_the_problem_and_cleans_up() {
     let (code, _, errors) = up.run(&["--data-dir", "/proc/no/folder"]);
     assert_eq!(code, Some(1));
     assert!(errors.contains("/proc/no/folder") && errors.contains("hint: "), "{errors}");
-    up.nothing_is_left();
+    up.assert_cleaned_up();
 }
 
 #[test]
-fn a_check_that_is_interrupted_has_failed() {
+fn interrupted_check_fails() {
     let up = Up::new();
     // No etcd listens there, so the check cannot succeed before the signal arrives.
     let nobody = format!("http://{}:1", up.base);
@@ -163,26 +163,26 @@ fn a_check_that_is_interrupted_has_failed() {
     eventually(PATIENCE, "the machines start", || (up.processes().len() == 4).then_some(()));
     process.signal(Signal::SIGINT);
     assert_eq!(process.exit_code(PATIENCE), Some(1), "{}", up.said());
-    assert!(up.said().contains("stopped before the check was over"), "{}", up.said());
-    up.nothing_is_left();
+    assert!(up.said().contains("interrupted before the check finished"), "{}", up.said());
+    up.assert_cleaned_up();
 }
 
 #[test]
-fn a_cluster_that_does_not_begin_says_why() {
+fn reports_why_the_cluster_does_not_form() {
     let up = Up::new();
     let nobody = format!("http://{}:1", up.base);
     let mut process = up.start(&["--no-docker", "--etcd", &nobody]);
     eventually(PATIENCE, "the reason is shown", || up.said().contains("cannot be used").then_some(()));
     process.signal(Signal::SIGINT);
     assert_eq!(process.exit_code(PATIENCE), Some(0), "{}", up.said());
-    up.nothing_is_left();
+    up.assert_cleaned_up();
 }
 
 #[test]
-fn the_cluster_ends_when_its_terminal_is_closed() {
+fn cluster_stops_when_its_terminal_is_closed() {
     let up = Up::new();
     let line = format!("{} up --no-docker --base {}", binary().display(), up.base);
-    // The parent of the tests may ignore signals; a shell on a terminal does not.
+    // The test runner may ignore signals, unlike a shell on a terminal, so restore the default handlers.
     let mut command = bare_command("env");
     command.args([
         "--default-signal=HUP,INT,QUIT,TERM",
@@ -193,20 +193,20 @@ fn the_cluster_ends_when_its_terminal_is_closed() {
         "/dev/null",
     ]);
     command.env("SHELL", "/bin/sh").env("TMPDIR", up.scratch.path());
-    // The input stays open, as a keyboard does.
+    // Keep stdin open, as it would be on a real terminal.
     command.stdin(Stdio::piped()).stdout(File::create(up.log()).unwrap());
     let mut terminal = Running::start("script", &mut command);
     eventually(PATIENCE, "up is ready", || up.said().contains("Ready after ").then_some(()));
     terminal.kill();
-    eventually(PATIENCE, "the machines end", || up.processes().is_empty().then_some(()));
-    up.nothing_is_left();
+    eventually(PATIENCE, "the machines exit", || up.processes().is_empty().then_some(()));
+    up.assert_cleaned_up();
 }
 
 #[test]
 fn up_works_with_a_real_etcd_and_stops_on_interrupt() {
     let etcd = Etcd::start();
     let up = Up::new();
-    // With the registrator if Docker is available.
+    // This also runs the registrator if Docker is available.
     let mut process = up.start(&["--etcd", &etcd.url()]);
     eventually(PATIENCE, "up is ready", || up.said().contains("Ctrl-C stops the cluster.").then_some(()));
     assert_eq!(etcd.pairs("/consul.io/bootstrap/machines").len(), 3);
@@ -235,8 +235,8 @@ fn up_works_with_a_real_etcd_and_stops_on_interrupt() {
 
     process.signal(Signal::SIGINT);
     assert_eq!(process.exit_code(PATIENCE), Some(0), "{}", up.said());
-    up.nothing_is_left();
-    assert_eq!(etcd.pairs("/consul.io/bootstrap/machines").len(), 0, "the claims were given back");
+    up.assert_cleaned_up();
+    assert_eq!(etcd.pairs("/consul.io/bootstrap/machines").len(), 0, "the claims must be released");
 }
 
 #[test]
@@ -252,7 +252,7 @@ fn machines_stop_when_up_is_killed_and_their_data_can_be_reused() {
     let put = request((up.base, 8500).into(), "PUT", "/v1/kv/kept", b"value").unwrap();
     assert_eq!((put.0, put.2.as_slice()), (200, &b"true"[..]));
     process.kill();
-    eventually(PATIENCE, "the machines end", || up.processes().is_empty().then_some(()));
+    eventually(PATIENCE, "the machines exit", || up.processes().is_empty().then_some(()));
 
     let mut process = up.start(&arguments);
     eventually(PATIENCE, "up is ready again", || up.said().contains("Ready after ").then_some(()));
@@ -260,6 +260,6 @@ fn machines_stop_when_up_is_killed_and_their_data_can_be_reused() {
     assert_eq!((got.0, got.2.as_slice()), (200, &b"value"[..]));
     process.signal(Signal::SIGTERM);
     assert_eq!(process.exit_code(PATIENCE), Some(0), "{}", up.said());
-    up.nothing_is_left();
-    assert!(Path::new(&folder).join("machine-1").is_dir(), "data that was asked for stays");
+    up.assert_cleaned_up();
+    assert!(Path::new(&folder).join("machine-1").is_dir(), "an explicit --data-dir must be kept");
 }

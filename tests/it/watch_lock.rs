@@ -1,4 +1,4 @@
-//! `lock`, `watch` and the watches of the configuration, with real commands.
+//! Tests `lock`, `watch` and watches in the agent's configuration, with real child processes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,7 +19,7 @@ fn machine(flags: &[&str]) -> Machine {
     machine
 }
 
-/// `lock` with these arguments, which is not started yet.
+/// Builds a `lock` command with these arguments, without starting it.
 fn lock(machine: &Machine, arguments: &[&str]) -> Command {
     let mut command = corediscover();
     command.arg("lock").args(arguments).env("CONSUL_HTTP_ADDR", machine.socket(8500).to_string());
@@ -36,12 +36,12 @@ fn session_of(machine: &Machine, key: &str) -> Option<String> {
 }
 
 #[test]
-fn commands_under_one_lock_run_one_after_the_other_with_growing_tokens() {
+fn lock_serializes_commands_and_issues_increasing_fencing_tokens() {
     let machine = machine(&[]);
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("log");
-    // A contender that waits for a plain lock leaves no trace, so the sleep gives a faulty lock time to admit it. A slow
-    // machine can hide such a fault, but cannot make the test fail.
+    // A contender waiting for a plain lock cannot be observed, so the sleep gives a broken lock time to admit
+    // it. A slow machine can hide such a bug, but cannot make the test fail.
     let script = format!(
         "echo begin $COREDISCOVER_FENCING_TOKEN $CONSUL_LOCK_HELD >> '{0}'; sleep 0.3; echo end >> '{0}'",
         log.display()
@@ -61,11 +61,15 @@ fn commands_under_one_lock_run_one_after_the_other_with_growing_tokens() {
         assert!(token > last, "{lines:?}");
         last = token;
     }
-    assert_eq!(machine.request("GET", "/v1/kv/job/.lock", b"").unwrap().0, 404, "the key is removed");
+    assert_eq!(
+        machine.request("GET", "/v1/kv/job/.lock", b"").unwrap().0,
+        404,
+        "the lock key must be removed"
+    );
 }
 
 #[test]
-fn a_lock_ends_its_command_with_its_session_and_hands_signals_on() {
+fn lock_stops_its_command_on_session_loss_and_forwards_signals() {
     let machine = machine(&[]);
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("log");
@@ -76,11 +80,11 @@ fn a_lock_ends_its_command_with_its_session_and_hands_signals_on() {
     );
     let has = |text: &str| lines(&log).iter().any(|line| line == text).then_some(());
 
-    // Somebody else ends the session.
+    // Another client destroys the session.
     let mut first = Running::start("lock", &mut lock(&machine, &["a", &script]));
     eventually(PATIENCE, "the command runs", || has("begin"));
     first.signal(Signal::SIGHUP);
-    eventually(PATIENCE, "the command hears the signal", || has("hup"));
+    eventually(PATIENCE, "the command receives the signal", || has("hup"));
     let session = session_of(&machine, "a/.lock").unwrap();
     let (code, _, errors) = machine.command(&["lock", "-try=300ms", "a", "true"]);
     assert_eq!((code, errors.as_str()), (1, "Shutdown triggered or timeout during lock acquisition\n"));
@@ -88,7 +92,7 @@ fn a_lock_ends_its_command_with_its_session_and_hands_signals_on() {
     assert_eq!(first.exit_code(PATIENCE), Some(1));
     assert!(has("term").is_some());
 
-    // A signal ends `lock`, and the command before it.
+    // On SIGTERM, `lock` stops the command and then exits.
     fs::remove_file(&log).unwrap();
     let mut second = Running::start("lock", &mut lock(&machine, &["b", &script]));
     eventually(PATIENCE, "the command runs", || has("begin"));
@@ -96,16 +100,16 @@ fn a_lock_ends_its_command_with_its_session_and_hands_signals_on() {
     assert_eq!(second.exit_code(PATIENCE), Some(0));
     assert!(has("term").is_some());
 
-    // Nobody renews the session of a `lock` that was killed.
+    // A killed `lock` cannot renew its session, so its command must stop too.
     fs::remove_file(&log).unwrap();
     let mut third = Running::start("lock", &mut lock(&machine, &["c", &script]));
     eventually(PATIENCE, "the command runs", || has("begin"));
     third.kill();
-    eventually(PATIENCE, "the command ends with `lock`", || has("term"));
+    eventually(PATIENCE, "the command stops when `lock` is killed", || has("term"));
 }
 
 #[test]
-fn lock_says_what_consul_says() {
+fn lock_messages_and_exit_statuses_match_consul() {
     let machine = machine(&[]);
     assert!(machine.put("/v1/kv/taken/.lock", "mine"));
     let cases: [(&[&str], i32, &str); 9] = [
@@ -130,26 +134,26 @@ fn lock_says_what_consul_says() {
 }
 
 #[test]
-fn a_watch_that_starts_before_there_is_a_leader_waits_for_one() {
+fn watch_started_without_a_leader_waits_for_one() {
     let flags = ["-server", "-bootstrap-expect", "2"];
     let first = Machine::agent("m1", &flags).started();
-    eventually(PATIENCE, "the agent answers", || first.get("/v1/status/leader"));
+    eventually(PATIENCE, "the agent responds", || first.get("/v1/status/leader"));
     let folder = tempfile::tempdir().unwrap();
     let (log, errors) = (folder.path().join("log"), folder.path().join("errors"));
     let mut watch = corediscover();
     watch.args(["watch", "-type=key", "-key=a", &format!("cat >> '{}'", log.display())]);
     watch.env("CONSUL_HTTP_ADDR", first.socket(8500).to_string()).stderr(fs::File::create(&errors).unwrap());
     let _running = Running::start("watch", &mut watch);
-    eventually(PATIENCE, "it says what is missing", || {
+    eventually(PATIENCE, "the watch reports that there is no leader", || {
         fs::read_to_string(&errors).unwrap().contains("No cluster leader").then_some(())
     });
     let join = first.address.to_string();
     let _second = Machine::agent("m2", &[&flags[..], &["-retry-join", &join]].concat()).started();
-    eventually(PATIENCE, "the command hears of the key", || (lines(&log) == ["null"]).then_some(()));
+    eventually(PATIENCE, "the handler runs for the missing key", || (lines(&log) == ["null"]).then_some(()));
 }
 
 #[test]
-fn as_many_as_the_limit_allows_run_at_the_same_time() {
+fn semaphore_runs_as_many_commands_at_once_as_its_limit() {
     let machine = machine(&[]);
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("log");
@@ -168,7 +172,7 @@ fn as_many_as_the_limit_allows_run_at_the_same_time() {
     });
     let count = |word: &str| lines(&log).iter().filter(|line| *line == word).count();
     for ended in 0..5_usize {
-        eventually(PATIENCE, "every free place is taken", || {
+        eventually(PATIENCE, "every free slot is taken", || {
             (count("end") == ended && count("begin") >= (ended + 2).min(5)).then_some(())
         });
         fs::File::create(&permit).unwrap();
@@ -185,7 +189,7 @@ fn as_many_as_the_limit_allows_run_at_the_same_time() {
 }
 
 #[test]
-fn holders_at_the_same_time_have_different_tokens_and_later_ones_greater_tokens() {
+fn semaphore_fencing_tokens_are_unique_and_increasing() {
     let machine = machine(&[]);
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("log");
@@ -193,10 +197,10 @@ fn holders_at_the_same_time_have_different_tokens_and_later_ones_greater_tokens(
     let write_list = |sessions: &[String]| {
         let holders: BTreeMap<&String, bool> = sessions.iter().map(|session| (session, true)).collect();
         let list = serde_json::json!({ "Limit": 2, "Holders": holders });
-        // The flags by which Consul's clients know a semaphore.
+        // Consul clients recognize a semaphore by this flags value.
         assert!(machine.put("/v1/kv/job/.lock?flags=16210313421097356768", &list.to_string()));
     };
-    // Both places are taken.
+    // Occupy both slots.
     let taken = [(); 2].map(|()| {
         let (_, _, created) = machine.request("PUT", "/v1/session/create", br#"{"NodeChecks":[]}"#).unwrap();
         let created: serde_json::Value = serde_json::from_slice(&created).unwrap();
@@ -207,14 +211,14 @@ fn holders_at_the_same_time_have_different_tokens_and_later_ones_greater_tokens(
     write_list(&taken);
     let mut all =
         [(); 2].map(|()| Running::start("lock", &mut lock(&machine, &["-n=2", "job", script.as_str()])));
-    let waiting = eventually(PATIENCE, "two wait", || {
+    let waiting = eventually(PATIENCE, "two contenders are waiting", || {
         let keys = machine.get("/v1/kv/job/?recurse")?;
         let sessions = keys.as_array()?.iter().filter_map(|key| key["Session"].as_str());
         let others: Vec<String> =
             sessions.map(str::to_owned).filter(|session| !taken.contains(session)).collect();
         (others.len() == 2).then_some(others)
     });
-    // Both enter before either of them looks.
+    // Admit both contenders in one write, before either of them reads the holder list again.
     write_list(&waiting);
     for one in &mut all {
         assert_eq!(one.exit_code(PATIENCE), Some(0));
@@ -226,10 +230,10 @@ fn holders_at_the_same_time_have_different_tokens_and_later_ones_greater_tokens(
 }
 
 #[test]
-fn a_machine_that_only_seems_dead_keeps_its_lock_until_its_command_has_ended() {
+fn machine_falsely_marked_failed_keeps_its_lock_until_the_command_exits() {
     let machine = machine(&[]);
     let session = |behavior: &str| {
-        eventually(PATIENCE, &format!("there is a session that ends with {behavior}"), || {
+        eventually(PATIENCE, &format!("there is a session with behavior {behavior}"), || {
             let sessions = machine.get("/v1/session/list")?;
             sessions.as_array()?.iter().find(|session| session["Behavior"] == behavior).cloned()
         })
@@ -242,15 +246,15 @@ fn a_machine_that_only_seems_dead_keeps_its_lock_until_its_command_has_ended() {
         "Check": { "CheckID": "serfHealth", "Name": "Serf Health Status", "Status": "critical" },
     });
     assert!(machine.put("/v1/catalog/register", &dead.to_string()));
-    // Its place would be free at once, and the command still runs.
+    // The semaphore session must survive: otherwise its slot would be freed while the command still runs.
     let sessions = machine.get("/v1/session/list").unwrap();
     assert!(sessions.as_array().unwrap().iter().any(|session| session["ID"] == several["ID"]), "{sessions}");
-    // 15 s without a renewal, and 5 s for a command that does not end by itself.
+    // The lock delay covers 15 s without a renewal, plus 5 s for a command that does not exit by itself.
     assert_eq!(alone["LockDelay"], 20_000_000_000_u64);
 }
 
 #[test]
-fn watches_of_the_configuration_run_their_handlers_and_follow_a_reload() {
+fn configured_watches_run_their_handlers_and_are_updated_on_reload() {
     let folder = tempfile::tempdir().unwrap();
     let (file, log) = (folder.path().join("watches.json"), folder.path().join("log"));
     let configure = |key: &str| {
@@ -261,30 +265,30 @@ fn watches_of_the_configuration_run_their_handlers_and_follow_a_reload() {
     configure("a");
     let machine = machine(&["-config-file", file.to_str().unwrap()]);
     let has = |part: &str| lines(&log).iter().any(|line| line.contains(part)).then_some(());
-    eventually(PATIENCE, "the handler hears that there is no key", || has(" null"));
+    eventually(PATIENCE, "the handler receives null for the missing key", || has(" null"));
     assert!(machine.put("/v1/kv/a", "one"));
-    eventually(PATIENCE, "the handler hears of the key", || has("\"Value\":\"b25l\""));
+    eventually(PATIENCE, "the handler receives the KV entry", || has("\"Value\":\"b25l\""));
     configure("b");
     assert!(machine.put("/v1/agent/reload", ""));
     assert!(machine.put("/v1/kv/b", "two"));
     eventually(PATIENCE, "the new watch runs", || has("\"Value\":\"dHdv\""));
     assert!(machine.put("/v1/kv/a", "three"));
     assert!(machine.put("/v1/kv/b", "four"));
-    eventually(PATIENCE, "the new watch goes on", || has("\"Value\":\"Zm91cg==\""));
-    assert!(has("\"Value\":\"dGhyZWU=\"").is_none(), "the old watch has ended");
+    eventually(PATIENCE, "the new watch keeps running", || has("\"Value\":\"Zm91cg==\""));
+    assert!(has("\"Value\":\"dGhyZWU=\"").is_none(), "the old watch must have stopped");
 }
 
-/// Writes a program that people on this machine can run.
-fn program(machine: &Machine, name: &str, text: &str) {
+/// Writes an executable script to the machine's home directory.
+fn write_script(machine: &Machine, name: &str, text: &str) {
     let path = machine.home().join(name);
     corediscover::host::files::write_atomic(&path, text.as_bytes(), 0o700).unwrap();
 }
 
 #[test]
-fn the_manuals_commands_run_under_their_locks() {
+fn documented_lock_commands_run_under_their_locks() {
     let machine = machine(&[]);
-    program(&machine, "backup.sh", "#!/bin/sh\necho backup >> runs\n");
-    program(&machine, "convert.sh", "#!/bin/sh\necho convert >> runs\n");
+    write_script(&machine, "backup.sh", "#!/bin/sh\necho backup >> runs\n");
+    write_script(&machine, "convert.sh", "#!/bin/sh\necho convert >> runs\n");
     let [backup, patient, convert] = manual::lines("Locks");
     for line in [backup, patient, convert] {
         let (code, _, errors) = machine.types(&line);
@@ -294,7 +298,7 @@ fn the_manuals_commands_run_under_their_locks() {
 }
 
 #[test]
-fn the_manuals_watches_tell_changes_to_a_command_and_to_a_url() {
+fn documented_watches_send_changes_to_a_command_and_a_url() {
     let machine = machine(&[]);
     let [now, follow, hook] = manual::lines("Watches");
     assert!(machine.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 8001}"#));
@@ -302,18 +306,18 @@ fn the_manuals_watches_tell_changes_to_a_command_and_to_a_url() {
         let (code, text, _) = machine.types(&now);
         (code == 0 && text.contains("8001")).then_some(())
     });
-    program(&machine, "write-backends.sh", "#!/bin/sh\ncat >> backends\n");
-    // `exec`, so that the watch ends with this process.
+    write_script(&machine, "write-backends.sh", "#!/bin/sh\ncat >> backends\n");
+    // Use `exec`, so that killing this process stops the watch.
     let watch = Running::start("watch", &mut machine.shell(&format!("exec {follow}")));
-    let hears = |port: &str| {
-        eventually(PATIENCE, "the command hears of the service", || {
+    let wait_for_port = |port: &str| {
+        eventually(PATIENCE, "the handler receives the service", || {
             let text = fs::read_to_string(machine.home().join("backends")).ok()?;
             text.contains(port).then_some(())
         });
     };
-    hears("8001");
+    wait_for_port("8001");
     assert!(machine.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 8002}"#));
-    hears("8002");
+    wait_for_port("8002");
     drop(watch);
 
     assert!(machine.put("/v1/kv/app/mode", "one"));
@@ -337,7 +341,7 @@ fn the_manuals_watches_tell_changes_to_a_command_and_to_a_url() {
 }
 
 #[test]
-fn cached_answers_tell_their_age() {
+fn cached_responses_have_cache_and_age_headers() {
     let machine = machine(&[]);
     for path in [
         "/v1/catalog/datacenters",

@@ -1,5 +1,5 @@
-//! Damaged disks and full disks.
-#![allow(clippy::disallowed_methods, reason = "what a crash would leave of a test's files does not matter")]
+//! Tests how a server handles corrupt data on disk and a full disk.
+#![allow(clippy::disallowed_methods, reason = "test files need not survive a crash")]
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -7,15 +7,15 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{nothing_is_lost, server};
+use super::{assert_data_intact, server};
 use crate::support::etcd::Etcd;
 use crate::support::eventually;
 use crate::support::machine::{Machine, PATIENCE, formed, request};
 
-/// Size of the disk that is filled: little more than the first segments of the log.
+/// Size of the disk that the tests fill: slightly more than the first segments of the Raft log.
 const SMALL_DISK_BYTES: u32 = 40 << 20;
 
-/// The only log segment of the machine.
+/// The path of the machine's only Raft log segment.
 fn segment(machine: &Machine) -> PathBuf {
     let folder = machine.data().join("raft/log");
     let mut files: Vec<PathBuf> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -23,13 +23,13 @@ fn segment(machine: &Machine) -> PathBuf {
     files.remove(0)
 }
 
-/// The position after the last byte that is not zero.
+/// The position of the last non-zero byte.
 fn end_of(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).unwrap()
 }
 
 #[test]
-fn damage_in_the_log_is_refused_with_file_and_offset_and_a_torn_end_is_cut() {
+fn rejects_corrupt_log_with_file_and_offset_but_truncates_torn_tail() {
     let mut machine = server();
     for number in 0..50 {
         assert!(machine.put(&format!("/v1/kv/k{number}"), "some value that is stored"));
@@ -57,31 +57,31 @@ fn damage_in_the_log_is_refused_with_file_and_offset_and_a_torn_end_is_cut() {
     }
     assert_eq!(fs::read(&path).unwrap(), whole, "a damaged file must not be changed");
 
-    // The log of another machine is refused, so that a data directory cannot be combined from two.
+    // The server rejects another node's log, so data directories of two machines cannot be mixed.
     let incarnation = machine.data().join("incarnation");
     let own = fs::read(&incarnation).unwrap();
     fs::write(&incarnation, "0b6c1f0e-5df3-4a55-9a0b-1f6f1e0a7c11\n").unwrap();
     machine.start();
     assert_eq!(machine.ended(), Some(1));
-    assert!(machine.log().contains("is that of node"), "{}", machine.log());
+    assert!(machine.log().contains("belongs to node"), "{}", machine.log());
     fs::write(&incarnation, own).unwrap();
 
-    // A power failure leaves half a frame at the end, which was never confirmed.
+    // Simulate a power failure that leaves a partial, unacknowledged frame at the end of the log.
     let end = end_of(&fs::read(&path).unwrap());
     file.write_all_at(&[40, 0, 0, 0, 1, 2, 3, 4, 5], (end as u64 + 8) & !7).unwrap();
-    // Unreadable files of the local state are renamed and logged.
+    // The agent renames unreadable local state files and logs their names.
     let service = machine.data().join("services/broken.json");
     fs::write(&service, "{").unwrap();
     machine.start();
     formed(&[&machine], 1);
-    nothing_is_lost(&machine);
+    assert_data_intact(&machine);
     assert!(machine.get("/v1/kv/k49").is_some());
     let log = machine.log();
     assert!(log.contains(&service.display().to_string()) && log.contains("set aside"), "{log}");
     assert!(!service.exists());
 }
 
-/// A small file system, unmounted at the end.
+/// A small tmpfs that is unmounted on drop.
 pub(super) struct Disk(pub(super) PathBuf);
 
 impl Disk {
@@ -93,7 +93,7 @@ impl Disk {
             .arg(folder)
             .status()
             .unwrap();
-        assert!(status.success(), "the tests of a full disk need root: they mount a tmpfs");
+        assert!(status.success(), "cannot mount a tmpfs: the full-disk tests need root");
         Self(folder.to_owned())
     }
 
@@ -119,21 +119,21 @@ impl Drop for Disk {
 }
 
 #[test]
-fn a_full_disk_refuses_writes_and_loses_no_confirmed_one() {
+fn full_disk_rejects_writes_and_loses_no_acknowledged_write() {
     let mut machine = Machine::agent("m1", &["-server", "-bootstrap"]);
     let disk = Disk::mount(&machine.data(), SMALL_DISK_BYTES, "mode=700");
     machine.start();
     formed(&[&machine], 1);
     assert!(machine.put("/v1/agent/service/register", r#"{"Name": "before", "Port": 80}"#));
     assert!(machine.put("/v1/kv/before", "value"));
-    nothing_is_lost(&machine);
+    assert_data_intact(&machine);
     disk.fill();
 
-    // A registration must be saved on this machine: it is refused, and the agent keeps running.
+    // A registration must be saved on this machine, so it is rejected. The agent keeps running.
     let body = br#"{"Name": "during", "Port": 81}"#;
     let ask = |body: &[u8]| {
         let answer = machine.request("PUT", "/v1/agent/service/register", body);
-        let (status, _, text) = answer.unwrap_or_else(|| panic!("no answer: {}", machine.log()));
+        let (status, _, text) = answer.unwrap_or_else(|| panic!("no response: {}", machine.log()));
         (status, String::from_utf8(text).unwrap())
     };
     let (status, text) = ask(body);
@@ -141,17 +141,17 @@ fn a_full_disk_refuses_writes_and_loses_no_confirmed_one() {
     assert!(text.contains("during") && text.contains("No space left on device"), "{text}");
     assert_eq!(ask(br#"{"Name": "before", "Port": 99}"#).0, 500);
     assert!(machine.is_alive());
-    nothing_is_lost(&machine);
+    assert_data_intact(&machine);
     let services = machine.get("/v1/agent/services").unwrap();
     assert!(services["during"].is_null() && services["before"]["Port"] == 80, "{services}");
 
-    // With free space it works again without a restart.
+    // Once space is freed, registration works again without a restart.
     disk.make_room();
     assert!(machine.put("/v1/agent/service/register", r#"{"Name": "during", "Port": 81}"#));
     disk.fill();
 
-    // The log has preallocated space. When that is nearly used up, writes of keys are refused with the reason, and
-    // the server keeps running.
+    // The Raft log has preallocated space. When it is nearly used up, KV writes are rejected with an
+    // explanation, and the server keeps running.
     let value = vec![b'x'; 400_000];
     let mut kept = Vec::new();
     let mut refused = String::new();
@@ -167,17 +167,17 @@ fn a_full_disk_refuses_writes_and_loses_no_confirmed_one() {
         }
     }
     assert!(!kept.is_empty(), "the preallocated space must be used");
-    for word in ["the disk of server m1 is full", "nothing acknowledged is lost", "make room in "] {
+    for word in ["the disk of server m1 is full", "no acknowledged write is lost", "free up space in "] {
         assert!(refused.contains(word), "`{word}` is not in: {refused}");
     }
 
-    // It still leads and serves reads, and reports the problem in the catalog and in `status`.
-    nothing_is_lost(&machine);
+    // The server still leads and serves reads. It reports the problem in the catalog and in `status`.
+    assert_data_intact(&machine);
     for mode in ["", "&stale", "&consistent"] {
         let (status, body) = machine.read(&format!("{}?raw{mode}", kept[0]));
         assert!(status == 200 && body == value, "mode `{mode}`");
     }
-    until("the catalog says that the disk is full", || {
+    until("the catalog has a warning about the full disk", || {
         let checks = machine.get("/v1/health/state/warning")?;
         let check = checks.as_array()?.iter().find(|check| check["CheckID"] == "serverStorage")?;
         let said = check["Output"].as_str()?.contains("the disk of server m1 is full");
@@ -187,32 +187,32 @@ fn a_full_disk_refuses_writes_and_loses_no_confirmed_one() {
     assert!(screen.contains("warning: the disk of server m1 is full"), "{screen}");
     assert!(machine.is_alive());
 
-    // After a restart on the full disk its data and role are unchanged.
+    // A restart on the full disk changes neither the server's data nor its role.
     machine.kill();
     machine.start();
     formed(&[&machine], 1);
-    nothing_is_lost(&machine);
-    until("it knows that its disk is full", || {
+    assert_data_intact(&machine);
+    until("`status` reports the full disk", || {
         status_of(&machine).contains("the disk of server m1 is full").then_some(())
     });
 
-    // With free space everything works again without a restart, and the warnings disappear.
+    // Once space is freed, writes work again without a restart and the warnings disappear.
     disk.make_room();
-    until("keys are written again", || machine.put_once("/v1/kv/after", "works").then_some(()));
+    until("KV writes succeed again", || machine.put_once("/v1/kv/after", "works").then_some(()));
     until("the warnings are gone", || {
         let checks = machine.get("/v1/health/state/warning")?;
         (checks.as_array()?.is_empty() && !status_of(&machine).contains("warning: the disk")).then_some(())
     });
     for path in &kept {
         let (status, body) = machine.read(&format!("{path}?raw"));
-        assert!(status == 200 && body == value, "{path} was acknowledged");
+        assert!(status == 200 && body == value, "the acknowledged write to {path} was lost");
     }
-    nothing_is_lost(&machine);
+    assert_data_intact(&machine);
     assert_eq!(machine.get("/v1/agent/services").unwrap()["during"]["Port"], 81);
 }
 
 #[test]
-fn a_leader_with_a_full_disk_hands_over_and_recovers_with_free_space() {
+fn leader_with_full_disk_transfers_leadership_and_recovers_when_space_is_freed() {
     let etcd = Etcd::start();
     let mut machines: Vec<Machine> =
         (1..=3).map(|number| Machine::bootstrap(&format!("m{number}"), &etcd.url(), 3)).collect();
@@ -225,7 +225,7 @@ fn a_leader_with_a_full_disk_hands_over_and_recovers_with_free_space() {
     let (full, disk, other) = (all[full], &disks[full], all[(full + 1) % 3]);
     disk.fill();
 
-    // Clients of another machine only have to wait while the leadership changes.
+    // Writes through another machine are delayed by the leader change, but do not fail.
     let value = vec![b'x'; 400_000];
     let mut kept = Vec::new();
     let mut write = || {
@@ -236,28 +236,28 @@ fn a_leader_with_a_full_disk_hands_over_and_recovers_with_free_space() {
         kept.len()
     };
     while other.leader().is_none_or(|now| now == leader) {
-        assert!(write() < 60, "the leader does not step down");
+        assert!(write() < 60, "the leader did not step down");
     }
     until("the others agree on another leader", || {
         let now = other.leader().filter(|now| *now != leader)?;
         all.iter().all(|machine| machine.leader().as_ref() == Some(&now)).then_some(())
     });
-    // More data than fits on the full disk.
+    // Write more data than fits on the full disk.
     for _ in 0..15 {
         write();
     }
     let stale = full.request("GET", &format!("{}?raw&stale", kept[0]), b"").unwrap();
-    assert!(stale.0 == 200 && stale.2 == value, "it still reads");
+    assert!(stale.0 == 200 && stale.2 == value, "the full server must still serve stale reads");
     let fresh = full.read(&format!("{}?raw", kept[kept.len() - 1]));
-    assert!(fresh.0 == 200 && fresh.1 == value, "through the leader too");
-    until("everybody hears of the full disk", || {
+    assert!(fresh.0 == 200 && fresh.1 == value, "the full server must forward reads to the leader");
+    until("every machine reports the full disk", || {
         let text = format!("warning: the disk of server {} is full", full.name);
         all.iter().all(|machine| status_of(machine).contains(&text)).then_some(())
     });
     assert!(!full.dig(&["consul.service.consul"]).is_empty());
 
     disk.make_room();
-    until("it has caught up by itself", || {
+    until("the server catches up without a restart", || {
         let (status, _, body) = full.request("GET", &format!("{}?raw&stale", kept[kept.len() - 1]), b"")?;
         (status == 200 && body == value).then_some(())
     });
@@ -267,7 +267,7 @@ fn a_leader_with_a_full_disk_hands_over_and_recovers_with_free_space() {
     for machine in &all {
         for path in &kept {
             let (status, body) = machine.read(&format!("{path}?raw"));
-            assert!(status == 200 && body == value, "{path} was acknowledged");
+            assert!(status == 200 && body == value, "the acknowledged write to {path} was lost");
         }
     }
     assert!(machines.iter_mut().all(Machine::is_alive));

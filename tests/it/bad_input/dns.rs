@@ -1,10 +1,10 @@
-//! Random data on the ports for DNS, gossip and RPC.
+//! Sends malformed and random data to the DNS, gossip and RPC ports.
 
 use std::io::Write as _;
 use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
 
-use super::{nothing_is_lost, server};
+use super::{assert_data_intact, server};
 use crate::support::machine::{Machine, PATIENCE};
 use crate::support::{eventually, loopback};
 
@@ -12,10 +12,10 @@ use crate::support::{eventually, loopback};
 const NOISE: usize = 2000;
 /// Interval after which a query that may have been dropped is sent again.
 const RESEND_INTERVAL: Duration = Duration::from_secs(1);
-/// Time to wait for an answer that need not come. If it comes later, the test can only miss a fault.
+/// How long to wait for an optional answer. A later answer can hide a bug, but cannot fail the test.
 const OPTIONAL_ANSWER_WAIT: Duration = Duration::from_millis(500);
 
-/// Deterministic pseudo-random numbers.
+/// A deterministic pseudo-random number generator.
 struct Noise(u64);
 
 impl Noise {
@@ -43,7 +43,7 @@ fn malformed_dns_queries_do_not_affect_valid_ones() {
     socket.set_read_timeout(Some(RESEND_INTERVAL)).unwrap();
     let good = question(b"\x06before\x07service\x06consul\0");
 
-    // Each must get FORMERR or no answer; a valid query after it must be answered.
+    // Each of these must get FORMERR or no answer, and a valid query sent afterwards must be answered.
     let label = |length: u8| [&[length][..], &vec![b'a'; usize::from(length)]].concat();
     let long_name = [label(63).repeat(5), vec![0]].concat();
     let bad: Vec<Vec<u8>> = vec![
@@ -62,7 +62,7 @@ fn malformed_dns_queries_do_not_affect_valid_ones() {
         [&[0x12, 0x34, 1, 0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff][..], &good[12..]].concat(),
         [&[0x12, 0x34, 1, 0, 0, 1, 0, 0, 0, 0, 0, 2][..], &good[12..], b"\0\0\x29\x04\xd0\0\0\0\0\0\xff"]
             .concat(),
-        // An answer that belongs to no query.
+        // An unsolicited response.
         [&[0x12, 0x34, 0x81, 0x80][..], &good[4..]].concat(),
         vec![0xff; 1500],
         vec![0; 4000],
@@ -85,24 +85,27 @@ fn malformed_dns_queries_do_not_affect_valid_ones() {
     let mut marked = good.clone();
     marked[..2].copy_from_slice(&[0xbe, 0xef]);
     let mut reply = [0; 4096];
-    let answered = eventually(PATIENCE, "the good question behind the noise is answered", || {
-        // Some datagrams may have got FORMERR, and a full queue may have dropped the query.
+    let answered = eventually(PATIENCE, "a valid query after the random data is answered", || {
+        // Earlier datagrams may have received FORMERR, and a full queue may have dropped the query.
         socket.send(&marked).unwrap();
         let length = socket.recv(&mut reply).ok()?;
         (reply[..2] == [0xbe, 0xef] && length > 12).then_some(length)
     });
     assert_eq!((reply[3] & 15, reply[7], answered > marked.len()), (0, 1, true), "{:?}", &reply[..answered]);
     for name in [&b"\xc0\x0c"[..], b"\x01a\xc0\x0c", b"\xc0\xff"] {
-        let answer = alone(&machine, &question(name), OPTIONAL_ANSWER_WAIT);
+        let answer = response_code(&machine, &question(name), OPTIONAL_ANSWER_WAIT);
         assert!(answer.is_none_or(|code| code == 1), "{name:?}: {answer:?}");
     }
     let (updates, notify) =
         ([&good[..2], &[0x28, 0], &good[4..]].concat(), [&good[..2], &[0x20, 0], &good[4..]].concat());
     for other in [updates, notify] {
-        assert!(matches!(alone(&machine, &other, PATIENCE), Some(4 | 5)), "NOTIMP or REFUSED");
+        assert!(
+            matches!(response_code(&machine, &other, PATIENCE), Some(4 | 5)),
+            "expected NOTIMP or REFUSED"
+        );
     }
 
-    // Over TCP: wrong lengths, incomplete lengths, nothing, random data, and early closing.
+    // Over TCP: wrong or incomplete length prefixes, no data, random data, and connections closed early.
     let mut open = Vec::new();
     for start in [&b"\xff\xff"[..], b"\x00", b"", b"\x00\x1d\x12\x34", b"\x00\x00", b"\x00\x05hello"]
         .iter()
@@ -115,7 +118,7 @@ fn malformed_dns_queries_do_not_affect_valid_ones() {
     }
     let mut stream = TcpStream::connect(machine.socket(8600)).unwrap();
     stream.write_all(&[&[0xff, 0xff][..], &noise.bytes(65_535)].concat()).unwrap();
-    nothing_is_lost(&machine);
+    assert_data_intact(&machine);
     assert_eq!(machine.dig(&["+tcp", "before.service.consul"]), [machine.address.to_string()]);
     drop(open);
 
@@ -139,16 +142,16 @@ fn malformed_dns_queries_do_not_affect_valid_ones() {
             let _closed_early = stream.write_all(&start).is_err();
             kept.push(stream);
         }
-        nothing_is_lost(&machine);
+        assert_data_intact(&machine);
     }
     let members = machine.get("/v1/agent/members").unwrap();
     assert_eq!(members.as_array().unwrap().len(), 1, "{members}");
     assert!(!machine.log().contains("panicked"), "{}", machine.log());
 }
 
-/// The response code for one datagram, or `None` if it has no answer `grace` after the valid query behind it was
-/// answered.
-fn alone(machine: &Machine, datagram: &[u8], grace: Duration) -> Option<u8> {
+/// Sends `datagram` followed by a valid query, and returns the response code for `datagram`. Returns `None`
+/// if no second response arrives within `grace` of the first.
+fn response_code(machine: &Machine, datagram: &[u8], grace: Duration) -> Option<u8> {
     let socket = UdpSocket::bind((loopback(), 0)).unwrap();
     socket.connect(machine.socket(8600)).unwrap();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -156,7 +159,7 @@ fn alone(machine: &Machine, datagram: &[u8], grace: Duration) -> Option<u8> {
     marked[..2].copy_from_slice(&[0xbe, 0xef]);
     socket.send(datagram).unwrap();
     let mut reply = [0; 4096];
-    // All datagrams of one socket go to the same worker, which may answer the unusual one later.
+    // All datagrams from one socket go to the same worker, which may answer the valid query first.
     socket.send(&marked).unwrap();
     let mut code = None;
     for wait in [PATIENCE, grace] {

@@ -1,4 +1,4 @@
-//! Invalid HTTP requests and misbehaving connections.
+//! Tests the HTTP API with invalid requests and misbehaving connections.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::{nothing_is_lost, server};
+use super::{assert_data_intact, server};
 use crate::support::machine::{Machine, PATIENCE};
 
-/// Sends raw bytes; returns the response until the server closes the connection or `wait` has passed.
+/// Sends raw bytes and reads the response until the server closes the connection or `wait` has passed.
 fn send(machine: &Machine, bytes: &[u8], wait: Duration) -> String {
     let mut stream = TcpStream::connect(machine.socket(8500)).unwrap();
     stream.set_read_timeout(Some(wait)).unwrap();
@@ -23,7 +23,7 @@ fn send(machine: &Machine, bytes: &[u8], wait: Duration) -> String {
 
 const REGISTER: &str = "/v1/agent/service/register";
 const DECODE: &str = "Request decode failed: ";
-/// Method, path, body, expected status, and expected text in the answer.
+/// Method, path, body, expected status, and a string that the response must contain.
 const BAD_REQUESTS: &[(&str, &str, &str, u16, &str)] = &[
     (
         "PUT",
@@ -123,7 +123,7 @@ const BAD_REQUESTS: &[(&str, &str, &str, u16, &str)] = &[
 ];
 
 #[test]
-fn bad_requests_get_a_status_and_a_reason() {
+fn bad_requests_get_an_error_status_and_message() {
     let machine = server();
     let deep = "[".repeat(100_000);
     let deep = [("PUT", REGISTER, deep.as_str(), 400, DECODE)];
@@ -135,11 +135,11 @@ fn bad_requests_get_a_status_and_a_reason() {
         assert!(answer.starts_with(text) || answer.contains(text), "{method} {path} {shown}: {answer}");
         assert_eq!(*status == 405, head.contains("\r\nallow: options,"), "{method} {path}: {head}");
     }
-    nothing_is_lost(&machine);
+    assert_data_intact(&machine);
 }
 
 #[test]
-fn too_large_bodies_are_refused_with_and_without_content_length() {
+fn rejects_oversized_bodies_with_and_without_content_length() {
     let machine = server();
     let large = vec![b'x'; 600_000];
     let (status, _, answer) = machine.request("PUT", "/v1/kv/big", &large).unwrap();
@@ -165,13 +165,13 @@ fn too_large_bodies_are_refused_with_and_without_content_length() {
     let mut answer = String::new();
     let _reset = stream.read_to_string(&mut answer).is_err();
     assert!(answer.is_empty() || answer.starts_with("HTTP/1.1 4"), "{answer}");
-    nothing_is_lost(&machine);
+    assert_data_intact(&machine);
 }
 
 #[test]
 fn malformed_slow_and_broken_connections_do_not_affect_the_server() {
     let machine = server();
-    // Incomplete requests that never continue, on as many connections as one client may have.
+    // Open as many connections as one client may have, each with a request that is never completed.
     let starts: [&[u8]; 4] = [
         b"",
         b"GET /v1/kv/a HTTP/1.1\r\nHost: ",
@@ -184,7 +184,7 @@ fn malformed_slow_and_broken_connections_do_not_affect_the_server() {
         stream.write_all(start).unwrap();
         slow.push(stream);
     }
-    nothing_is_lost(&machine);
+    assert_data_intact(&machine);
 
     let bad: &[(&[u8], &str)] = &[
         (b"GARBAGE\r\n\r\n", "HTTP/1.1 400 "),
@@ -214,12 +214,12 @@ fn malformed_slow_and_broken_connections_do_not_affect_the_server() {
     let path = format!("/v1/catalog/nodes?{}", "a=b&".repeat(300));
     assert_eq!(machine.request("GET", &path, b"").unwrap().0, 400);
 
-    // Data after a valid request must not change its answer.
+    // Garbage after a valid request must not change the response to that request.
     let text =
         send(&machine, b"GET /v1/status/leader HTTP/1.1\r\nHost: a\r\n\r\n\0\x01garbage\r\n\r\n", PATIENCE);
     assert!(text.starts_with("HTTP/1.1 200 ") && text.contains(":8300\""), "{text}");
     assert_eq!(text.matches("HTTP/1.1 200 ").count(), 1, "{text}");
-    // Several requests in one packet are answered in order.
+    // Pipelined requests get their responses in order.
     let text = send(
         &machine,
         b"PUT /v1/kv/p HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\n\r\noneGET /v1/kv/p?raw HTTP/1.1\r\nHost: a\r\n\r\nGET \
@@ -229,14 +229,14 @@ fn malformed_slow_and_broken_connections_do_not_affect_the_server() {
     let statuses: Vec<&str> = text.split("HTTP/1.1 ").skip(1).map(|answer| &answer[..3]).collect();
     assert_eq!(statuses, ["200", "200", "404"], "{text}");
     assert!(text.contains("\r\n\r\none"), "{text}");
-    // Clients that disconnect in the middle of an answer.
+    // Clients that disconnect during a blocking query.
     for _ in 0..50 {
         let mut stream = TcpStream::connect(machine.socket(8500)).unwrap();
         stream
             .write_all(b"GET /v1/health/state/any?index=99999&wait=5m HTTP/1.1\r\nHost: a\r\n\r\n")
             .unwrap();
     }
-    nothing_is_lost(&machine);
+    assert_data_intact(&machine);
     assert_eq!(
         machine.request("GET", "/v1/kv/slow", b"").unwrap().0,
         404,
@@ -249,11 +249,11 @@ fn malformed_slow_and_broken_connections_do_not_affect_the_server() {
 #[test]
 fn invalid_registrations_leave_existing_services_unchanged() {
     let machine = server();
-    // Requests with invalid values are refused and change nothing.
+    // A registration with an oversized tag may be rejected, but must not affect other services.
     let nonsense = json!({ "Name": "x", "Tags": ["a".repeat(400_000)] }).to_string();
     let (status, ..) = machine.request("PUT", "/v1/agent/service/register", nonsense.as_bytes()).unwrap();
     assert!(status == 200 || status == 400, "{status}");
-    // Names that are paths or cannot be file names.
+    // Service names that look like paths or are not valid file names.
     for name in ["../../../../tmp/escape", "a/b", "é", &"n".repeat(5000), "\\\"'"] {
         let body = json!({ "Name": name, "Port": 1 }).to_string();
         let (status, _, text) =
@@ -263,5 +263,5 @@ fn invalid_registrations_leave_existing_services_unchanged() {
         assert!(services[name].is_object(), "{name}");
     }
     assert!(!Path::new("/tmp/escape.json").exists());
-    nothing_is_lost(&machine);
+    assert_data_intact(&machine);
 }

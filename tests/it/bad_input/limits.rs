@@ -1,4 +1,5 @@
-//! Small requests that could cost much memory or CPU time. Every agent here runs under a cap on both.
+//! Tests small requests that could consume a lot of memory or CPU time. All agents here run with limits on
+//! both.
 
 use std::io::{self, Read as _, Write as _};
 use std::path::Path;
@@ -11,7 +12,8 @@ use serde_json::{Value, json};
 use crate::support::machine::{Machine, PATIENCE, exchange, formed};
 use crate::support::{binary, eventually, loopback, said};
 
-/// The caps: 300 MiB of heap and stacks, and two minutes of CPU time. One copy of [`TAGS`] for each of [`CHECKS`] needs 1 GiB.
+/// Limits of 300 MiB for heap and stacks and two minutes of CPU time. Copying [`TAGS`] tags for each of
+/// [`CHECKS`] checks would take 1 GiB.
 const CAPS: [&str; 3] = ["prlimit", "--data=314572800", "--cpu=120"];
 const TAGS: usize = 20_000;
 const CHECKS: usize = 1000;
@@ -47,7 +49,7 @@ fn list(count: usize, item: impl Fn(usize) -> Value) -> Value {
     (0..count).map(item).collect()
 }
 
-/// Waits until an agent's replica has this many checks of a service.
+/// Waits until the agent's replica has `count` checks for `service`.
 #[track_caller]
 fn has_checks(machine: &Machine, service: &str, count: usize) {
     eventually(PATIENCE, &format!("{} has the checks of {service}", machine.name), || {
@@ -59,7 +61,7 @@ fn has_checks(machine: &Machine, service: &str, count: usize) {
     });
 }
 
-/// The number of tags that one check of the node `ext` shows.
+/// The number of service tags on the check `id` of the node `ext`.
 fn tags_of_check(machine: &Machine, id: &str) -> usize {
     let get = json!([{ "Check": { "Verb": "get", "Check": { "Node": "ext", "CheckID": id } } }]);
     let (_, body) = send(machine, "PUT", "/v1/txn", get.to_string().as_bytes());
@@ -68,7 +70,7 @@ fn tags_of_check(machine: &Machine, id: &str) -> usize {
 }
 
 #[test]
-fn many_tags_times_many_checks_fit_in_memory_through_restarts_and_a_restore() {
+fn many_tags_and_checks_fit_in_memory_across_restart_and_restore() {
     let mut server = server();
     let tags = list(TAGS, |_| json!("t"));
     let checks =
@@ -119,7 +121,7 @@ fn many_tags_times_many_checks_fit_in_memory_through_restarts_and_a_restore() {
 }
 
 #[test]
-fn a_large_node_is_not_repeated_for_each_of_many_instances() {
+fn rejects_responses_that_repeat_a_large_node_for_many_instances() {
     let server = server();
     let checks = list(2, |n| json!({ "CheckID": format!("c{n}"), "Output": "o".repeat(400_000) }));
     let meta = json!({ "a": "<".repeat(60_000) });
@@ -145,7 +147,7 @@ fn a_large_node_is_not_repeated_for_each_of_many_instances() {
 }
 
 #[test]
-fn registrations_over_a_limit_are_refused_with_that_limit() {
+fn rejects_registrations_over_a_limit_and_names_the_limit() {
     let server = server();
     let (long, too_long) = ("n".repeat(8000), "n".repeat(8193));
     let ttls = |count| list(count, |_| json!({ "TTL": "1h" }));
@@ -176,7 +178,7 @@ fn registrations_over_a_limit_are_refused_with_that_limit() {
 }
 
 #[test]
-fn aliases_that_follow_each_other_have_outputs_of_bounded_length() {
+fn cyclic_alias_checks_have_bounded_output() {
     let server = server();
     let checks = list(300, |_| json!({ "AliasService": "ring", "Name": "a".repeat(200) }));
     expect(&server, "PUT", AGENT, &json!({ "Name": "ring", "Checks": checks }), 200, "");
@@ -186,7 +188,7 @@ fn aliases_that_follow_each_other_have_outputs_of_bounded_length() {
 }
 
 #[test]
-fn a_transaction_with_too_large_a_result_is_refused_and_writes_nothing() {
+fn rejects_transaction_with_oversized_result_and_writes_nothing() {
     let server = server();
     for number in 0..8 {
         assert!(server.put(&format!("/v1/kv/big/{number}"), &"v".repeat(500_000)));
@@ -204,7 +206,8 @@ fn a_transaction_with_too_large_a_result_is_refused_and_writes_nothing() {
     expect(&client, "PUT", "/v1/txn", &json!([set, tree]), 200, r#""Key":"big/7""#);
 }
 
-/// A compressed archive that has one header, if any, and then 4 MiB of zeros where that header promises more.
+/// A truncated, compressed archive: an optional header, followed by 4 MiB of zeros. The header declares a
+/// larger size.
 fn archive(header: Option<(&str, tar::EntryType, u64)>) -> Vec<u8> {
     let mut file = GzEncoder::new(Vec::new(), Compression::fast());
     if let Some((name, kind, size)) = header {
@@ -217,19 +220,19 @@ fn archive(header: Option<(&str, tar::EntryType, u64)>) -> Vec<u8> {
     }
     io::copy(&mut io::repeat(0).take(4 << 20), &mut file).unwrap();
     let mut file = file.finish().unwrap();
-    // A reader that unpacks everything before it checks the headers reports the missing end instead.
+    // A reader that decompresses everything before checking the headers would report the truncation instead.
     file.truncate(file.len() - 16);
     file
 }
 
 #[test]
-fn a_snapshot_is_refused_at_its_first_bad_header() {
+fn rejects_snapshot_at_its_first_bad_header() {
     use tar::EntryType::{GNULongName, Regular, XHeader};
     let server = server();
     for (header, status, message) in [
-        (None, 500, "it needs the files meta.json, state.bin, SHA256SUMS"),
+        (None, 500, "the archive must contain the files meta.json, state.bin, SHA256SUMS"),
         (Some(("other", Regular, 1 << 29)), 500, "unexpected file \"other\""),
-        (Some(("state.bin", Regular, 1 << 29)), 500, "does not hold a catalog"),
+        (Some(("state.bin", Regular, 1 << 29)), 500, "does not contain a corediscover catalog"),
         (Some(("state.bin", Regular, 1 << 31)), 413, "the limit is 1073741824"),
         (Some(("meta.json", Regular, 1 << 29)), 413, "the limit is 1048576"),
         (Some(("name", GNULongName, 1 << 29)), 500, "exceed the limit of 1048576 bytes"),
@@ -249,7 +252,7 @@ fn a_snapshot_is_refused_at_its_first_bad_header() {
 }
 
 #[test]
-fn data_of_release_0_2_that_exceeds_the_limits_still_opens_and_syncs() {
+fn oversized_data_from_release_0_2_still_loads_and_syncs() {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/over-limits");
     let mut server = capped("m1", &["-server", "-bootstrap"]);
     let stored = flate2::read::GzDecoder::new(std::fs::File::open(fixtures.join("data.tar.gz")).unwrap());
@@ -264,7 +267,7 @@ fn data_of_release_0_2_that_exceeds_the_limits_still_opens_and_syncs() {
     };
     assert_complete();
     expect(&server, "PUT", "/v1/catalog/deregister", &json!({ "Node": "ext" }), 200, "true");
-    // The snapshot is from before the local service was registered, so the agent has to write that service again.
+    // The snapshot predates the local service, so the agent has to sync that service to the catalog again.
     let snapshot = std::fs::read(fixtures.join("wide.snap")).unwrap();
     assert_eq!(send(&server, "PUT", "/v1/snapshot", &snapshot).0, 200);
     assert_complete();

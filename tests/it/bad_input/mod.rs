@@ -1,4 +1,4 @@
-//! Invalid input must give a clear error with an exit code or status, and must not destroy anything.
+//! Tests that invalid input causes a clear error with an exit status or HTTP status, and loses no data.
 
 mod disk;
 mod dns;
@@ -12,28 +12,28 @@ use std::fs::{self, File};
 use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::{Running, corediscover, eventually};
 
-/// A server with a service that must survive all tests.
+/// Starts a server with a service and a KV entry, both of which must survive the test.
 fn server() -> Machine {
     let machine = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
     assert!(machine.put("/v1/agent/service/register", r#"{"Name": "before", "Port": 80}"#));
     assert!(machine.put("/v1/kv/before", "value"));
-    nothing_is_lost(&machine);
+    assert_data_intact(&machine);
     machine
 }
 
 #[track_caller]
-fn nothing_is_lost(machine: &Machine) {
-    eventually(PATIENCE, "the service is there", || {
+fn assert_data_intact(machine: &Machine) {
+    eventually(PATIENCE, "the service resolves in DNS", || {
         (machine.dig(&["before.service.consul"]) == [machine.address.to_string()]).then_some(())
     });
     let answer = machine.request("GET", "/v1/kv/before?raw&consistent", b"");
-    let (status, _, body) = answer.unwrap_or_else(|| panic!("no answer: {}", machine.log()));
+    let (status, _, body) = answer.unwrap_or_else(|| panic!("no response: {}", machine.log()));
     assert_eq!((status, body.as_slice()), (200, &b"value"[..]));
     assert!(machine.get("/v1/agent/services").unwrap()["before"].is_object());
 }
 
-/// Runs the program, which must fail with this exit code and these texts on stderr.
+/// Runs the binary and asserts that it exits with status `code` and prints `words` and a hint to stderr.
 #[track_caller]
 fn refused(arguments: &[&str], code: i32, words: &[&str]) {
     let folder = tempfile::tempdir().unwrap();

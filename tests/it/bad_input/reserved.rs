@@ -1,4 +1,4 @@
-//! A token for one service cannot take over the ids and names of its node, of the servers, or of other services.
+//! Tests that a service's token cannot take over the ids and names of its node, the servers or other services.
 
 use std::io::Write as _;
 
@@ -39,7 +39,7 @@ fn wait_for(machine: &Machine, path: &str, wanted: &str) {
     });
 }
 
-/// A server that denies by default, with the services `pub` and `web`.
+/// Starts a server with a default-deny ACL policy and the services `pub` and `web`.
 fn server() -> Machine {
     let mut machine = Machine::agent("m1", &["-server", "-bootstrap"]);
     let file = machine.home().join("acl.json");
@@ -112,7 +112,7 @@ fn a_service_token_cannot_take_over_reserved_or_foreign_ids() {
     expect(&machine, MANAGEMENT, CHECK, &built_in, 400, "is reserved");
     wait_for(&machine, "/v1/session/list", "holder");
 
-    // The owners keep what Consul allows them.
+    // Tokens with the right permissions can still do everything that Consul allows.
     expect(&machine, PUB, "/v1/agent/service/maintenance/pub?enable=true", &Value::Null, 200, "");
     expect(&machine, PUB, "/v1/agent/check/deregister/_service_maintenance:pub", &Value::Null, 200, "");
     expect(&machine, MANAGEMENT, SERVICE, &json!({ "ID": "consul-ui", "Name": "consul" }), 200, "");
@@ -121,7 +121,7 @@ fn a_service_token_cannot_take_over_reserved_or_foreign_ids() {
 }
 
 #[test]
-fn a_transaction_does_not_read_trees_that_the_token_may_not_read() {
+fn transaction_skips_kv_trees_that_the_token_cannot_read() {
     let machine = server();
     for key in ["closed/a", "open/a"] {
         expect(&machine, MANAGEMENT, &format!("/v1/kv/{key}"), &json!("v".repeat(500_000)), 200, "true");

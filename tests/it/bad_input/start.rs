@@ -1,5 +1,5 @@
-//! Starting an agent with bad flags, files, folders or ports, or without a reachable etcd.
-#![allow(clippy::disallowed_methods, reason = "what a crash would leave of a test's files does not matter")]
+//! Tests starting an agent with bad flags, files, directories or ports, or with an unreachable etcd.
+#![allow(clippy::disallowed_methods, reason = "test files need not survive a crash")]
 
 use std::fs::{self, File};
 use std::net::{TcpListener, UdpSocket};
@@ -8,12 +8,12 @@ use std::path::Path;
 use nix::sys::signal::Signal;
 
 use super::disk::Disk;
-use super::{nothing_is_lost, refused, server};
+use super::{assert_data_intact, refused, server};
 use crate::support::machine::{Machine, PATIENCE};
 use crate::support::{eventually, loopback};
 
 #[test]
-fn an_agent_refuses_bad_flags_and_files_with_the_reason_and_a_hint() {
+fn agent_rejects_bad_flags_and_files_with_reason_and_hint() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data").display().to_string();
     let own = loopback().to_string();
@@ -51,7 +51,7 @@ fn an_agent_refuses_bad_flags_and_files_with_the_reason_and_a_hint() {
     let named = file.display().to_string();
     for (text, code, words) in [
         (r#"{"server": tru"#, 2, &["failed to parse"][..]),
-        ("[]", 2, &["failed to parse", "a JSON object is expected"]),
+        ("[]", 2, &["failed to parse", "expected a JSON object"]),
         ("\u{0}", 2, &["failed to parse"]),
         (
             r#"{"nodename": "x", "ports": {"web": 1}, "dns_config": {"zz": 1}}"#,
@@ -63,9 +63,9 @@ fn an_agent_refuses_bad_flags_and_files_with_the_reason_and_a_hint() {
                 "invalid config key dns_config.zz",
             ],
         ),
-        (r#"{"ports": {"http": "many"}}"#, 2, &["ports.http: a whole number is expected"]),
+        (r#"{"ports": {"http": "many"}}"#, 2, &["ports.http: expected a whole number"]),
         (r#"{"encrypt": "c2VjcmV0"}"#, 2, &["encrypt has invalid key: key size must be 16, 24 or 32 bytes"]),
-        (r#"{"acl": {"default_policy": "denny"}}"#, 2, &["acl.default_policy", "not \"denny\""]),
+        (r#"{"acl": {"default_policy": "denny"}}"#, 2, &["acl.default_policy", "got \"denny\""]),
         (r#"{"service": {"name": "web", "prot": 80}}"#, 2, &["line 1: service \"web\"", "service.prot"]),
         (r#"{"check": {"name": "c", "ttl": "soon"}}"#, 2, &["check \"c\""]),
     ] {
@@ -87,7 +87,7 @@ fn an_agent_refuses_bad_flags_and_files_with_the_reason_and_a_hint() {
 }
 
 #[test]
-fn an_unusable_data_directory_is_refused_by_name() {
+fn rejects_unusable_data_directory_and_names_it() {
     let folder = tempfile::tempdir().unwrap();
     let own = loopback().to_string();
     let with = |data: &Path, words: &[&str]| {
@@ -96,10 +96,10 @@ fn an_unusable_data_directory_is_refused_by_name() {
             ["agent", "-server", "-bootstrap", "-bind", &own, "-client", &own, "-data-dir", &data];
         refused(&arguments, 1, &[&[data.as_str()], words].concat());
     };
-    with(Path::new("/proc/no/such"), &["cannot create the folder"]);
+    with(Path::new("/proc/no/such"), &["cannot create the directory"]);
     let file = folder.path().join("file");
     fs::write(&file, "").unwrap();
-    with(&file, &["cannot create the folder"]);
+    with(&file, &["cannot create the directory"]);
     let damaged = folder.path().join("damaged");
     fs::create_dir(&damaged).unwrap();
     fs::write(damaged.join("incarnation"), "not a uuid").unwrap();
@@ -123,7 +123,7 @@ fn an_unusable_data_directory_is_refused_by_name() {
 }
 
 #[test]
-fn a_port_or_data_directory_in_use_is_refused_without_harm_to_its_agent() {
+fn rejects_port_or_data_directory_in_use_without_disturbing_its_owner() {
     let first = server();
     let data = first.data().display().to_string();
     let taken = first.address.to_string();
@@ -154,23 +154,23 @@ fn a_port_or_data_directory_in_use_is_refused_without_harm_to_its_agent() {
     let address = format!("{free}:8301");
     refused(&[&usual[..], &["-data-dir", &other]].concat(), 1, &[&address, "in use"]);
     drop(socket);
-    nothing_is_lost(&first);
+    assert_data_intact(&first);
 }
 
 #[test]
-fn bootstrap_waits_for_etcd_and_names_endpoints_that_do_not_answer() {
-    // A closed port, and one that accepts connections but never answers.
+fn bootstrap_waits_for_etcd_and_logs_unresponsive_endpoints() {
+    // A closed port, and a port that accepts connections but never responds.
     let silent = TcpListener::bind((loopback(), 2379)).unwrap();
     let nobody = format!("http://{}:2379", loopback());
     let mute = format!("http://{}", silent.local_addr().unwrap());
     for etcd in [nobody, mute] {
         let mut machine = Machine::bootstrap("lonely", &etcd, 1).started();
-        eventually(PATIENCE, "it names the etcd that does not answer", || {
+        eventually(PATIENCE, "the log names the unresponsive etcd endpoint", || {
             machine.log().contains(&etcd).then_some(())
         });
         assert!(machine.is_alive());
         machine.signal(Signal::SIGINT);
         assert_eq!(machine.ended(), Some(0), "{}", machine.log());
-        assert!(!machine.data().join("raft").exists(), "nothing was begun");
+        assert!(!machine.data().join("raft").exists(), "no Raft state may be created");
     }
 }
