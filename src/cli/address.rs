@@ -5,7 +5,7 @@ use serde_json::json;
 use super::{EXIT_FAILED, EXIT_FINE, Output, Usage};
 use crate::hint::{self, fault};
 use crate::host::address;
-use crate::model::address::{AddressSource, Considered, Verdict, choose, interface_name};
+use crate::model::address::{AddressSource, CandidateAddress, Verdict, choose, interface_name};
 
 /// Arguments of `address`.
 #[derive(clap::Args)]
@@ -67,7 +67,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     }
 }
 
-fn candidate(considered: &Considered) -> serde_json::Value {
+fn candidate(considered: &CandidateAddress) -> serde_json::Value {
     let (verdict, objection) = match &considered.verdict {
         Verdict::Chosen => ("chosen", None),
         Verdict::PassedOver => ("usable", None),

@@ -16,7 +16,7 @@ use crate::bootstrap::{self, Api, CLAIM_TTL, ClaimStore, Embedded, Etcd, Setting
 use crate::hint::fault;
 use crate::host::{address, log, machine_id, timers};
 use crate::model::address::{AddressSource, Choice, interface_name};
-use crate::model::election::birth::Patience;
+use crate::model::election::birth::BootstrapTimeouts;
 use crate::model::names::MachineId;
 use crate::model::provision::endpoint::{self, Endpoint, TlsError, TlsFiles};
 use crate::model::sync::servers::SERVERS_MAX;
@@ -230,7 +230,7 @@ fn settings(args: &Args, address: IpAddr, name: String) -> anyhow::Result<Settin
         name,
         expect: args.expect,
         data_dir: args.data_dir.clone(),
-        patience: Patience::default(),
+        patience: BootstrapTimeouts::default(),
         key: None,
     })
 }

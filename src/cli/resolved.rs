@@ -16,7 +16,7 @@ use crate::model::provision::in_force::VARIABLE;
 use crate::model::provision::spec::{DnsPort, Domain};
 use crate::model::resolved::{LINK_ADDRESS, Mode, Target};
 use crate::resolved::{
-    Containers, Lookup, Restart, Status, Wanted, apply, check_bridge, remove, restore, status,
+    Containers, DesiredSetup, Lookup, Restart, Status, apply, check_bridge, remove, restore, status,
 };
 
 /// Arguments of `resolved`.
@@ -165,7 +165,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
                     RestartArg::Always => Restart::Always,
                 },
             });
-            let wanted = Wanted { mode: args.mode.into(), target: args.target.target()?, containers };
+            let wanted = DesiredSetup { mode: args.mode.into(), target: args.target.target()?, containers };
             let done = apply(&wanted)?;
             tell(&done.changes, &done.notes, output)?;
             let Target { agent, domain } = &wanted.target;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::{EXIT_FAILED, EXIT_FINE, Output};
 use crate::host::files::{MODE_PRIVATE, MODE_PUBLIC, write_atomic};
-use crate::host::tls::{Authority, Issued, Wanted, new_authority};
+use crate::host::tls::{Authority, CertificateRequest, Issued, new_authority};
 
 /// Placeholder for the domain in the default names of the CA files.
 const DOMAIN_MARK: &str = "#DOMAIN#";
@@ -153,7 +153,7 @@ fn create_certificate(args: &CertArgs, output: &mut Output) -> anyhow::Result<u8
 }
 
 /// Builds the parameters of a certificate, including the DNS names that peers expect for this `kind`.
-fn wanted(args: &CertArgs, kind: &str) -> Wanted {
+fn wanted(args: &CertArgs, kind: &str) -> CertificateRequest {
     let name = format!("{kind}.{}.{}", args.dc, args.domain);
     let mut names = args.additional_dnsname.clone();
     names.extend(args.node.as_ref().map(|node| format!("{node}.{name}")));
@@ -161,7 +161,7 @@ fn wanted(args: &CertArgs, kind: &str) -> Wanted {
     let mut addresses = args.additional_ipaddress.clone();
     // A CLI client accepts no connections.
     addresses.extend((!args.cli).then_some(IpAddr::V4(Ipv4Addr::LOCALHOST)));
-    Wanted { name, names, addresses, days: args.days }
+    CertificateRequest { name, names, addresses, days: args.days }
 }
 
 fn save(issued: &Issued, files: &[String; 2], output: &mut Output) -> anyhow::Result<u8> {

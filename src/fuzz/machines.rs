@@ -8,7 +8,7 @@ use crate::agent::rpc;
 use crate::bootstrap::etcd_v2::view_of_answer;
 use crate::bootstrap::keys::{Pair, view_of};
 use crate::bootstrap::version::Version;
-use crate::model::election::birth::Patience;
+use crate::model::election::birth::BootstrapTimeouts;
 use crate::model::election::gossip_birth::GossipEvent;
 use crate::model::election::{
     Birth, BirthRecord, Event, GossipBirth, Incarnation, LocalState, Machine, SeenServer, View,
@@ -81,7 +81,7 @@ fn see(view: &View, local: LocalState) {
         key: None,
     };
     let raft_state = local.record.as_ref().is_some_and(|record| record.formed);
-    let mut birth = Birth::new(machine, Patience::default(), local, raft_state);
+    let mut birth = Birth::new(machine, BootstrapTimeouts::default(), local, raft_state);
     birth.step(Duration::ZERO, 1, Event::Started);
     for second in 0..60_u64 {
         let now = Duration::from_secs(second);

@@ -14,7 +14,7 @@ use crate::model::catalog::{Catalog, Command, Reply};
 use crate::model::dns::Name;
 use crate::model::fleet::certificate::Certificate;
 use crate::model::fleet::examination::{Clock, together};
-use crate::model::fleet::formation::{Asked, Facts, architecture_of, plan};
+use crate::model::fleet::formation::{Facts, RequestedSettings, architecture_of, plan};
 use crate::model::fleet::known_hosts::{KnownHosts, kind_of, new_line};
 use crate::model::fleet::offers::Offers;
 use crate::model::fleet::requirements::{Requirements, glob};
@@ -251,12 +251,12 @@ pub(super) fn fleet(bytes: &[u8]) {
     black_box(together(&[], &clocks));
     let mut facts = Facts::default();
     facts.read(text);
-    drop(plan(&[facts], &Asked::default()));
+    drop(plan(&[facts], &RequestedSettings::default()));
     black_box(KnownHosts::parse(&[text]).look("host", 22, bytes));
     black_box(key_file::is_encrypted(text));
     drop(machines::parse_file(text));
     let lines = [ssh_config::parse("config", text)];
-    let asked = ssh_config::Asked { host: "web", user: None, local_user: "root" };
+    let asked = ssh_config::MatchContext { host: "web", user: None, local_user: "root" };
     black_box(ssh_config::options(&lines, &asked).lines().count());
     drop(Requirements::read("web@1.service", text));
     if let Some((pattern, name)) = text.split_once('\n') {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use corediscover::host::files::write_atomic;
-use corediscover::host::tls::{self, Identity, Requirements, Served};
+use corediscover::host::tls::{self, Identity, Requirements, SharedServerConfig};
 use h2::RecvStream;
 use h2::server::SendResponse;
 use hyper::header::HeaderValue;
@@ -23,7 +23,7 @@ use crate::support::{eventually, loopback, target};
 const SYSTEMCTL: &[u8] = b"#!/bin/sh\ntest \"$3\" = web && echo active && exit\necho failed\nexit 3\n";
 
 /// Starts an HTTP/2 server that implements the gRPC health service.
-fn http2_server(runtime: &Runtime, address: Ipv4Addr, tls: Option<Served>) -> SocketAddr {
+fn http2_server(runtime: &Runtime, address: Ipv4Addr, tls: Option<SharedServerConfig>) -> SocketAddr {
     let listener = TcpListener::bind((address, 0)).unwrap();
     listener.set_nonblocking(true).unwrap();
     let at = listener.local_addr().unwrap();
@@ -112,7 +112,7 @@ fn every_kind_of_check_reports_the_state_of_its_target() {
     target::serve(address);
     let clear = http2_server(&runtime, address, None);
     let identity = Identity::throw_away(vec!["localhost".to_owned()]).unwrap();
-    let secret = Served::new(tls::server(identity, Requirements::default(), "h2").unwrap());
+    let secret = SharedServerConfig::new(tls::server(identity, Requirements::default(), "h2").unwrap());
     let secret = http2_server(&runtime, address, Some(secret));
     let silent = UdpSocket::bind((address, 0)).unwrap();
     let silent = (silent.local_addr().unwrap(), silent);

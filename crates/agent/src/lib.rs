@@ -30,7 +30,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_host::disk::{Held, HostDisk};
+use corediscover_host::disk::{FileLock, HostDisk};
 use corediscover_host::pid_file::PidFile;
 use corediscover_host::tasks::{StopRequest, Tasks};
 use corediscover_model::election::Certificate;
@@ -92,7 +92,7 @@ pub struct Agent {
     state: watch::Receiver<AgentState>,
     sockets: Sockets,
     /// Keeps other agents from using the data directory.
-    _lock: Option<Box<dyn Held>>,
+    _lock: Option<Box<dyn FileLock>>,
     /// Removed when the agent stops.
     _pid_file: Option<PidFile>,
 }

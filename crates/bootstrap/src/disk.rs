@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use corediscover_host::data_dir::refuse_consul_server;
-use corediscover_host::disk::{Held, HostDisk};
+use corediscover_host::disk::{FileLock, HostDisk};
 use corediscover_host::files::{self, MODE_PRIVATE};
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::versioned::Format;
@@ -19,7 +19,7 @@ const LOCK_FILE: &str = "bootstrap.lock";
 pub(super) struct Disk {
     data_dir: PathBuf,
     /// Holds the lock while it is open.
-    _lock: Box<dyn Held>,
+    _lock: Box<dyn FileLock>,
 }
 
 impl Disk {

@@ -18,13 +18,17 @@ use super::version::{Space, Version};
 
 /// The state of one endpoint.
 #[derive(Debug, Clone)]
-pub struct Answered {
+pub struct EndpointStatus {
     pub url: String,
     /// The endpoint's version, or the error.
     pub version: Result<String, String>,
     /// Seconds by which this machine's clock is ahead of the endpoint's, if it sends the time.
     pub ahead_seconds: Option<i64>,
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::EndpointStatus as Answered;
 
 /// The keys below the prefix.
 #[derive(Debug, Clone)]
@@ -61,12 +65,12 @@ impl Etcd {
 }
 
 /// Queries all endpoints concurrently for their version and time.
-pub async fn ask_each(urls: &[String], tls: Option<&Tls>) -> Vec<Answered> {
+pub async fn ask_each(urls: &[String], tls: Option<&Tls>) -> Vec<EndpointStatus> {
     join_all(urls.iter().map(|url| ask(url, tls))).await
 }
 
-async fn ask(url: &str, tls: Option<&Tls>) -> Answered {
-    let failed = |error: &anyhow::Error| Answered {
+async fn ask(url: &str, tls: Option<&Tls>) -> EndpointStatus {
+    let failed = |error: &anyhow::Error| EndpointStatus {
         url: url.to_owned(),
         version: Err(causes(error)),
         ahead_seconds: None,
@@ -78,7 +82,7 @@ async fn ask(url: &str, tls: Option<&Tls>) -> Answered {
     let before = now_millis();
     match http.version_and_date().await {
         Err(error) => failed(&error),
-        Ok((version, date)) => Answered {
+        Ok((version, date)) => EndpointStatus {
             url: url.to_owned(),
             version: Ok(version.as_ref().map_or_else(|| "3".to_owned(), Version::to_string)),
             ahead_seconds: date.and_then(|date| ahead_seconds(i64::midpoint(before, now_millis()), &date)),

@@ -29,7 +29,7 @@ use corediscover_host::hint::WithHint as _;
 use corediscover_host::machine_id;
 use corediscover_host::new_key::new_key;
 use corediscover_host::tasks::Spawner;
-use corediscover_model::election::birth::Patience;
+use corediscover_model::election::birth::BootstrapTimeouts;
 use corediscover_model::election::{Action, Birth, Event, LocalState, Machine};
 use corediscover_model::key_ring::ClusterKey;
 use corediscover_model::names::{ClusterId, MachineId};
@@ -42,7 +42,7 @@ pub use self::embedded::Embedded;
 pub use self::etcd::{Api, Etcd, Tls};
 pub use self::etcd_v2::EtcdV2;
 pub use self::etcd_v3::EtcdV3;
-pub use self::examine::{Answered, Examined, ask_each, remembered};
+pub use self::examine::{Answered, EndpointStatus, Examined, ask_each, remembered};
 pub use self::plain_keys::PlainKeys;
 pub use self::runner::{AgentHandle, AgentRunner, AgentStatus};
 use self::status::Status;
@@ -72,7 +72,7 @@ pub struct Settings {
     pub expect: usize,
     pub data_dir: PathBuf,
     /// Timeouts of the bootstrap state machine.
-    pub patience: Patience,
+    pub patience: BootstrapTimeouts,
     /// The configured encryption key for a cluster that this machine forms. If `None`, a new key is generated.
     pub key: Option<ClusterKey>,
 }

@@ -9,7 +9,7 @@ use corediscover_model::text::decode;
 use glob::MatchOptions;
 
 use crate::model::machines::Target;
-use crate::model::route::{Here, Route};
+use crate::model::route::{LocalUser, Route};
 use crate::model::ssh_config::{Line, parse};
 
 /// Directory of the system-wide configuration.
@@ -50,7 +50,7 @@ impl Config {
     /// Resolves how to connect to a machine. `user` is the value of `--user`.
     pub(super) fn route(&self, target: &Target, user: Option<&str>) -> anyhow::Result<Route> {
         let system = rustix::system::uname();
-        let here = Here {
+        let here = LocalUser {
             home: self.home.as_deref().and_then(Path::to_str),
             user: &self.user,
             uid: rustix::process::getuid().as_raw(),

@@ -222,13 +222,13 @@ mod tests {
     use super::KnownFiles;
     use crate::model::certificate::blob_of;
     use crate::model::machines::Target;
-    use crate::model::route::{Here, Route};
+    use crate::model::route::{LocalUser, Route};
 
     #[test]
     fn concurrent_connections_add_a_host_only_once() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("known_hosts");
-        let here = Here { home: None, user: "me", uid: 0, hostname: "desk", variable: &|_| None };
+        let here = LocalUser { home: None, user: "me", uid: 0, hostname: "desk", variable: &|_| None };
         let route = Route::find(&Target::parse("gate").unwrap(), None, &[], &here).unwrap();
         let key = blob_of(include_str!("../../../tests/fixtures/ssh/host_ed25519.pub")).unwrap();
         // Both connections read the file before either wrote to it.

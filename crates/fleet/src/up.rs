@@ -67,7 +67,7 @@ pub enum Units {
 
 /// The changes made to a machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Done {
+pub struct InstallReport {
     /// Whether the binary was installed.
     pub binary: bool,
     /// Number of units written.
@@ -85,6 +85,10 @@ pub struct Done {
     /// Whether its units still run the old binary and have to be restarted.
     pub to_restart: bool,
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::InstallReport as Done;
 
 impl Machine {
     /// Reads the machine's state for `fleet up`, without changing anything.
@@ -132,8 +136,14 @@ impl Machine {
     ///
     /// # Errors
     /// If a step fails. The error identifies the step.
-    pub fn set_up(&self, binary: &[u8], keeps: bool, units: &Units, facts: &Facts) -> anyhow::Result<Done> {
-        let mut done = Done::default();
+    pub fn set_up(
+        &self,
+        binary: &[u8],
+        keeps: bool,
+        units: &Units,
+        facts: &Facts,
+    ) -> anyhow::Result<InstallReport> {
+        let mut done = InstallReport::default();
         if keeps {
             done.keeps = !self.has_file(BINARY_PATH, binary)?;
         } else {

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use corediscover_model::text;
 
-use super::disk::{self, Disk, Held, HostDisk};
+use super::disk::{self, Disk, FileLock, HostDisk};
 use crate::hint::{WithHint as _, fault};
 
 /// Mode of files that may contain addresses and tokens: only the owner may read them.
@@ -88,7 +88,7 @@ pub fn remove_if_there(path: &Path) -> std::io::Result<()> {
 ///
 /// # Errors
 /// If another process holds the lock, or the file cannot be created.
-pub fn lock(disk: &dyn Disk, folder: &Path, path: &Path) -> anyhow::Result<Box<dyn Held>> {
+pub fn lock(disk: &dyn Disk, folder: &Path, path: &Path) -> anyhow::Result<Box<dyn FileLock>> {
     let held = disk
         .lock(path)
         .with_context(|| format!("cannot lock {}", path.display()))

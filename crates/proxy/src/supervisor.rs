@@ -18,7 +18,7 @@ use super::Settings;
 use super::follow::Catalog;
 use super::process::{Files, Process};
 use super::program::Program;
-use crate::model::{self as proxy, Groups, Kind, Limits, Listeners, Site, Wanted};
+use crate::model::{self as proxy, DesiredRouting, Groups, Kind, Limits, Listeners, Site};
 
 /// Minimum interval between reloads. It doubles after each failure, up to the maximum.
 const RENEW_PAUSE: Duration = Duration::from_secs(1);
@@ -128,7 +128,7 @@ impl Supervisor {
             self.busy = still.collect();
             self.retired.retain_mut(|process| !process.has_ended());
         }
-        let (Wanted { groups, mut faults }, must_close_port) = self.plan(catalog);
+        let (DesiredRouting { groups, mut faults }, must_close_port) = self.plan(catalog);
         faults.extend(catalog.faults.iter().cloned());
         for fault in faults.difference(&self.faults) {
             tracing::warn!("{fault}");
@@ -160,7 +160,7 @@ impl Supervisor {
 
     /// Computes the desired routing. The flag is true if HAProxy holds a port that an instance on this
     /// machine needs.
-    fn plan(&mut self, catalog: &Catalog) -> (Wanted, bool) {
+    fn plan(&mut self, catalog: &Catalog) -> (DesiredRouting, bool) {
         match interfaces::addresses() {
             Ok(addresses) => self.local = addresses.into_iter().map(|(_, address)| address).collect(),
             Err(error) => tracing::warn!("{error:#}; the proxy uses the last known addresses"),

@@ -49,13 +49,17 @@ pub trait Engine: Send + Sync {
 
 /// An in-memory engine whose containers are set by tests.
 #[derive(Default)]
-pub struct Twin {
+pub struct FakeEngine {
     containers: Mutex<BTreeMap<String, Facts>>,
     changed: Arc<Notify>,
     is_down: Mutex<bool>,
 }
 
-impl Twin {
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::FakeEngine as Twin;
+
+impl FakeEngine {
     /// Adds or replaces a container.
     pub fn put(&self, facts: Facts) {
         self.containers.lock().insert(facts.id.clone(), facts);
@@ -89,7 +93,7 @@ impl Twin {
 }
 
 #[async_trait]
-impl Engine for Twin {
+impl Engine for FakeEngine {
     async fn identity(&self) -> anyhow::Result<Identity> {
         self.answer()?;
         Ok(Identity { id: "twin".to_owned(), hostname: "vm".to_owned() })

@@ -8,7 +8,7 @@ use corediscover_model::registration::{Binding, Drain, Facts, Layout, State};
 use parking_lot::Mutex;
 
 use super::reconcile::Reconciler;
-use super::{Identity, KeyRegistry, KeyStore, Registry, Settings, Twin};
+use super::{FakeEngine, Identity, KeyRegistry, KeyStore, Registry, Settings};
 
 /// The entries, and whether responses to writes are lost.
 #[derive(Default)]
@@ -62,7 +62,7 @@ fn web(name: &str, port: u16) -> Facts {
 }
 
 /// A registrator at 10.0.0.1, which has just started.
-fn registrator(engine: &Arc<Twin>, store: &Arc<Store>) -> Reconciler {
+fn registrator(engine: &Arc<FakeEngine>, store: &Arc<Store>) -> Reconciler {
     let settings = Settings {
         address: Some("10.0.0.1".to_owned()),
         drain: Some(Drain::Maintenance),
@@ -80,7 +80,7 @@ fn registrator(engine: &Arc<Twin>, store: &Arc<Store>) -> Reconciler {
 
 #[tokio::test]
 async fn startup_removes_only_the_dead_services_of_this_machine() {
-    let (engine, store) = (Arc::new(Twin::default()), Arc::new(Store::default()));
+    let (engine, store) = (Arc::new(FakeEngine::default()), Arc::new(Store::default()));
     engine.put(web("lives", 8000));
     for (key, value) in [
         ("/s/nginx/vm:dead:80", "10.0.0.1:8001"),
@@ -101,7 +101,7 @@ async fn startup_removes_only_the_dead_services_of_this_machine() {
 
 #[tokio::test]
 async fn keys_follow_the_containers() {
-    let (engine, store) = (Arc::new(Twin::default()), Arc::new(Store::default()));
+    let (engine, store) = (Arc::new(FakeEngine::default()), Arc::new(Store::default()));
     let mut registrator = registrator(&engine, &store);
     engine.put(web("a", 8000));
     engine.put(web("b", 8001));
@@ -127,7 +127,7 @@ async fn keys_follow_the_containers() {
 
 #[tokio::test]
 async fn leaves_key_that_another_machine_has_taken_over() {
-    let (engine, store) = (Arc::new(Twin::default()), Arc::new(Store::default()));
+    let (engine, store) = (Arc::new(FakeEngine::default()), Arc::new(Store::default()));
     let mut registrator = registrator(&engine, &store);
     engine.put(web("a", 8000));
     registrator.look().await;
@@ -140,7 +140,7 @@ async fn leaves_key_that_another_machine_has_taken_over() {
 
 #[tokio::test]
 async fn keeps_updating_key_after_writes_without_a_response() {
-    let (engine, store) = (Arc::new(Twin::default()), Arc::new(Store::default()));
+    let (engine, store) = (Arc::new(FakeEngine::default()), Arc::new(Store::default()));
     let mut registrator = registrator(&engine, &store);
     engine.put(web("a", 8000));
     assert!(registrator.look().await);

@@ -38,7 +38,7 @@ pub use self::consul_keys::ConsulKeys;
 #[cfg(any(test, feature = "testing"))]
 pub use self::docker::fuzz;
 pub use self::docker::{DockerEngine, EngineVersion, SOCKET_DEFAULT, a_container, bridge_address, version};
-pub use self::engine::{Engine, Identity, Listing, Twin};
+pub use self::engine::{Engine, FakeEngine, Identity, Listing, Twin};
 pub use self::keys::{KeyRegistry, KeyStore};
 pub use self::late::engine_with_units;
 use self::reconcile::Reconciler;

@@ -11,7 +11,7 @@ use corediscover_model::registration::address::is_loopback;
 use corediscover_model::registration::diff::taken;
 use corediscover_model::registration::service::META_OWNER;
 use corediscover_model::registration::{
-    Command, Ownership, Registered, Remark, Rules, Service, Wanted, diff, naming,
+    Command, DesiredService, Ownership, Registered, Remark, Rules, Service, diff, naming,
 };
 use tokio::time::Instant;
 
@@ -126,7 +126,7 @@ impl Reconciler {
         }
         let (mut wanted, remarks) = naming::wanted(&listing.containers, &self.rules);
         if !self.registry.has_checks() {
-            let bare = |(id, wanted): (String, Wanted)| Some((id, wanted.without_checks()?));
+            let bare = |(id, wanted): (String, DesiredService)| Some((id, wanted.without_checks()?));
             wanted = wanted.into_iter().filter_map(bare).collect();
         }
         self.say_remarks(remarks);

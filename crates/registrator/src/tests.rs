@@ -10,7 +10,7 @@ use corediscover_model::registration::{Binding, Command, Facts, Registered, Regi
 use parking_lot::Mutex;
 
 use super::reconcile::Reconciler;
-use super::{CommandError, Identity, Registry, Settings, Twin, connect, survey};
+use super::{CommandError, FakeEngine, Identity, Registry, Settings, connect, survey};
 
 /// A registry that supports registration and deregistration.
 #[derive(Default)]
@@ -104,8 +104,8 @@ fn web(port: u16) -> Facts {
     }
 }
 
-fn start() -> (Arc<Twin>, Arc<Memory>, Reconciler) {
-    let (engine, registry) = (Arc::new(Twin::default()), Arc::new(Memory::default()));
+fn start() -> (Arc<FakeEngine>, Arc<Memory>, Reconciler) {
+    let (engine, registry) = (Arc::new(FakeEngine::default()), Arc::new(Memory::default()));
     let identity = Identity { id: "NEW".to_owned(), hostname: "vm".to_owned() };
     let reconciler = Reconciler::new(
         Settings::default(),

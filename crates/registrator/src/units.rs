@@ -191,7 +191,7 @@ mod tests {
     use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 
     use super::{Engine, Facts, WithUnits, with_processes};
-    use crate::Twin;
+    use crate::FakeEngine;
 
     fn write(folder: &Path, name: &str, text: &str) {
         write_atomic(&folder.join(name), text.as_bytes(), MODE_PUBLIC).unwrap();
@@ -223,7 +223,7 @@ mod tests {
         let lines = names.map(|name| format!("{name} loaded active running Something\n")).concat();
         write(folder, "listed", &lines);
         let list = |file: &str| format!("cat {}", folder.join(file).display());
-        let with = |list| WithUnits::new(Arc::new(Twin::default()), vec![folder.to_owned()], list, &[]);
+        let with = |list| WithUnits::new(Arc::new(FakeEngine::default()), vec![folder.to_owned()], list, &[]);
         assert_eq!(
             listed(&with(list("listed"))).await,
             "web.8001.service 8001/tcp, web.8002.service 8002/tcp"
@@ -254,7 +254,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let folder = root.path();
         write(folder, "listed", "web.service loaded active running Web\n");
-        let twin = Arc::new(Twin::default());
+        let twin = Arc::new(FakeEngine::default());
         twin.put(Facts { id: "cafe".to_owned(), name: "box".to_owned(), ..Facts::default() });
         twin.set_down(true);
         let list = format!("cat {}", folder.join("listed").display());
@@ -281,7 +281,7 @@ mod tests {
         let script = "case \"$*\" in *reloading*) echo web.service loaded reloading reload Web;; esac\n";
         write(folder, "systemctl", script);
         let list = super::LIST.replacen("systemctl", &format!("sh {}/systemctl", folder.display()), 1);
-        let engine = WithUnits::new(Arc::new(Twin::default()), vec![folder.to_owned()], list, &[]);
+        let engine = WithUnits::new(Arc::new(FakeEngine::default()), vec![folder.to_owned()], list, &[]);
         assert_eq!(listed(&engine).await, "web.service 80/tcp");
     }
 }

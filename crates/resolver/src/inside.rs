@@ -11,7 +11,7 @@ use crate::model::{LINK_ADDRESS, STANDARD_PORT};
 
 /// Result of a query inside a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Asked {
+pub struct ContainerQuery {
     /// The first server in the container's `resolv.conf`.
     pub server: IpAddr,
     /// That server's answer.
@@ -21,13 +21,17 @@ pub struct Asked {
     pub behind: Option<Lookup>,
 }
 
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::ContainerQuery as Asked;
+
 /// Queries the first server in the `resolv.conf` of the container that runs process `pid`. In user-defined
 /// networks, that is Docker's embedded DNS server on the container's loopback, which forwards to
 /// systemd-resolved from the container's namespace.
 ///
 /// # Errors
 /// If this process is not root, or the container has stopped.
-pub fn ask_inside(pid: u32, name: &str) -> anyhow::Result<Asked> {
+pub fn ask_inside(pid: u32, name: &str) -> anyhow::Result<ContainerQuery> {
     let process = PathBuf::from(format!("/proc/{pid}"));
     let path = process.join("root/etc/resolv.conf");
     let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -38,7 +42,7 @@ pub fn ask_inside(pid: u32, name: &str) -> anyhow::Result<Asked> {
         let answer = ask((server, STANDARD_PORT).into(), &name);
         let behind = (server.is_loopback() && answer != Lookup::Found)
             .then(|| ask((LINK_ADDRESS, STANDARD_PORT).into(), &name));
-        Ok(Asked { server, answer, behind })
+        Ok(ContainerQuery { server, answer, behind })
     })
 }
 

@@ -25,7 +25,7 @@ use corediscover_host::hint::{WithHint as _, causes, fault};
 use self::changes::Changes;
 pub use self::docker::{Restart, check_bridge};
 pub use self::firewall::firewall;
-pub use self::inside::{Asked, ask_inside};
+pub use self::inside::{Asked, ContainerQuery, ask_inside};
 pub use self::state::{Lookup, Status, status};
 use crate::model::{
     CONTAINERS, CONTAINERS_SINCE, DELEGATE, DROP_IN, LINK, LINK_ADDRESS, Mode, Target, containers,
@@ -33,7 +33,7 @@ use crate::model::{
 
 /// The desired configuration.
 #[derive(Debug, Clone)]
-pub struct Wanted {
+pub struct DesiredSetup {
     /// How to configure the resolver; `None` for the best available mode.
     pub mode: Option<Mode>,
     /// The agent's DNS server and domain.
@@ -41,6 +41,10 @@ pub struct Wanted {
     /// Settings for containers, if they are to be served.
     pub containers: Option<Containers>,
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::DesiredSetup as Wanted;
 
 /// How containers are served.
 #[derive(Debug, Clone, Copy)]
@@ -53,7 +57,7 @@ pub struct Containers {
 
 /// The result of [`apply`].
 #[derive(Debug)]
-pub struct Done {
+pub struct ApplyReport {
     /// How the resolver is now configured.
     pub mode: Mode,
     /// Descriptions of the changes.
@@ -62,11 +66,15 @@ pub struct Done {
     pub notes: Vec<String>,
 }
 
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::ApplyReport as Done;
+
 /// Configures the resolver to forward queries for the agent's domain to the agent.
 ///
 /// # Errors
 /// If this process is not root, the resolver is missing or too old, or a program fails.
-pub fn apply(wanted: &Wanted) -> anyhow::Result<Done> {
+pub fn apply(wanted: &DesiredSetup) -> anyhow::Result<ApplyReport> {
     system::must_be_root("resolved apply")?;
     let version = system::version()?;
     system::must_resolve()?;
@@ -117,7 +125,7 @@ pub fn apply(wanted: &Wanted) -> anyhow::Result<Done> {
         docker::add(containers.restart, &mut changes)?;
     }
     let (changes, notes) = changes.into_parts();
-    Ok(Done { mode, changes, notes })
+    Ok(ApplyReport { mode, changes, notes })
 }
 
 /// Restores DNS for containers at boot, before dockerd starts. If Docker's settings contain the resolver's

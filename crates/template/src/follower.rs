@@ -11,7 +11,7 @@ use corediscover_client::{Client, ClientError};
 use corediscover_host::hint::{advise, causes, fault};
 use tokio::sync::mpsc;
 
-use super::settings::Asking;
+use super::settings::QuerySettings;
 use crate::model::{Answer, Question};
 
 /// Polling interval for files.
@@ -43,7 +43,7 @@ type Stamp = (u64, u64, i64, i64);
 /// Repeats one query and reports changes to its result.
 pub(super) struct Follower {
     client: Client,
-    asking: Arc<Asking>,
+    asking: Arc<QuerySettings>,
     question: Question,
     /// Whether the follower may give up before it has received a first result.
     gives_up: bool,
@@ -57,7 +57,12 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn new(client: Client, asking: Arc<Asking>, question: Question, gives_up: bool) -> Self {
+    pub(super) fn new(
+        client: Client,
+        asking: Arc<QuerySettings>,
+        question: Question,
+        gives_up: bool,
+    ) -> Self {
         Self {
             client,
             asking,
@@ -208,11 +213,11 @@ mod tests {
 
     use super::{Follower, NO_LEADER, POLL_INTERVAL, Response};
     use crate::model::{Question, Scope};
-    use crate::settings::{Asking, Retry};
+    use crate::settings::{QuerySettings, Retry};
 
     fn follower(question: Question, retry: Retry) -> Follower {
         let client = Client::new(Address::default(), Secret::default()).unwrap();
-        let asking = Asking { retry, ..Asking::default() };
+        let asking = QuerySettings { retry, ..QuerySettings::default() };
         Follower::new(client, Arc::new(asking), question, true)
     }
 

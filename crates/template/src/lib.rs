@@ -20,4 +20,4 @@ pub use self::command::{Command, Environment, PATH_PLACE};
 pub use self::file::FileSettings;
 pub use self::quiet::Wait;
 pub use self::renderer::{Print, Progress, Renderer};
-pub use self::settings::{Asking, Preview, Retry, Settings, Source, TemplateSettings};
+pub use self::settings::{Asking, Preview, QuerySettings, Retry, Settings, Source, TemplateSettings};

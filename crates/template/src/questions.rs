@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::follower::{Follower, Update};
-use super::settings::Asking;
+use super::settings::QuerySettings;
 use crate::model::Question;
 
 /// Maximum number of updates queued for the renderer. When the queue is full, followers block.
@@ -22,7 +22,7 @@ const USUAL_LIMIT: usize = 500;
 /// The set of watched queries.
 pub(super) struct Questions {
     client: Client,
-    asking: Arc<Asking>,
+    asking: Arc<QuerySettings>,
     spawner: Spawner,
     followed: HashMap<Question, DropGuard>,
     listener: mpsc::Sender<Update>,
@@ -30,7 +30,7 @@ pub(super) struct Questions {
 }
 
 impl Questions {
-    pub(super) fn new(client: Client, asking: Asking, spawner: Spawner) -> Self {
+    pub(super) fn new(client: Client, asking: QuerySettings, spawner: Spawner) -> Self {
         let (listener, news) = mpsc::channel(QUEUED_UPDATES_MAX);
         Self { client, asking: Arc::new(asking), spawner, followed: HashMap::new(), listener, news }
     }

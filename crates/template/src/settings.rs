@@ -20,7 +20,7 @@ pub struct Settings {
     /// Show what would be written, and write nothing.
     pub preview: Option<Preview>,
     /// Options for queries to the agent.
-    pub asking: Asking,
+    pub asking: QuerySettings,
     /// Environment variables for all commands and templates, such as the agent's address.
     pub variables: Vec<(String, String)>,
 }
@@ -65,7 +65,7 @@ pub enum Source {
 
 /// Options for queries to the agent.
 #[derive(Debug, Clone)]
-pub struct Asking {
+pub struct QuerySettings {
     /// Maximum staleness of a response from a non-leader. If zero, all reads go to the leader.
     pub max_stale: Duration,
     /// The wait time of blocking queries.
@@ -75,6 +75,10 @@ pub struct Asking {
     /// The retry policy for failed queries.
     pub retry: Retry,
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::QuerySettings as Asking;
 
 /// The retry policy for failed queries.
 #[derive(Debug, Clone, Copy)]
@@ -89,7 +93,7 @@ pub struct Retry {
 }
 
 /// The defaults of consul-template.
-impl Default for Asking {
+impl Default for QuerySettings {
     fn default() -> Self {
         Self {
             max_stale: Duration::from_secs(2),

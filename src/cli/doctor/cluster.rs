@@ -9,9 +9,9 @@ use crate::agent::membership::PORT;
 use crate::cli::status;
 use crate::client::{Client, ClientError, Member};
 use crate::hint::causes;
-use crate::model::doctor::cluster::{Told, Untold};
+use crate::model::doctor::cluster::{AgentUnavailable, AgentView};
 use crate::model::doctor::cluster_key::Gossip;
-use crate::model::doctor::gossip_port::{self, Here};
+use crate::model::doctor::gossip_port::{self, LocalMachine};
 use crate::model::doctor::identity;
 use crate::model::membership::TAG_KEYS;
 use crate::model::names::ClusterId;
@@ -28,7 +28,7 @@ const ALIVE: u8 = 1;
 #[derive(Debug, Clone)]
 pub(super) struct Agent {
     /// The agent's view of the cluster.
-    pub(super) told: Told,
+    pub(super) told: AgentView,
     /// The cluster's members, reduced to the fields that the identity check needs.
     pub(super) members: Vec<identity::Member>,
     /// ID of the agent's cluster.
@@ -45,19 +45,19 @@ pub(super) struct Agent {
 
 impl Agent {
     /// Returns the facts needed to suggest firewall rules for this machine.
-    pub(super) fn here(&self, firewall: Firewall) -> Here {
+    pub(super) fn here(&self, firewall: Firewall) -> LocalMachine {
         let others = self.members.iter().filter(|member| member.name != self.node);
         let others: Vec<IpAddr> = others.filter_map(|member| member.address.parse().ok()).collect();
         // If the prefix length is unknown, the rules list each machine separately.
         let machine = crate::host::address::facts().ok();
         let prefix = machine.and_then(|machine| Some(machine.interface_of(self.address)?.prefix));
         let others = gossip_port::others(self.address, prefix, &others);
-        Here { node: self.node.clone(), port: self.port, firewall, others }
+        LocalMachine { node: self.node.clone(), port: self.port, firewall, others }
     }
 }
 
 /// Queries the agent. The error distinguishes a rejected request from an agent that does not respond.
-pub(super) async fn ask(client: anyhow::Result<Client>) -> Result<Agent, Untold> {
+pub(super) async fn ask(client: anyhow::Result<Client>) -> Result<Agent, AgentUnavailable> {
     let client = client.map_err(|error| Untold::Refused(causes(&error)))?;
     match tokio::time::timeout(ANSWER_WAIT, read(&client)).await {
         Ok(Ok(agent)) => Ok(agent),
@@ -94,7 +94,7 @@ async fn read(client: &Client) -> anyhow::Result<Agent> {
     let cluster = own["Member"]["Tags"][TAG_CLUSTER].as_str().map(str::to_owned);
     Ok(Agent {
         cluster: cluster.as_deref().and_then(|cluster| cluster.parse().ok()),
-        told: Told {
+        told: AgentView {
             voters: status.voters.len(),
             disagreements: status.disagreements,
             cluster,

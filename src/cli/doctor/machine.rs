@@ -15,8 +15,8 @@ use crate::model::doctor::command_line;
 use crate::model::doctor::docker::{self, Engine, Facts as Docker};
 use crate::model::doctor::files::Purpose;
 use crate::model::doctor::identity::File;
-use crate::model::doctor::missing_units::Known;
-use crate::model::doctor::open_docker::{Asked, Facts as OpenDocker, Setting, candidates};
+use crate::model::doctor::missing_units::UnitSettings;
+use crate::model::doctor::open_docker::{ApiProbe, Facts as OpenDocker, Setting, candidates};
 use crate::model::doctor::ports::Listener;
 use crate::model::doctor::units::{Facts, PROPERTIES, read};
 use crate::model::election::Incarnation;
@@ -73,7 +73,7 @@ pub(super) async fn units(settings: &Settings) -> Result<Facts, String> {
     let uptime_seconds = uptime.split('.').next().and_then(|text| text.parse().ok()).unwrap_or(u64::MAX);
     let version = program::run("systemctl", &["--version"], SYSTEMD_WAIT).await.unwrap_or_default();
     let known = settings.known(docker_is_installed() || Path::new(registrator::SOCKET_DEFAULT).exists());
-    let known = Known { systemd: resolved::version(&version), ..known };
+    let known = UnitSettings { systemd: resolved::version(&version), ..known };
     Ok(Facts {
         units,
         files: settings.units.iter().map(|(name, _)| *name).collect(),
@@ -210,7 +210,7 @@ pub(super) async fn open_docker(listeners: &Result<Vec<Listener>, String>) -> Re
     let candidates = candidates(listeners.as_ref().map_err(Clone::clone)?);
     let looked = program::within("probe Docker's API", LOOK_WAIT, move || {
         let ask = |at| docker_socket::answers_without_tls(at).map_err(|error| causes(&error));
-        let asked = candidates.into_iter().map(|at| Asked { at, answers: ask(at) }).collect();
+        let asked = candidates.into_iter().map(|at| ApiProbe { at, answers: ask(at) }).collect();
         let unit = unit_files::find(ENGINE_UNIT).into_iter();
         let of_unit = unit.flat_map(|unit| {
             let paths: Vec<PathBuf> = unit.paths().into_iter().map(Path::to_owned).collect();

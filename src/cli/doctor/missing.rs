@@ -9,7 +9,7 @@ use crate::bootstrap::remembered;
 use crate::host::files::read_if_there;
 use crate::host::unit_files::{self, FLEET_FOLDER};
 use crate::model::doctor::command_line;
-use crate::model::doctor::missing_units::Known;
+use crate::model::doctor::missing_units::UnitSettings;
 use crate::model::election::BirthRecord;
 use crate::model::provision::etcd::ETCD_LOCAL;
 use crate::model::provision::spec::Servers;
@@ -18,11 +18,11 @@ use crate::model::resolved::RESOLVER;
 
 impl Settings {
     /// Returns the settings for generating missing units. `docker` indicates whether Docker is installed.
-    pub(super) fn known(&self, docker: bool) -> Known {
-        Known { docker, resolver: unit_files::find(RESOLVER).is_some(), ..self.of_units() }
+    pub(super) fn known(&self, docker: bool) -> UnitSettings {
+        UnitSettings { docker, resolver: unit_files::find(RESOLVER).is_some(), ..self.of_units() }
     }
 
-    fn of_units(&self) -> Known {
+    fn of_units(&self) -> UnitSettings {
         let local = || vec![("--etcd", ETCD_LOCAL.to_owned())];
         let mut meet = without_etcd(&self.data_dir).unwrap_or_else(local);
         if let Some(given) = &self.etcd {
@@ -37,7 +37,7 @@ impl Settings {
             meet.extend(named.map(|(flag, path)| (flag, path.display().to_string())));
         }
         let is_fleets = |name: &str| self.file_of(name).is_some_and(|path| path.starts_with(FLEET_FOLDER));
-        Known {
+        UnitSettings {
             program: self.program.clone(),
             binary: self.binary(),
             domain: self.domain.clone(),
@@ -95,7 +95,7 @@ mod tests {
     use super::super::settings::tests::of;
     use std::collections::BTreeSet;
 
-    use super::{BirthRecord, GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT, Known, PEERS_FILE, Settings};
+    use super::{BirthRecord, GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT, PEERS_FILE, Settings, UnitSettings};
     use crate::host::files::{MODE_PRIVATE, write_atomic};
     use crate::model::election::{Certificate, Incarnation, InitialMember};
     use crate::model::names::ClusterId;
@@ -166,7 +166,7 @@ mod tests {
         settings.units.retain(|(name, _)| *name == AGENT);
         settings.units[0].1.text = unit_files_at(&spec, place).unwrap().remove(0).text;
         settings.read_units();
-        let known = Known { resolver: true, ..settings.of_units() };
+        let known = UnitSettings { resolver: true, ..settings.of_units() };
         assert_eq!(known.wanted().unwrap(), [AGENT, RESOLVED], "without Docker");
         let command = known.command(&[REGISTRATOR]);
         assert!(!command.contains("--etcd") && command.contains(" --dns-port 5353 "), "{command}");

@@ -117,7 +117,8 @@ async fn examine(settings: Settings) -> Report {
         Err(why) => Check::not_checked(units::NAME, why),
     };
     let should_answer = settings.has_unit(AGENT) && units.findings.is_empty();
-    let members = agent.as_ref().map(|agent| agent.members.clone()).map_err(agreement::Untold::in_short);
+    let members =
+        agent.as_ref().map(|agent| agent.members.clone()).map_err(agreement::AgentUnavailable::in_short);
     let view = store.view();
     let notes = cluster_key::remarks(&cluster_key::Facts {
         gossip: agent.as_ref().ok().map(|agent| agent.gossip.clone()),
@@ -185,12 +186,12 @@ fn with_unread(unread: Option<String>, check: Check) -> Check {
     }
 }
 
-fn judge_address(settings: &Settings, agent: &Result<cluster::Agent, agreement::Untold>) -> Check {
+fn judge_address(settings: &Settings, agent: &Result<cluster::Agent, agreement::AgentUnavailable>) -> Check {
     let machine = match crate::host::address::facts() {
         Ok(machine) => machine,
         Err(error) => return Check::not_checked(address::NAME, crate::hint::causes(&error)),
     };
-    let advertised = agent.as_ref().map(|agent| agent.address).map_err(agreement::Untold::in_short);
+    let advertised = agent.as_ref().map(|agent| agent.address).map_err(agreement::AgentUnavailable::in_short);
     // Without our units the intended address is unknown, so the one that the agent advertises is checked.
     let unsaid = || match advertised {
         Ok(address) => address::Advertise::Fixed(address),

@@ -10,7 +10,7 @@ use crate::hint::causes;
 use crate::host::{program, unit_files};
 use crate::model::catalog::CONSUL_SERVICE;
 use crate::model::doctor::docker::{Engine, Facts as Docker};
-use crate::model::doctor::resolver::{Answer, Facts, Inside};
+use crate::model::doctor::resolver::{Answer, ContainerLookup, Facts};
 use crate::model::provision::units::RESOLVED;
 use crate::model::resolved::docker::TOLD;
 use crate::model::resolved::firewall::Firewall;
@@ -61,7 +61,7 @@ pub(super) async fn inside(
     settings: &Settings,
     docker: &Result<Docker, String>,
     resolver: &Result<Resolver, String>,
-) -> Result<Inside, String> {
+) -> Result<ContainerLookup, String> {
     if !matches!(docker, Ok(Docker { engine: Engine::Answers { .. }, .. })) {
         return Err("Docker does not respond".to_owned());
     }
@@ -80,7 +80,7 @@ pub(super) async fn inside(
     let asked =
         program::within("query DNS in a container", ANSWER_WAIT, move || ask_inside(pid, &name)).await;
     let asked = asked.map_err(|error| causes(&error))?;
-    Ok(Inside {
+    Ok(ContainerLookup {
         container,
         server: asked.server,
         answer: answer_of(&asked.answer),
@@ -111,7 +111,7 @@ impl Resolver {
         settings: &Settings,
         docker: &Result<Docker, String>,
         library: Result<Answer, String>,
-        inside: Result<Inside, String>,
+        inside: Result<ContainerLookup, String>,
         said: Option<String>,
         firewall: Firewall,
     ) -> Facts {

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::settings::Settings;
 use crate::bootstrap::version::Space;
-use crate::bootstrap::{Answered, Examined, ask_each};
+use crate::bootstrap::{EndpointStatus, Examined, ask_each};
 use crate::cli::bootstrap::{EtcdArgs, EtcdUrl, etcd};
 use crate::hint::causes;
 use crate::host::{interfaces, unit_files};
 use crate::model::count::counted;
-use crate::model::doctor::clock::Other;
+use crate::model::doctor::clock::RemoteClock;
 use crate::model::doctor::etcd::{Endpoint, Facts, Spaces};
 use crate::model::election::View;
 use crate::model::fleet::shell::quote;
@@ -28,9 +28,9 @@ pub(super) struct Store {
     args: Option<EtcdArgs>,
     /// The prefix of the bootstrap keys, without a slash at the end.
     pub(super) prefix: String,
-    answered: Vec<Answered>,
+    answered: Vec<EndpointStatus>,
     examined: Result<Examined, String>,
-    clocks: Vec<Other>,
+    clocks: Vec<RemoteClock>,
 }
 
 /// Queries each etcd endpoint, reads the bootstrap keys, and compares clocks.
@@ -42,7 +42,8 @@ pub(super) async fn ask(settings: &Settings) -> Store {
     };
     let answered = ask_each(&urls, tls.as_ref()).await;
     let examined = Box::pin(examine(&args, &answered)).await;
-    let mut clocks: Vec<Other> = answered.iter().filter(|one| !is_here(&one.url)).filter_map(clock).collect();
+    let mut clocks: Vec<RemoteClock> =
+        answered.iter().filter(|one| !is_here(&one.url)).filter_map(clock).collect();
     if clocks.is_empty()
         && let Ok(examined) = &examined
     {
@@ -63,7 +64,7 @@ pub(super) async fn ask(settings: &Settings) -> Store {
 }
 
 /// Reads the keys through the responding endpoints, which all hold the same data.
-async fn examine(args: &EtcdArgs, answered: &[Answered]) -> Result<Examined, String> {
+async fn examine(args: &EtcdArgs, answered: &[EndpointStatus]) -> Result<Examined, String> {
     let answers = |endpoint: &&EtcdUrl| {
         let url = endpoint.to_string();
         answered.iter().any(|one| one.version.is_ok() && one.url == url)
@@ -79,8 +80,8 @@ async fn examine(args: &EtcdArgs, answered: &[Answered]) -> Result<Examined, Str
     }
 }
 
-fn clock(answered: &Answered) -> Option<Other> {
-    Some(Other { name: answered.url.clone(), ahead_seconds: answered.ahead_seconds? })
+fn clock(answered: &EndpointStatus) -> Option<RemoteClock> {
+    Some(RemoteClock { name: answered.url.clone(), ahead_seconds: answered.ahead_seconds? })
 }
 
 /// Whether a URL points to this machine.
@@ -120,13 +121,13 @@ impl Store {
     }
 
     /// Returns the offsets of the other etcd members' clocks from the local clock.
-    pub(super) fn clocks(&self) -> Vec<Other> {
+    pub(super) fn clocks(&self) -> Vec<RemoteClock> {
         self.clocks.clone()
     }
 
     /// Assembles the input of the etcd check.
     pub(super) fn facts(&self) -> Facts {
-        let endpoint = |answered: &Answered| Endpoint {
+        let endpoint = |answered: &EndpointStatus| Endpoint {
             here: is_here(&answered.url),
             url: answered.url.clone(),
             version: answered.version.clone(),

@@ -18,7 +18,7 @@ use self::machines::{MachineArgs, SelectedMachines};
 use super::{EXIT_FAILED, EXIT_FINE, Output};
 use crate::fleet::{Machine, on_all, restore_at_signals};
 use crate::hint;
-use crate::model::fleet::schedule::Known;
+use crate::model::fleet::schedule::Candidate;
 
 /// Arguments of `fleet`.
 #[derive(clap::Args)]
@@ -172,10 +172,10 @@ impl Fleet {
     }
 
     /// Returns the machine facts that the scheduler needs.
-    fn known(&self) -> Vec<Known<'_>> {
+    fn known(&self) -> Vec<Candidate<'_>> {
         let known = self.machines.iter();
         known
-            .map(|Machine { target, survey, .. }| Known {
+            .map(|Machine { target, survey, .. }| Candidate {
                 name: &target.name,
                 metadata: &target.metadata,
                 survey,

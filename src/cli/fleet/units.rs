@@ -13,7 +13,7 @@ use crate::hint::{WithHint as _, fault};
 use crate::host::files;
 use crate::model::fleet::requirements::{Requirements, template_of};
 use crate::model::fleet::schedule::{
-    Known, Wanted, holders, homes, is_template, misfits, schedule, text_of, whole_name,
+    Candidate, UnitToPlace, holders, homes, is_template, misfits, schedule, text_of, whole_name,
 };
 use crate::model::fleet::survey::{Desired, UnitRecord};
 use crate::model::fleet::tables::{self, View};
@@ -201,11 +201,11 @@ fn read(unit: &str, must_be_file: bool) -> anyhow::Result<RequestedUnit> {
 /// Determines each unit's content, from its local file or from the copy that was already submitted. The
 /// second value is `false` if some unit has no usable content; each such unit is reported.
 fn wanted(
-    known: &[Known<'_>],
+    known: &[Candidate<'_>],
     asked: Vec<RequestedUnit>,
     replace: bool,
     output: &mut Output,
-) -> (Vec<Wanted>, bool) {
+) -> (Vec<UnitToPlace>, bool) {
     let mut wanted = Vec::new();
     let mut fine = true;
     for RequestedUnit { name, file } in asked {
@@ -239,7 +239,7 @@ fn wanted(
                         "WARNING: {name}: unrecognized requirement in [X-Fleet] section: {key:?}"
                     ));
                 }
-                wanted.push(Wanted { name, text, asks });
+                wanted.push(UnitToPlace { name, text, asks });
             }
             Err(error) => {
                 let error =
@@ -263,10 +263,10 @@ fn unreadable(text: &str) -> Option<anyhow::Error> {
 /// such unit is reported.
 fn place(
     fleet: &Fleet,
-    wanted: &[Wanted],
+    wanted: &[UnitToPlace],
     work: &mut StepsByMachine,
     output: &mut Output,
-    step: impl Fn(&Wanted, usize) -> (Step, String),
+    step: impl Fn(&UnitToPlace, usize) -> (Step, String),
 ) -> bool {
     let missing: Vec<&str> = fleet.failed.iter().map(String::as_str).collect();
     let mut fine = true;

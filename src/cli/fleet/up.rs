@@ -9,13 +9,13 @@ use super::machines::{MachineArgs, SelectedMachines, time};
 use crate::cli::{EXIT_FAILED, Output};
 use crate::fleet::Machine;
 use crate::fleet::cluster_key::KEY_FILE;
-use crate::fleet::up::{Done, Units};
+use crate::fleet::up::{InstallReport, Units};
 use crate::hint::{WithHint as _, advise, fault};
 use crate::host::new_key::new_key;
 use crate::host::program::own_path;
 use crate::model::fleet::formation::{
-    Asked, Expected, Facts, HEAD, NEXT_KEY_FILE, Part, Plan, Refusal, Role, Settings, architecture_of,
-    keeps_program, plan, smaller_first, token_warning,
+    Expected, Facts, HEAD, NEXT_KEY_FILE, Part, Plan, Refusal, RequestedSettings, Role, Settings,
+    architecture_of, keeps_program, plan, smaller_first, token_warning,
 };
 use crate::model::key_ring::{ClusterKey, KeyRing, PlainText};
 use crate::model::names::Datacenter;
@@ -85,7 +85,7 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
     let mut fleet = Fleet::reach_these(&targets, &machines, output)?;
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let (facts, rings) = look(&mut fleet, &all, architecture, output)?;
-    let asked = Asked {
+    let asked = RequestedSettings {
         servers: args.servers,
         datacenter: args.datacenter,
         domain: args.domain,
@@ -246,7 +246,7 @@ pub(super) fn read_binary(named: Option<&Path>) -> anyhow::Result<Vec<u8>> {
         .hint("use --binary to choose the file to install")
 }
 
-fn summary(done: &Done) -> String {
+fn summary(done: &InstallReport) -> String {
     let units = match done.units {
         0 => None,
         1 => Some("1 unit".to_owned()),

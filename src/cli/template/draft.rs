@@ -23,7 +23,7 @@ use crate::model::configuration::table::{Keys, Row, Support, find};
 use crate::model::hcl;
 use crate::model::lines::Lines;
 use crate::model::provision::in_force::VARIABLE;
-use crate::render::{Asking, Preview, Settings};
+use crate::render::{Preview, QuerySettings, Settings};
 
 /// Environment variable with the agent's address.
 const ADDRESS: &str = "CONSUL_HTTP_ADDR";
@@ -71,7 +71,7 @@ pub(super) struct Draft {
     pub(super) parse_only: bool,
     /// Warnings about keys that are accepted but have no effect.
     pub(super) warnings: Vec<String>,
-    asking: Asking,
+    asking: QuerySettings,
     is_asked_again: bool,
     blocks: Vec<Block>,
     common: TemplateDefaults,
@@ -97,7 +97,7 @@ impl Default for Draft {
             pid_file: None,
             parse_only: false,
             warnings: Vec::new(),
-            asking: Asking::default(),
+            asking: QuerySettings::default(),
             is_asked_again: true,
             blocks: Vec::new(),
             common,

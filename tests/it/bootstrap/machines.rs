@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use corediscover::bootstrap::version::Space;
 use corediscover::bootstrap::{self, AgentHandle, AgentRunner, AgentStatus, Api, ClaimStore, Settings};
-use corediscover::model::election::birth::Patience;
+use corediscover::model::election::birth::BootstrapTimeouts;
 use corediscover::model::election::{Plan, Role};
 use corediscover::model::names::ClusterId;
 use corediscover::tasks::Tasks;
@@ -118,7 +118,10 @@ impl Machine {
             name: format!("m{number}"),
             expect: 3,
             data_dir: data_dir.clone(),
-            patience: Patience { other_claim: Duration::from_secs(4), stall: Duration::from_secs(2) },
+            patience: BootstrapTimeouts {
+                other_claim: Duration::from_secs(4),
+                stall: Duration::from_secs(2),
+            },
             key: None,
         };
         let (seen, receiver) = watch::channel(AgentCalls::default());

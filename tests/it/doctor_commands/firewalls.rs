@@ -3,7 +3,7 @@
 use corediscover::model::doctor::cluster::{self, Disagreement};
 use corediscover::model::doctor::gossip_port::CutOff;
 use corediscover::model::doctor::open_docker;
-use corediscover::model::doctor::resolver::{self, Answer, Inside};
+use corediscover::model::doctor::resolver::{self, Answer, ContainerLookup};
 use corediscover::model::resolved::firewall::Firewall;
 use corediscover::model::sync::Blocked;
 
@@ -66,9 +66,9 @@ fn commands_for_firewalls_know_directions_and_ip_versions() {
 #[test]
 fn commands_for_firewalls_let_containers_ask_and_keep_strangers_from_docker() {
     let silent = Answer::Silent("no answer".to_owned());
-    let blocked = names().inside.map(|inside| Inside { answer: silent, ..inside });
+    let blocked = names().inside.map(|inside| ContainerLookup { answer: silent, ..inside });
     let open = |at: &str| {
-        let asked = vec![open_docker::Asked { at: at.parse().unwrap(), answers: Ok(true) }];
+        let asked = vec![open_docker::ApiProbe { at: at.parse().unwrap(), answers: Ok(true) }];
         open_docker::judge(&open_docker::Facts { asked, settings: Vec::new(), sockets: Vec::new() })
     };
     let rule = "<-I> <INPUT> <-p> <tcp> <--dport> <2375> <!> <-i> <lo> <-j> <DROP>\n";

@@ -9,10 +9,10 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
-use corediscover::model::doctor::cluster::{Disagreement, Told, Untold};
-use corediscover::model::doctor::gossip_port::{CutOff, Here};
+use corediscover::model::doctor::cluster::{AgentUnavailable, AgentView, Disagreement};
+use corediscover::model::doctor::gossip_port::{CutOff, LocalMachine};
 use corediscover::model::doctor::other_cluster::Place;
-use corediscover::model::doctor::resolver::{Answer, Inside};
+use corediscover::model::doctor::resolver::{Answer, ContainerLookup};
 use corediscover::model::doctor::{
     Check, Finding, Report, clock, cluster, docker, etcd, files, identity, keys, ports, resolver, units,
 };
@@ -107,7 +107,7 @@ fn socket(mode: u32) -> docker::Socket {
 /// A machine on which all names are found, without the unit that configures the resolver.
 fn names() -> resolver::Facts {
     let server = "169.254.53.1".parse().unwrap();
-    let inside = Inside { container: "web".to_owned(), server, answer: Answer::Found, behind: None };
+    let inside = ContainerLookup { container: "web".to_owned(), server, answer: Answer::Found, behind: None };
     resolver::Facts {
         name: "consul.service.consul".to_owned(),
         runs: true,
@@ -137,7 +137,7 @@ fn programs_get_the_arguments_that_doctor_means() {
     let unit = Some(r"dev-disk\x2dby.service".to_owned());
     let holder = ports::Holder { pid: 1, name: "other".to_owned(), program: None, unit };
     let protocol = ports::Protocol::Tcp;
-    let needed = ports::Needed { what: "HTTP", protocol, address, port: 8500 };
+    let needed = ports::RequiredPort { what: "HTTP", protocol, address, port: 8500 };
     let listener = ports::Listener { protocol, address, port: 8500, holder: Some(holder) };
     let stranger = keys::Facts {
         view: Ok(View { strangers: vec![ID.parse().unwrap()], ..View::default() }),
@@ -221,24 +221,24 @@ fn programs_get_the_arguments_that_doctor_means() {
 }
 
 /// What an agent says about its cluster that has these problems.
-fn told(disagreements: Vec<Disagreement>) -> Told {
+fn told(disagreements: Vec<Disagreement>) -> AgentView {
     let peers = Vec::new();
-    Told { disagreements, voters: 1, cluster: None, peers, heard_millis_ago: Some(0) }
+    AgentView { disagreements, voters: 1, cluster: None, peers, heard_millis_ago: Some(0) }
 }
 
 /// The machine `m1`, whose agent says this, and the network of the others.
-fn on_m1(told: Result<Told, Untold>, firewall: Firewall, others: &str) -> cluster::Facts {
+fn on_m1(told: Result<AgentView, AgentUnavailable>, firewall: Firewall, others: &str) -> cluster::Facts {
     cluster::Facts {
         agent: "http://127.0.0.1:8500".to_owned(),
         told,
         should_answer: true,
         place: Place { program: "corediscover".to_owned(), ..Place::default() },
-        here: Here { node: "m1".to_owned(), port: 8301, firewall, others: vec![others.to_owned()] },
+        here: LocalMachine { node: "m1".to_owned(), port: 8301, firewall, others: vec![others.to_owned()] },
     }
 }
 
 /// The check of a cluster on the machine `m1`, whose agent says this.
-fn judged(told: Result<Told, Untold>, firewall: Firewall) -> Check {
+fn judged(told: Result<AgentView, AgentUnavailable>, firewall: Firewall) -> Check {
     cluster::judge(&on_m1(told, firewall, "10.0.0.0/24"))
 }
 
@@ -261,7 +261,7 @@ fn commands_for_the_cluster_run_with_their_comments() {
         own_members: 1,
         encrypt: None,
     };
-    let late = Told { heard_millis_ago: Some(3_600_000), ..told(Vec::new()) };
+    let late = AgentView { heard_millis_ago: Some(3_600_000), ..told(Vec::new()) };
     are_run([
         (plain(voter), systemctl("<start>")),
         (plain(Disagreement::NoLeader), systemctl("<restart>")),

@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 
 use corediscover::host::files::{MODE_PUBLIC, write_atomic};
 use corediscover::model::address::{Facts as Addresses, Flags, InterfaceAddress};
-use corediscover::model::doctor::missing_units::Known;
+use corediscover::model::doctor::missing_units::UnitSettings;
 use corediscover::model::doctor::resolver::Answer;
 use corediscover::model::doctor::{Check, address, docker, ports, resolver, units};
 
@@ -79,13 +79,13 @@ fn commands_without_units_and_for_a_containers_port_are_run() {
     let silent = Answer::Silent("no answer".to_owned());
     let (protocol, address, port) = (ports::Protocol::Tcp, [127, 0, 0, 1].into(), 8500);
     let proxy = ports::Holder { pid: 1, name: "docker-proxy".to_owned(), program: None, unit: None };
-    let needed = ports::Needed { what: "HTTP", protocol, address, port };
+    let needed = ports::RequiredPort { what: "HTTP", protocol, address, port };
     let listener = ports::Listener { protocol, address, port, holder: Some(proxy) };
-    let known = Known {
+    let known = UnitSettings {
         program: "corediscover".to_owned(),
         domain: "consul".to_owned(),
         meet: vec![("--etcd", "http://10.0.0.1:2379".to_owned())],
-        ..Known::default()
+        ..UnitSettings::default()
     };
     are_run([
         (

@@ -6,7 +6,7 @@ use std::path::Path;
 use corediscover::model::registration::facts::HealthStatus;
 use corediscover::model::registration::naming::wanted;
 use corediscover::model::registration::{
-    Binding, Drain, Facts, Health, NetworkMode, Port, Rules, State, Wanted,
+    Binding, DesiredService, Drain, Facts, Health, NetworkMode, Port, Rules, State,
 };
 
 #[test]
@@ -60,7 +60,7 @@ fn replay(case: &str) -> String {
     answers
 }
 
-fn describe(wanted: &Wanted) -> String {
+fn describe(wanted: &DesiredService) -> String {
     let mut body = serde_json::to_value(wanted.body()).unwrap();
     let mut line = format!(
         "{} {} {}:{}",

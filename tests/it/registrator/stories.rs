@@ -6,7 +6,7 @@ use std::sync::Arc;
 use corediscover::client::Client;
 use corediscover::model::acl::Secret;
 use corediscover::model::registration::{Binding, Facts, State};
-use corediscover::registrator::{Consul, DockerEngine, Engine, Settings, Twin};
+use corediscover::registrator::{Consul, DockerEngine, Engine, FakeEngine, Settings};
 use corediscover::tasks::Tasks;
 
 use super::agent::Agent;
@@ -66,7 +66,7 @@ impl Machine for RealMachine {
 
 #[derive(Default)]
 struct TwinMachine {
-    engine: Arc<Twin>,
+    engine: Arc<FakeEngine>,
 }
 
 impl Machine for TwinMachine {

@@ -14,10 +14,14 @@ use super::known::FilteredViews;
 use crate::handle::Replica;
 
 /// The ACL-filtered view of the catalog for DNS.
-pub struct DnsSight {
+pub struct DnsFilter {
     replica: Arc<Replica>,
     current: ArcSwap<VersionedScope>,
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::DnsFilter as DnsSight;
 
 struct VersionedScope {
     /// Incremented on every change.
@@ -42,22 +46,26 @@ pub(super) struct TokenViews {
 }
 
 /// A catalog snapshot with its filtered views.
-pub struct Seen {
+pub struct DnsView {
     /// The catalog, and the part visible to the agent's token.
     pub visible: Visible,
     /// The part visible to each prepared query token.
     pub by_token: BTreeMap<String, Arc<Catalog>>,
 }
 
-impl Seen {
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::DnsView as Seen;
+
+impl DnsView {
     /// An unfiltered view.
     pub fn all(whole: Arc<Catalog>) -> Self {
         Self { visible: Visible::all(whole), by_token: BTreeMap::new() }
     }
 }
 
-impl DnsSight {
-    /// Hides nothing until [`DnsSight::set`] is called.
+impl DnsFilter {
+    /// Hides nothing until [`DnsFilter::set`] is called.
     pub(super) fn new(replica: Arc<Replica>) -> Self {
         Self {
             replica,
@@ -71,21 +79,21 @@ impl DnsSight {
     }
 
     /// Returns the current catalog as DNS may see it.
-    pub fn look(&self) -> Seen {
-        self.restricted().unwrap_or_else(|| Seen::all(self.replica.snapshot()))
+    pub fn look(&self) -> DnsView {
+        self.restricted().unwrap_or_else(|| DnsView::all(self.replica.snapshot()))
     }
 
     /// The current filtered catalog; `None` if ACLs are disabled.
-    pub fn restricted(&self) -> Option<Seen> {
+    pub fn restricted(&self) -> Option<DnsView> {
         let current = self.current.load();
         let tokens = match &current.scope {
-            Scope::Nothing => return Some(Seen::all(Arc::default())),
+            Scope::Nothing => return Some(DnsView::all(Arc::default())),
             Scope::Everything => return None,
             Scope::Readable(tokens) => tokens,
         };
         let look = |sights: &FilteredViews| sights.look(&self.replica, Extent::ReadableNodes);
         let queries = tokens.queries.iter();
-        Some(Seen {
+        Some(DnsView {
             visible: look(&tokens.own),
             by_token: queries.map(|(token, sights)| (token.clone(), look(sights).part)).collect(),
         })

@@ -29,7 +29,7 @@ use tokio::sync::{Notify, watch};
 
 pub use self::caller::{Caller, Denied};
 use self::cluster_policy::State;
-pub use self::dns::{DnsSight, Seen};
+pub use self::dns::{DnsFilter, DnsSight, DnsView, Seen};
 use self::known::{Cache, ResolvedToken};
 pub use self::policy_file::PolicyFile;
 use self::store::Store;
@@ -70,7 +70,7 @@ struct Inner {
     store: Store,
     known: Mutex<Cache>,
     state: watch::Sender<State>,
-    dns: Arc<DnsSight>,
+    dns: Arc<DnsFilter>,
 }
 
 impl Inner {
@@ -115,7 +115,7 @@ impl Acl {
         };
         let acl = Inner {
             tokens: OwnTokens::new(&settings.tokens, stored.tokens),
-            dns: Arc::new(DnsSight::new(replica.clone())),
+            dns: Arc::new(DnsFilter::new(replica.clone())),
             settings,
             node,
             datacenter,
@@ -186,7 +186,7 @@ impl Acl {
     }
 
     /// The part of the catalog that DNS serves; `None` for the default value, which never enforces ACLs.
-    pub fn dns(&self) -> Option<Arc<DnsSight>> {
+    pub fn dns(&self) -> Option<Arc<DnsFilter>> {
         self.0.as_ref().map(|acl| acl.dns.clone())
     }
 

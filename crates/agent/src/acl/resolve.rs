@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corediscover_host::platform::{HostPlatform, Platform as _};
 use corediscover_model::acl::{
-    Access, DefaultPolicy, DownPolicy, Identity, Kind, Permissions, Rules, Secret, SecretHash, WhoIs,
+    Access, DefaultPolicy, DownPolicy, Identity, Kind, Permissions, ResolveToken, Rules, Secret, SecretHash,
 };
 use corediscover_model::catalog::ServerQuery;
 use corediscover_model::catalog::tables::acl::{AclPolicies, AclRoles, AclTokens};
@@ -95,7 +95,7 @@ impl Inner {
 
     /// Queries a server. If this agent is a server, it queries itself.
     async fn ask(&self, secret: SecretHash) -> Result<Option<Identity>, NoLeader> {
-        let question = WhoIs {
+        let question = ResolveToken {
             secret,
             default_policy: self.state().enforced().default_policy(),
             datacenter: self.datacenter.clone(),

@@ -8,7 +8,9 @@ use arc_swap::ArcSwap;
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use corediscover_host::runtime;
 use corediscover_host::tasks::{Spawner, Tasks};
-use corediscover_host::tls::{self, Authorities, Authority, Identity, Issued, Requirements, Wanted};
+use corediscover_host::tls::{
+    self, Authorities, Authority, CertificateRequest, Identity, Issued, Requirements,
+};
 use corediscover_model::catalog::Status;
 use corediscover_model::health::{CheckDefinition, CheckKind};
 use parking_lot::Mutex;
@@ -250,7 +252,7 @@ async fn https_check_presents_agent_certificate_when_configured() {
     };
     save("ca", &tls::new_authority("Test", 1, &[]).unwrap());
     let authority = Authority::read(&path("ca"), &path("key")).unwrap();
-    let wanted = Wanted {
+    let wanted = CertificateRequest {
         name: "web".to_owned(),
         names: vec!["localhost".to_owned()],
         addresses: vec!["127.0.0.1".parse().unwrap()],

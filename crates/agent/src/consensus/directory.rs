@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use corediscover_host::disk::{Disk, Held};
+use corediscover_host::disk::{Disk, FileLock};
 use corediscover_host::files::{
     MODE_PRIVATE, create_private_folder_on, lock, read_if_there_on, write_atomic_on,
 };
@@ -48,7 +48,7 @@ pub(super) struct Owner {
 pub(super) struct Directory {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
-    _lock: Box<dyn Held>,
+    _lock: Box<dyn FileLock>,
 }
 
 impl Directory {

@@ -20,7 +20,7 @@ use super::snapshot::SnapshotStore;
 #[cfg(test)]
 use super::types::LogId;
 use super::types::{NodeId, Peer, Raft};
-use crate::handle::{Replica, Steward};
+use crate::handle::{AutopilotHandle, Replica};
 use crate::rpc::{Barrier, Hello, Identity, Method, RemoteError};
 
 /// The current Raft leader, as seen by this server.
@@ -60,7 +60,7 @@ pub(super) struct ServerState {
     pub(super) reads_default: Barrier,
     pub(super) reads_consistent: Barrier,
     /// Weak, because autopilot holds this server: otherwise both would leak when the machine becomes a client.
-    pub(super) steward: Mutex<Option<Weak<dyn Steward>>>,
+    pub(super) steward: Mutex<Option<Weak<dyn AutopilotHandle>>>,
     /// Before this time the server neither votes nor asks for votes (see `start.rs`).
     pub(super) votes_from: Instant,
     pub(super) store: SnapshotStore,

@@ -22,8 +22,8 @@ use uuid::Uuid;
 use super::write::Write;
 use super::{NodeId, Peer, Server, Settings};
 use crate::handle::{
-    Blocking, Consensus as _, ConsensusState, Order, OrderError, OrderReply, ProposeError, ReadMode, Replica,
-    ServerRead, Steward,
+    AutopilotHandle, Blocking, Consensus as _, ConsensusState, Order, OrderError, OrderReply, ProposeError,
+    ReadMode, Replica, ServerRead,
 };
 use crate::rpc::messages::{FollowEvent, FollowQuestion};
 use crate::rpc::{
@@ -461,7 +461,7 @@ struct StubAutopilot {
 }
 
 #[async_trait]
-impl Steward for StubAutopilot {
+impl AutopilotHandle for StubAutopilot {
     async fn carry_out(&self, _order: Order) -> Result<OrderReply, OrderError> {
         self.asked.send_replace(true);
         if !self.answers {

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::state::{Leader, Server, ServerState};
 use super::write::{HOLD, wait_for_change};
-use crate::handle::{NoLeader, Order, OrderError, OrderReply, ReadMode, Steward};
+use crate::handle::{AutopilotHandle, NoLeader, Order, OrderError, OrderReply, ReadMode};
 use crate::rpc::messages::OrderAnswer;
 use crate::rpc::{Method, RpcError, decode, encode};
 
@@ -20,13 +20,13 @@ pub(super) const ORDER_WAIT: Duration = Duration::from_secs(10);
 impl Server {
     /// Sets the autopilot that executes operator commands while this server is the leader. Only a weak
     /// reference is kept.
-    pub fn set_steward(&self, steward: &Arc<impl Steward + 'static>) {
+    pub fn set_steward(&self, steward: &Arc<impl AutopilotHandle + 'static>) {
         *self.state.steward.lock() = Some(Arc::downgrade(steward) as _);
     }
 }
 
 impl ServerState {
-    pub(super) fn steward(&self) -> Result<Arc<dyn Steward>, NoLeader> {
+    pub(super) fn steward(&self) -> Result<Arc<dyn AutopilotHandle>, NoLeader> {
         self.steward.lock().as_ref().and_then(Weak::upgrade).ok_or(NoLeader)
     }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use corediscover_model::dns::wire::{HEADER_BYTES, Query};
-use corediscover_model::dns::{Outside, Target, Transport};
+use corediscover_model::dns::{RecursorQuery, Target, Transport};
 
 use super::responder::{Dependency, Responder};
 

@@ -9,11 +9,11 @@ use arc_swap::ArcSwap;
 use corediscover_model::catalog::Catalog;
 use corediscover_model::dns::wire::{Edns, Head};
 use corediscover_model::dns::{
-    Name, Outside, Policy, Queries, Question, Rcode, RecordType, Target, Transport, View, Zones, answer,
-    depends_on_client, fit,
+    Name, Policy, Queries, Question, Rcode, RecordType, RecursorQuery, Target, Transport, View, Zones,
+    answer, depends_on_client, fit,
 };
 
-use crate::acl::{DnsSight, Seen};
+use crate::acl::{DnsFilter, DnsView};
 use crate::handle::Replica;
 
 /// The state from which answers are computed.
@@ -27,7 +27,7 @@ pub(super) struct Responder {
     /// The name of this agent's node.
     pub(super) agent: String,
     /// The part of the catalog that DNS may expose, if ACLs are enabled.
-    pub(super) sight: Option<Arc<DnsSight>>,
+    pub(super) sight: Option<Arc<DnsFilter>>,
 }
 
 /// The data that an answer depends on, which determines when a cached answer expires.
@@ -47,8 +47,8 @@ pub(super) enum Dependency {
 /// An encoded answer.
 pub(super) struct Response {
     pub(super) bytes: Vec<u8>,
-    /// The part that a recursor has to add; always [`Outside::Nothing`] without recursors.
-    pub(super) outside: Outside,
+    /// The part that a recursor has to add; always [`RecursorQuery::Nothing`] without recursors.
+    pub(super) outside: RecursorQuery,
     pub(super) basis: Dependency,
 }
 
@@ -67,7 +67,7 @@ impl Responder {
         self.sight.as_ref().map_or(0, |sight| sight.number())
     }
 
-    fn restricted(&self) -> Option<Seen> {
+    fn restricted(&self) -> Option<DnsView> {
         self.sight.as_ref()?.restricted()
     }
 
@@ -94,7 +94,7 @@ impl Responder {
         };
         let restricted = self.restricted();
         let is_restricted = restricted.is_some();
-        let seen = restricted.unwrap_or_else(|| Seen::all(self.replica.snapshot()));
+        let seen = restricted.unwrap_or_else(|| DnsView::all(self.replica.snapshot()));
         let catalog = &seen.visible.part;
         let queries =
             is_restricted.then(|| Queries { all: seen.visible.whole.table(), by_token: &seen.by_token });

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use corediscover_host::tasks::Spawner;
 use corediscover_model::dns::wire::{encode_query, parse_query};
-use corediscover_model::dns::{Name, Outside, Rcode, RecordType, Transport, bytes_max};
+use corediscover_model::dns::{Name, Rcode, RecordType, RecursorQuery, Transport, bytes_max};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::Counters;

@@ -14,7 +14,7 @@ use corediscover_host::versioned::Format;
 use corediscover_model::sync::servers::TAG_NODE_ID;
 use serde::{Deserialize, Serialize};
 
-use crate::membership::{BoundGossip, Found, Gossip};
+use crate::membership::{BoundGossip, Gossip, PeerIdentity};
 
 /// File with the machine's last address.
 const FILE: &str = "address.json";

@@ -10,7 +10,7 @@ use corediscover_host::tasks::Spawner;
 use corediscover_model::catalog::SERF_HEALTH;
 use corediscover_model::count::counted;
 use corediscover_model::membership::{Locked, MemberList, OtherCluster, UserEvent};
-use corediscover_model::sync::servers::Holdings;
+use corediscover_model::sync::servers::DataSummary;
 use tokio::sync::watch;
 
 use crate::handle::{
@@ -57,7 +57,7 @@ impl GossipMembers {
     }
 
     /// A summary of our own cluster's data.
-    async fn own_holdings(&self) -> Option<Holdings> {
+    async fn own_holdings(&self) -> Option<DataSummary> {
         match self.consensus.order(Order::Report).await {
             Ok(OrderReply::Report(report)) => report.holds,
             _ => None,
@@ -119,7 +119,7 @@ impl GossipMembers {
     }
 }
 
-fn size(members: usize, holds: Option<Holdings>) -> String {
+fn size(members: usize, holds: Option<DataSummary>) -> String {
     let members = counted(members, "member");
     match holds {
         Some(holds) => format!("{members}, {holds}"),

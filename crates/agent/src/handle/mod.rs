@@ -33,7 +33,7 @@ pub use self::members::{JoinReport, Members, NoSuchMember};
 pub use self::probes::{ProbeBoard, ProbeOrder, ProbeOrders};
 pub use self::replica::{Replica, Topic, Watch, blocking};
 pub use self::round_trips::RoundTrips;
-pub use self::steward::{Order, OrderError, OrderReply, Steward, Which};
+pub use self::steward::{AutopilotHandle, Order, OrderError, OrderReply, ServerSelector, Steward, Which};
 pub use self::user_events::UserEvents;
 use super::acl::Acl;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use corediscover_model::catalog::tables::sessions::Session;
-use corediscover_model::sync::servers::{Report, Standing};
+use corediscover_model::sync::servers::{MembershipStatus, Report};
 use serde::{Deserialize, Serialize};
 
 use super::{NoLeader, ProposeError};
@@ -28,9 +28,9 @@ pub enum Order {
         id: u64,
     },
     /// Remove a server from the Raft configuration; its agent continues as a client.
-    Retire(Which),
+    Retire(ServerSelector),
     /// Transfer leadership to another server.
-    Transfer(Option<Which>),
+    Transfer(Option<ServerSelector>),
     /// Replace a server with a client.
     Replace {
         /// The server's name, or `None` to replace the dead server.
@@ -53,12 +53,16 @@ impl Order {
 
 /// How an operator names a server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Which {
+pub enum ServerSelector {
     /// The server's node id as shown by `list-peers`, its Raft id (16 hexadecimal digits), or its node name.
     Id(String),
     /// The server's RPC address.
     Address(String),
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::ServerSelector as Which;
 
 /// The leader's reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,8 +71,8 @@ pub enum OrderReply {
     Done,
     /// Reply to [`Order::Report`].
     Report(Box<Report>),
-    /// Reply to [`Order::Standing`].
-    Standing(Standing),
+    /// Reply to [`Order::MembershipStatus`].
+    Standing(MembershipStatus),
     /// Reply to [`Order::Depart`]: whether a replacement was found, so that the server should wait for it.
     Departing(bool),
     /// Reply to [`Order::Renew`]: the session, if it still exists.
@@ -88,7 +92,7 @@ pub enum OrderError {
 
 /// Handles requests on the leader.
 #[async_trait]
-pub trait Steward: Send + Sync {
+pub trait AutopilotHandle: Send + Sync {
     async fn carry_out(&self, order: Order) -> Result<OrderReply, OrderError>;
 
     /// Raises the cluster's protocol version, for a write that needs it.
@@ -97,3 +101,7 @@ pub trait Steward: Send + Sync {
     /// If some servers do not support that version. The error names them.
     async fn raise_protocol(&self, number: u32) -> Result<(), ProposeError>;
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::AutopilotHandle as Steward;

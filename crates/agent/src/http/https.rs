@@ -16,7 +16,7 @@ const PLAIN_REQUEST: &[u8] =
 /// Performs the handshake. Returns `None` if it fails or times out, or if the connection must close first.
 pub(super) async fn handshake(
     stream: TcpStream,
-    tls: &tls::Served,
+    tls: &tls::SharedServerConfig,
     time_limit: Duration,
     slot: &Slot,
     stop: &CancellationToken,

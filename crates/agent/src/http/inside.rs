@@ -13,9 +13,13 @@ use super::{Api, Settings, cache, not_found, refusal};
 use crate::handle::AgentHandle;
 
 /// The API without its listeners.
-pub struct Inside {
+pub struct InProcessApi {
     api: Api,
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::InProcessApi as Inside;
 
 /// The response to an in-process request.
 #[derive(Debug, Clone)]
@@ -27,7 +31,7 @@ pub struct InsideReply {
     pub body: Bytes,
 }
 
-impl Inside {
+impl InProcessApi {
     /// Creates an in-process API for this agent. Blocking queries end when `stop` is cancelled.
     pub fn new(agent: AgentHandle, stop: CancellationToken) -> Self {
         Self { api: Api { agent, settings: Settings::default(), cache: cache::Listings::default(), stop } }

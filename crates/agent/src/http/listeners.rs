@@ -50,7 +50,7 @@ impl fmt::Display for Address {
 
 enum Listener {
     /// With or without TLS.
-    Tcp(TcpListener, Option<tls::Served>),
+    Tcp(TcpListener, Option<tls::SharedServerConfig>),
     Unix(UnixListener, PathBuf),
 }
 
@@ -58,7 +58,7 @@ pub(super) enum Stream {
     Tcp {
         stream: TcpStream,
         peer: IpAddr,
-        tls: Option<tls::Served>,
+        tls: Option<tls::SharedServerConfig>,
         /// The listener's port, if it is bound to a loopback address.
         loopback_port: Option<u16>,
     },
@@ -91,7 +91,11 @@ impl Listeners {
     ///
     /// # Errors
     /// If an address cannot be bound. The error names it.
-    pub async fn add_https(&mut self, addresses: &[SocketAddr], tls: &tls::Served) -> anyhow::Result<()> {
+    pub async fn add_https(
+        &mut self,
+        addresses: &[SocketAddr],
+        tls: &tls::SharedServerConfig,
+    ) -> anyhow::Result<()> {
         for address in addresses {
             let advice = "`ss -lntp` shows which program listens there; use another -https-port";
             let bound = TcpListener::bind(address)

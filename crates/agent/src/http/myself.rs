@@ -42,7 +42,7 @@ pub(super) async fn myself(api: &Api, _: &Request) -> ApiResponse {
     let mut out = Vec::with_capacity(4096);
     rows::myself(
         &mut out,
-        &rows::Myself {
+        &rows::AgentSelf {
             datacenter: &identity.datacenter,
             node_name: &identity.node_name,
             node_id: &identity.node_id,

@@ -17,7 +17,7 @@ use super::Api;
 use super::error::HttpError;
 use super::request::{Request, parse_number};
 use super::response::ApiResponse;
-use crate::handle::{Order, OrderError, OrderReply, Which};
+use crate::handle::{Order, OrderError, OrderReply, ServerSelector};
 
 /// The Raft protocol version that Consul reports.
 const RAFT_PROTOCOL: &str = "3";
@@ -68,7 +68,7 @@ fn node_id(catalog: &Catalog, name: &str, incarnation: &str) -> String {
 }
 
 /// Finds the server with this node id. The leader identifies servers by incarnation or by name.
-fn server_of(api: &Api, report: &Report, id: &str) -> Which {
+fn server_of(api: &Api, report: &Report, id: &str) -> ServerSelector {
     let catalog = api.agent.replica.load();
     let found =
         report.servers.iter().find(|server| node_id(&catalog, &server.name, &server.incarnation) == id);

@@ -27,14 +27,18 @@ const PARAMETERS_MAX: usize = 256;
 
 /// How long blocking queries wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Waits {
+pub struct BlockingLimits {
     /// The wait if the client specifies none (`default_query_time`).
     pub usual: Duration,
     /// The upper limit on the requested wait (`max_query_time`).
     pub longest: Duration,
 }
 
-impl Default for Waits {
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::BlockingLimits as Waits;
+
+impl Default for BlockingLimits {
     /// Consul's defaults.
     fn default() -> Self {
         Self { usual: Duration::from_mins(5), longest: Duration::from_mins(10) }
@@ -129,7 +133,7 @@ pub(super) struct Request {
     pub(super) hides: AtomicBool,
     /// The work spent on evaluating `?filter=`, which is limited per request.
     pub(super) filter_work: Mutex<Work>,
-    pub(super) waits: Waits,
+    pub(super) waits: BlockingLimits,
 }
 
 /// Options of a read.
@@ -193,7 +197,7 @@ impl Request {
     /// Parses the options of a read that supports blocking queries.
     pub(super) fn read_options(&self, identity: &Identity) -> Result<ReadOptions, HttpError> {
         self.refuse_enterprise()?;
-        let Waits { usual, longest } = self.waits;
+        let BlockingLimits { usual, longest } = self.waits;
         let wait = match self.query.first("wait").filter(|text| !text.is_empty()) {
             None => usual,
             Some(text) => {

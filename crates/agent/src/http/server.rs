@@ -22,7 +22,7 @@ use super::connection::serve;
 use super::error::HttpError;
 use super::listeners::{Listeners, Stream};
 use super::permission::{Permission, may_send_large_body, token_of};
-use super::request::{Query, Request, Waits};
+use super::request::{BlockingLimits, Query, Request};
 use super::response::{ApiResponse, Body, deny_by_default};
 use super::router::{Route, Target, find};
 use super::{Api, Settings, browser, cache, https, not_found, refusal, ui};
@@ -78,7 +78,7 @@ pub struct Limits {
     /// Timeout for receiving a snapshot.
     pub snapshot_deadline: Duration,
     /// Wait times of blocking queries.
-    pub waits: Waits,
+    pub waits: BlockingLimits,
 }
 
 impl Default for Limits {
@@ -94,7 +94,7 @@ impl Default for Limits {
             body_bytes: 1024 * 1024,
             snapshot_bytes: 256 * 1024 * 1024,
             snapshot_deadline: Duration::from_mins(10),
-            waits: Waits::default(),
+            waits: BlockingLimits::default(),
         }
     }
 }

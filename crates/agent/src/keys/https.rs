@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use corediscover_host::tls::{self, Authorities, Identity, Requirements, Served};
+use corediscover_host::tls::{self, Authorities, Identity, Requirements, SharedServerConfig};
 use corediscover_model::names::is_dns_label;
 use rustls::ServerConfig;
 
@@ -15,7 +15,7 @@ const PROTOCOL: &str = "http/1.1";
 /// The HTTPS listen addresses and server configuration.
 pub(crate) struct Https {
     pub(crate) addresses: Vec<SocketAddr>,
-    pub(crate) served: Served,
+    pub(crate) served: SharedServerConfig,
 }
 
 impl Https {
@@ -29,7 +29,7 @@ impl Https {
             );
         }
         let addresses = settings.https.iter().map(|address| SocketAddr::new(*address, port)).collect();
-        Ok(Some(Self { addresses, served: Served::new(Self::read(settings)?) }))
+        Ok(Some(Self { addresses, served: SharedServerConfig::new(Self::read(settings)?) }))
     }
 
     /// Reads the configured certificate, or generates one.

@@ -10,7 +10,8 @@ use corediscover_host::timers::next_tick;
 use corediscover_model::catalog::{Catalog, Command, Departure, Purpose, ServersCommand, Settlement};
 use corediscover_model::membership::{Member, MemberList};
 use corediscover_model::sync::servers::{
-    Action, ConfiguredServer, NotNow, Policy, ServerChange, ServerMember, Steward, View, usable,
+    Action, AutopilotState, ConfiguredServer, Policy, RequestRejected, ServerChange, ServerMember, View,
+    usable,
 };
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -20,8 +21,8 @@ use tokio_util::sync::CancellationToken;
 use super::sessions::SessionClock;
 use crate::consensus::{Peer, Server};
 use crate::handle::{
-    Consensus as _, NoLeader, Order, OrderError, OrderReply, ProposeError, Replica,
-    Steward as CommandHandler, Topic, Which,
+    AutopilotHandle as CommandHandler, Consensus as _, NoLeader, Order, OrderError, OrderReply, ProposeError,
+    Replica, ServerSelector, Topic,
 };
 
 /// Polling interval. Polling is needed because a learner can catch up without any notification.
@@ -53,7 +54,7 @@ pub(crate) struct Context {
 pub(crate) struct AutopilotTask {
     context: Context,
     began: Instant,
-    steward: Mutex<Steward>,
+    steward: Mutex<AutopilotState>,
     /// See [`AutopilotTask::members`].
     members: Mutex<Option<UsableMembers>>,
     /// Notified when an operator command has changed something.
@@ -266,7 +267,7 @@ impl AutopilotTask {
         Ok(())
     }
 
-    async fn transfer(&self, to: Option<&Which>, facts: &DecisionInput) -> Result<(), OrderError> {
+    async fn transfer(&self, to: Option<&ServerSelector>, facts: &DecisionInput) -> Result<(), OrderError> {
         let to = to.map(|which| find(which, &facts.configured)).transpose()?;
         if to.is_some_and(|server| !server.voter) {
             return Err(OrderError::Refused("that server is not a voter yet".to_owned()));
@@ -322,7 +323,7 @@ impl CommandHandler for AutopilotTask {
         let view =
             || facts.view().ok_or_else(|| OrderError::Refused("the cluster has not formed yet".to_owned()));
         let now = self.began.elapsed();
-        let refused = |NotNow(why)| OrderError::Refused(why);
+        let refused = |RequestRejected(why)| OrderError::Refused(why);
         match order {
             Order::Report => {
                 let view = view()?;
@@ -391,7 +392,10 @@ fn decides(order: &Order) -> bool {
     }
 }
 
-fn find<'a>(which: &Which, configured: &'a [ConfiguredServer]) -> Result<&'a ConfiguredServer, OrderError> {
+fn find<'a>(
+    which: &ServerSelector,
+    configured: &'a [ConfiguredServer],
+) -> Result<&'a ConfiguredServer, OrderError> {
     let (found, text) = match which {
         Which::Address(address) => (
             configured.iter().find(|server| server.address == *address),

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use super::servers::{AutopilotTask, Context};
 use super::sessions::SessionClock;
 use crate::consensus::{Peer, Server, Settings};
-use crate::handle::{Consensus as _, Order, OrderError, OrderReply, Replica, Steward};
+use crate::handle::{AutopilotHandle, Consensus as _, Order, OrderError, OrderReply, Replica};
 use crate::rpc::{Identity, Router};
 use crate::testing::poll;
 

@@ -37,8 +37,8 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use self::driver::{Command, Driver};
-pub use self::secured::Found;
 use self::secured::GossipSecurity;
+pub use self::secured::{Found, PeerIdentity};
 use crate::handle::{ClusterKeys, JoinReport, NoSuchMember, RoundTrips, UserEvents};
 
 /// Gossip's port, UDP and TCP (Consul's `serf_lan`).
@@ -174,11 +174,11 @@ impl Gossip {
         own_name: &str,
         to: SocketAddr,
         wait: Duration,
-    ) -> Option<Found> {
+    ) -> Option<PeerIdentity> {
         bound.secured.ask_who(&bound.network, bound.address.ip(), own_name, to, wait).await
     }
 
-    async fn ask_who(&self, to: SocketAddr) -> Option<Found> {
+    async fn ask_who(&self, to: SocketAddr) -> Option<PeerIdentity> {
         // Connect from the bound address, like all gossip connections.
         let from = self.own_addresses[1].ip();
         self.secured.ask_who(&self.network, from, &self.name, to, LOOK_WAIT_MAX).await

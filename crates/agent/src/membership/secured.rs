@@ -16,12 +16,16 @@ use crate::handle::{ClusterKeys, Keys};
 
 /// An agent's response to an identity query from a non-member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum PeerIdentity {
     /// Its name and tags.
     Agent(String, Tags),
     /// The agent is alive, but requires an encryption key that this agent lacks.
     KeyNeeded,
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::PeerIdentity as Found;
 
 /// The keys, and the random bits that encryption needs.
 #[derive(Debug, Clone)]
@@ -59,7 +63,7 @@ impl GossipSecurity {
         own_name: &str,
         to: SocketAddr,
         wait: Duration,
-    ) -> Option<Found> {
+    ) -> Option<PeerIdentity> {
         let Keys { ring, demanded } = self.keys.current();
         let question = who_are_you(own_name);
         let mut forms = Vec::new();
@@ -94,6 +98,6 @@ impl GossipSecurity {
     }
 }
 
-fn agent((name, tags): (String, Tags)) -> Found {
+fn agent((name, tags): (String, Tags)) -> PeerIdentity {
     Found::Agent(name, tags)
 }

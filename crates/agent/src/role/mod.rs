@@ -24,7 +24,7 @@ use corediscover_host::timers;
 use corediscover_model::catalog::Nomination;
 use corediscover_model::election::Incarnation;
 use corediscover_model::names::ClusterId;
-use corediscover_model::sync::servers::Standing;
+use corediscover_model::sync::servers::MembershipStatus;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
@@ -105,7 +105,7 @@ pub(super) struct Roles {
 /// The next change of role.
 enum RoleChange {
     Promoted(Box<RunningServer>),
-    Dismissed(Standing),
+    Dismissed(MembershipStatus),
     Join(ClusterId),
     Recover(Recovery),
 }
@@ -253,7 +253,7 @@ impl Roles {
     }
 
     /// Waits until a leader with a quorum reports that this machine is not a server.
-    async fn until_dismissed(&self, running: &RunningServer) -> Standing {
+    async fn until_dismissed(&self, running: &RunningServer) -> MembershipStatus {
         let asker = StandingClient::new(running.identity.clone(), running.group.clone());
         let part = self.part();
         let mut has_told = false;
@@ -292,7 +292,7 @@ impl Roles {
     }
 
     /// Turns a server into a client: stops Raft and archives its directory. The replica keeps its content.
-    async fn demote(&self, server: &Spawner, standing: Standing) -> anyhow::Result<RunningClient> {
+    async fn demote(&self, server: &Spawner, standing: MembershipStatus) -> anyhow::Result<RunningClient> {
         let reason = match standing {
             Standing::Retired => "another machine replaced it, or it was removed",
             _ => "the cluster does not list it as a server",

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_host::tasks::Spawner;
-use corediscover_model::sync::servers::Standing;
+use corediscover_model::sync::servers::MembershipStatus;
 use parking_lot::Mutex;
 
 use crate::handle::{Order, OrderReply};
@@ -35,7 +35,7 @@ impl StandingClient {
         servers: &[SocketAddr],
         id: u64,
         nomination: Option<u64>,
-    ) -> Option<Standing> {
+    ) -> Option<MembershipStatus> {
         self.channels.lock().retain(|address, _| servers.contains(address));
         let question = encode(&Order::Standing { id, nomination }).ok()?;
         for address in servers {

@@ -25,14 +25,18 @@ const COMPLAINTS_MAX: usize = 256;
 
 /// The credential that an agent must present before another one accepts its connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Needed {
+pub enum RequiredCredential {
     /// The cluster's encryption key.
     Key,
     /// A certificate signed by the cluster's CA.
     Certificate,
 }
 
-impl Needed {
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::RequiredCredential as Needed;
+
+impl RequiredCredential {
     /// The value that a rejection handshake carries in its version field. Its name field carries this enum's
     /// `Display` string, which release 0.1 shows to the operator.
     pub(super) fn version(self) -> u32 {
@@ -42,7 +46,7 @@ impl Needed {
         }
     }
 
-    /// The inverse of [`Needed::version`]. Returns `None` for a real version.
+    /// The inverse of [`RequiredCredential::version`]. Returns `None` for a real version.
     pub(super) fn of_version(version: u32) -> Option<Self> {
         [Self::Key, Self::Certificate].into_iter().find(|needed| needed.version() == version)
     }
@@ -55,7 +59,7 @@ impl Needed {
     }
 }
 
-impl fmt::Display for Needed {
+impl fmt::Display for RequiredCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Key => "key needed",
@@ -225,7 +229,7 @@ impl SecurityPolicy<'_> {
     }
 
     /// The credential that this agent requires of servers.
-    pub(super) fn wanted(&self) -> Needed {
+    pub(super) fn wanted(&self) -> RequiredCredential {
         if self.keys.ring.is_some() { Needed::Key } else { Needed::Certificate }
     }
 
@@ -250,7 +254,7 @@ impl SecurityPolicy<'_> {
     }
 
     /// The credential that a plaintext client lacks, or `None` if plaintext is accepted.
-    pub(super) fn needed(&self) -> Option<Needed> {
+    pub(super) fn needed(&self) -> Option<RequiredCredential> {
         let verifies = self.certificates.as_ref().is_some_and(|certificates| certificates.verify_incoming);
         match (self.keys.demanded, verifies) {
             (true, _) => Some(Needed::Key),

@@ -7,7 +7,7 @@ use corediscover_model::key_ring::{ClusterKey, KeyRing};
 use futures_util::FutureExt as _;
 use tokio::runtime::{Builder, Runtime};
 
-use super::encryption::Needed;
+use super::encryption::RequiredCredential;
 use super::frame::{Frame, read, reader, shake_hands, write_all};
 use super::greeting::Session;
 use super::{Hello, Method, PROTOCOL_VERSION, RemoteError, decode};

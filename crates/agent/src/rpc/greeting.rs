@@ -8,7 +8,7 @@ use corediscover_model::key_ring::{ClusterKey, KEYS_MAX, KeyRing};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::encryption::{Needed, Side, TrustBasis};
+use super::encryption::{RequiredCredential, Side, TrustBasis};
 use super::frame::{FrameReader, receive_first, send_first};
 use super::{Hello, RpcError, decode, encode};
 
@@ -74,7 +74,7 @@ impl Session<'_> {
         let theirs: Hello = decode(&answer.hello)?;
         match self.key_of(Side::Server, &answer) {
             Some(key) => Ok((theirs, TrustBasis::Key(key.id()))),
-            None if self.is_trusted && Needed::of_version(theirs.version).is_none() => {
+            None if self.is_trusted && RequiredCredential::of_version(theirs.version).is_none() => {
                 Ok((theirs, TrustBasis::Certificate))
             }
             None => Err(RpcError::unproven(Needed::Key, theirs)),

@@ -10,7 +10,7 @@ use corediscover_host::net::{ReadHalf, Stream, WriteHalf};
 use corediscover_host::tls::{HANDSHAKE_RECORD, is_about_plain_answer};
 use corediscover_model::names::ClusterId;
 
-use super::encryption::{Needed, SecurityPolicy, Side, TrustBasis};
+use super::encryption::{RequiredCredential, SecurityPolicy, Side, TrustBasis};
 use super::frame::{FrameReader, broken, in_time, reader, shake_hands};
 use super::greeting::Session;
 use super::{CONNECT_WAIT, Hello, Identity, RpcError};

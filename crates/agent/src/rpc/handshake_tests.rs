@@ -11,7 +11,7 @@ use corediscover_host::tls::{self, Authorities, Trust};
 use corediscover_model::key_ring::{ClusterKey, KeyRing};
 use corediscover_model::names::ClusterId;
 
-use super::encryption::{Needed, Side, TrustBasis};
+use super::encryption::{RequiredCredential, Side, TrustBasis};
 use super::handshake::{accept, connect};
 use super::tests::{Echo, WAIT};
 use super::{Certificates, Channel, Encryption, Identity, Link, Listener, Method, Router, RpcError};
@@ -67,7 +67,7 @@ async fn meet(client: Link, server: Link) -> Result<TrustBasis, RpcError> {
     }
 }
 
-fn is_told(met: &Result<TrustBasis, RpcError>, needs: Needed) -> bool {
+fn is_told(met: &Result<TrustBasis, RpcError>, needs: RequiredCredential) -> bool {
     matches!(met, Err(RpcError::Unproven { needed, .. }) if *needed == needs)
 }
 
@@ -176,7 +176,7 @@ impl Signer {
     fn sign(&self, name: &str) -> tls::Identity {
         let authority = tls::Authority::read(&self.path("ca.pem"), &self.path("ca-key.pem")).unwrap();
         let names = vec![name.to_owned()];
-        let wanted = tls::Wanted { name: name.to_owned(), names, addresses: Vec::new(), days: 1 };
+        let wanted = tls::CertificateRequest { name: name.to_owned(), names, addresses: Vec::new(), days: 1 };
         self.write("own", &authority.sign(&wanted).unwrap());
         tls::Identity::read(&self.path("own.pem"), &self.path("own-key.pem")).unwrap()
     }

@@ -40,7 +40,7 @@ use tokio::sync::mpsc;
 pub use self::barrier::Barrier;
 pub use self::channel::Channel;
 pub use self::connection::Connection;
-pub use self::encryption::{Certificates, Encryption, Needed};
+pub use self::encryption::{Certificates, Encryption, Needed, RequiredCredential};
 pub use self::listener::{Listener, Router};
 pub use self::server_read::server_read;
 
@@ -255,7 +255,7 @@ impl Identity {
 
     /// The handshake for a machine that failed to authenticate. It names the missing credential, and reveals
     /// only the ids of this server and of its cluster.
-    fn refusal(&self, needed: Needed, formed: Option<ClusterId>) -> Hello {
+    fn refusal(&self, needed: RequiredCredential, formed: Option<ClusterId>) -> Hello {
         Hello {
             version: needed.version(),
             cluster: formed,
@@ -267,7 +267,7 @@ impl Identity {
 
     /// Checks that `other` did not reject this agent, uses the same RPC version, and is not in another cluster.
     fn check(&self, other: &Hello) -> Result<(), RpcError> {
-        if let Some(needed) = Needed::of_version(other.version) {
+        if let Some(needed) = RequiredCredential::of_version(other.version) {
             return Err(RpcError::unproven(needed, other.clone()));
         }
         if other.version != PROTOCOL_VERSION {
@@ -346,7 +346,7 @@ pub enum RpcError {
     #[error("{needed}: agents of this cluster accept only peers that also have it")]
     Unproven {
         /// The missing credential.
-        needed: Needed,
+        needed: RequiredCredential,
         /// The Raft id of the other agent.
         node: u64,
         /// The other agent's cluster, if it has formed and the agent revealed it.
@@ -373,12 +373,12 @@ pub enum RpcError {
 }
 
 impl RpcError {
-    fn unproven(needed: Needed, other: Hello) -> Self {
+    fn unproven(needed: RequiredCredential, other: Hello) -> Self {
         Self::Unproven { needed, node: other.node, cluster: other.cluster }
     }
 
     /// Like [`RpcError::unproven`], for an agent that has not identified itself.
-    fn lacking(needed: Needed) -> Self {
+    fn lacking(needed: RequiredCredential) -> Self {
         Self::Unproven { needed, node: 0, cluster: None }
     }
 

@@ -21,7 +21,7 @@ use super::messages::{
 use super::{Hello, Method, RemoteError, decode, encode};
 use crate::handle::{
     Blocking, ConsensusState, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply,
-    ProposeError, ReadMode, Which,
+    ProposeError, ReadMode, ServerSelector,
 };
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures");

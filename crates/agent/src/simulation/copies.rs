@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use corediscover_host::simulation::network::Weather;
+use corediscover_host::simulation::network::NetworkConditions;
 use corediscover_host::simulation::running;
 
 use super::World;
@@ -26,7 +26,7 @@ impl World {
             return Some("skipped".to_owned());
         }
         self.net.heal();
-        self.net.weather(Weather::default());
+        self.net.weather(NetworkConditions::default());
         self.copies += 1;
         // A name that no other machine has, even if the original is replaced later.
         let own = format!("{}c{}", original.name.split('x').next().unwrap_or_default(), self.copies);

@@ -5,7 +5,7 @@ use std::fmt::{self, Display};
 use std::time::Duration;
 
 use corediscover_host::disk::simulated::Faults;
-use corediscover_host::simulation::network::Weather;
+use corediscover_host::simulation::network::NetworkConditions;
 use corediscover_host::simulation::running;
 use corediscover_model::sync::servers::REPLACEMENTS_PER_HOUR_MAX;
 use tokio::time::Instant;
@@ -28,7 +28,7 @@ impl World {
     /// user requests must succeed.
     pub(super) async fn check_at_the_end(&mut self) {
         self.net.heal();
-        self.net.weather(Weather::default());
+        self.net.weather(NetworkConditions::default());
         let (mut begin, mut waited) = (Instant::now(), false);
         let mut recovering = Duration::ZERO;
         loop {

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use corediscover_host::disk::Disk as _;
 use corediscover_host::disk::simulated::Faults;
-use corediscover_host::simulation::network::{Net, Weather};
+use corediscover_host::simulation::network::{Net, NetworkConditions};
 use corediscover_host::simulation::running;
 use corediscover_model::cluster_key::ClusterKey;
 use histories::explore::Histories;
@@ -266,11 +266,13 @@ impl World {
                 }
             }
             Step::HealNetwork => self.net.heal(),
-            Step::SetNetwork { max_delay_ms, loss_percent, duplicate_percent } => self.net.weather(Weather {
-                delay_max: Duration::from_millis(max_delay_ms.into()),
-                lost: loss_percent.into(),
-                doubled: duplicate_percent.into(),
-            }),
+            Step::SetNetwork { max_delay_ms, loss_percent, duplicate_percent } => {
+                self.net.weather(NetworkConditions {
+                    delay_max: Duration::from_millis(max_delay_ms.into()),
+                    lost: loss_percent.into(),
+                    doubled: duplicate_percent.into(),
+                })
+            }
             Step::SlowDisk { machine, max_delay_ms } => {
                 let slowest = Duration::from_millis(max_delay_ms.into());
                 let disk = &self.machines[usize::from(machine)].disk;

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::World;
 use crate::consensus::RaftView;
-use crate::handle::{Consensus, Order, Which};
+use crate::handle::{Consensus, Order, ServerSelector};
 
 /// How long an operator waits for the result of a command before the next step. The command continues anyway.
 const RESPONSE_WAIT: Duration = Duration::from_millis(200);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corediscover_host::simulation::running::{self, Applied, Founded, Seen};
+use corediscover_host::simulation::running::{self, Applied, Founded, RecordedEvent};
 use corediscover_model::catalog::{Catalog, Departure, Purpose, Swap};
 use corediscover_model::names::ClusterId;
 use corediscover_model::sync::servers::REPLACEMENTS_PER_HOUR_MAX;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use corediscover_host::disk::simulated::Faults;
-use corediscover_host::simulation::network::Weather;
+use corediscover_host::simulation::network::NetworkConditions;
 use corediscover_host::simulation::running;
 use corediscover_model::names::ClusterId;
 use tokio::time::Instant;
@@ -126,7 +126,7 @@ impl World {
         let Some(QuorumLoss { cluster, told }) = &self.ruin else { return Err("skipped".to_owned()) };
         let (cluster, told) = (cluster.clone(), told.clone());
         self.net.heal();
-        self.net.weather(Weather::default());
+        self.net.weather(NetworkConditions::default());
         if let Some(told) = told {
             return Ok((cluster, told));
         }

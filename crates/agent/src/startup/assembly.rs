@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use anyhow::Context as _;
 use corediscover_host::data_dir::refuse_consul_server;
-use corediscover_host::disk::{Disk, Held, HostDisk};
+use corediscover_host::disk::{Disk, FileLock, HostDisk};
 use corediscover_host::files::{
     MODE_PRIVATE, create_private_folder, create_private_folder_on, lock as lock_folder, read_if_there_on,
     write_atomic_on,
@@ -45,7 +45,7 @@ pub(crate) struct Sockets {
 }
 
 /// Locks the data directory until the returned file is dropped: two agents would overwrite each other's state.
-pub(crate) fn lock(settings: &Settings) -> anyhow::Result<Option<Box<dyn Held>>> {
+pub(crate) fn lock(settings: &Settings) -> anyhow::Result<Option<Box<dyn FileLock>>> {
     let Some(folder) = &settings.data_dir else { return Ok(None) };
     let advice = "set -data-dir to a directory that this user can write to";
     refuse_consul_server(folder)?;
@@ -96,7 +96,7 @@ pub(crate) fn http_settings(
     let usual = http::Limits::default();
     let possible = usize::try_from(open_files_max / 2).unwrap_or(usize::MAX);
     let rules = &settings.http_rules;
-    let waits = http::Waits {
+    let waits = http::BlockingLimits {
         usual: rules.wait.unwrap_or(usual.waits.usual),
         longest: rules.wait_max.unwrap_or(usual.waits.longest),
     };

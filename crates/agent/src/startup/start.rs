@@ -84,7 +84,7 @@ pub(crate) async fn start(settings: Settings, how: Birth, source: Arc<Source>) -
     }
     features::start(&agent, settings.remote_exec, &spawner);
     telemetry::start(agent.clone(), settings.telemetry.clone(), &spawner);
-    let watches = Watches::new(http::Inside::new(agent.clone(), spawner.stop_token()), spawner.clone());
+    let watches = Watches::new(http::InProcessApi::new(agent.clone(), spawner.stop_token()), spawner.clone());
     watches.set(watches::prepare(&settings.watches)?);
     let (asks, requests) = reload::desk();
     let parts = reload::Parts { local: local.clone(), https, encryption, connectors, watches: Some(watches) };

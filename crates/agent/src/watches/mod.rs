@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::post::Post;
 use super::config::{WatchDefinition, WatchHandler};
-use super::http::Inside;
+use super::http::InProcessApi;
 
 /// The environment variable that passes the index of a change to a handler.
 pub const INDEX_VARIABLE: &str = "CONSUL_INDEX";
@@ -61,13 +61,13 @@ pub(super) fn prepare(definitions: &[WatchDefinition]) -> anyhow::Result<Vec<Pre
 
 /// The running watches.
 pub(super) struct Watches {
-    api: Arc<Inside>,
+    api: Arc<InProcessApi>,
     spawner: Spawner,
     running: Mutex<Vec<(WatchDefinition, CancellationToken)>>,
 }
 
 impl Watches {
-    pub(super) fn new(api: Inside, spawner: Spawner) -> Self {
+    pub(super) fn new(api: InProcessApi, spawner: Spawner) -> Self {
         Self { api: Arc::new(api), spawner, running: Mutex::default() }
     }
 
@@ -95,7 +95,7 @@ impl Watches {
 
 /// Runs a watch until `stop` is cancelled. A handler that is running at that point may finish.
 async fn run(
-    api: Arc<Inside>,
+    api: Arc<InProcessApi>,
     definition: WatchDefinition,
     handler: PreparedHandler,
     stop: CancellationToken,

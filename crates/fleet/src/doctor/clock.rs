@@ -11,12 +11,16 @@ const FIX: &str = "timedatectl set-ntp true";
 
 /// The clock of another machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Other {
+pub struct RemoteClock {
     /// The machine's name or URL.
     pub name: String,
     /// How many seconds our clock is ahead of it.
     pub ahead_seconds: i64,
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::RemoteClock as Other;
 
 /// Inputs to the clock check.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,7 +29,7 @@ pub struct Facts {
     pub synchronised: Result<bool, String>,
     /// Whether this is a container, which shares the host's clock and cannot set it.
     pub container: bool,
-    pub others: Vec<Other>,
+    pub others: Vec<RemoteClock>,
 }
 
 /// Reports clock skew and an unsynchronised clock.
@@ -61,11 +65,11 @@ pub fn judge(facts: &Facts) -> Check {
 
 #[cfg(test)]
 mod tests {
-    use super::{Facts, Other, judge};
+    use super::{Facts, RemoteClock, judge};
     use crate::doctor::Level;
 
     fn facts(ahead_seconds: i64) -> Facts {
-        let other = Other { name: "http://10.0.0.2:2379".to_owned(), ahead_seconds };
+        let other = RemoteClock { name: "http://10.0.0.2:2379".to_owned(), ahead_seconds };
         Facts { synchronised: Ok(true), container: false, others: vec![other] }
     }
 

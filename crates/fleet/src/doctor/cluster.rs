@@ -7,7 +7,7 @@ pub use corediscover_model::api::debug_config::{IGNORED_PROTECTION, WAITS_FOR_AC
 use corediscover_model::count::counted;
 use corediscover_model::membership::OtherCluster;
 
-use super::gossip_port::{self, CutOff, Here};
+use super::gossip_port::{self, CutOff, LocalMachine};
 use super::other_cluster::{self, Place};
 use super::{Check, Finding, acl_policy};
 
@@ -130,7 +130,7 @@ pub fn disagreements(leader: &str, voters: &[String], peers: &[Peer]) -> Vec<Dis
 
 /// The agent's view of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Told {
+pub struct AgentView {
     /// The problems found in this view.
     pub disagreements: Vec<Disagreement>,
     /// Number of Raft voters.
@@ -143,16 +143,24 @@ pub struct Told {
     pub heard_millis_ago: Option<u64>,
 }
 
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::AgentView as Told;
+
 /// The reason why the agent's view is unavailable.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Untold {
+pub enum AgentUnavailable {
     /// The agent does not respond.
     Silent(String),
     /// The command lacks a token, certificate or file that its requests need.
     Refused(String),
 }
 
-impl Untold {
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::AgentUnavailable as Untold;
+
+impl AgentUnavailable {
     /// A short reason, for other checks that also need the agent.
     pub fn in_short(&self) -> String {
         match self {
@@ -168,13 +176,13 @@ pub struct Facts {
     /// URL of the agent.
     pub agent: String,
     /// The agent's view, or the reason why it is unavailable.
-    pub told: Result<Told, Untold>,
+    pub told: Result<AgentView, AgentUnavailable>,
     /// Whether the agent's unit is running, in which case a missing response is an error.
     pub should_answer: bool,
     /// Where the agent runs.
     pub place: Place,
     /// This machine's firewall.
-    pub here: Here,
+    pub here: LocalMachine,
 }
 
 /// Reports an unresponsive agent, a stale replica, and each problem in the agent's view of the cluster.
@@ -216,7 +224,7 @@ pub fn judge(facts: &Facts) -> Check {
 
 /// Whether a server only appears dead because a firewall blocks its gossip traffic or this machine's.
 /// Starting or restarting the server would not help.
-fn is_explained(disagreement: &Disagreement, told: &Told, facts: &Facts) -> bool {
+fn is_explained(disagreement: &Disagreement, told: &AgentView, facts: &Facts) -> bool {
     let Disagreement::Voter { name, .. } = disagreement else { return false };
     told.disagreements.iter().any(|other| match other {
         Disagreement::CutOff(found) => found.node == facts.here.node || Some(&found.node) == name.as_ref(),
@@ -224,7 +232,7 @@ fn is_explained(disagreement: &Disagreement, told: &Told, facts: &Facts) -> bool
     })
 }
 
-fn finding(disagreement: &Disagreement, told: &Told, facts: &Facts) -> Finding {
+fn finding(disagreement: &Disagreement, told: &AgentView, facts: &Facts) -> Finding {
     let place = &facts.place;
     let start = "systemctl start corediscover-agent.service";
     let symptom = disagreement.to_string();
@@ -340,7 +348,10 @@ fn host(address: &str, name: Option<&str>) -> String {
 mod tests {
     use corediscover_model::sync::Blocked;
 
-    use super::{CutOff, Disagreement, Facts, Here, Peer, Place, Told, Untold, disagreements, judge};
+    use super::{
+        AgentUnavailable, AgentView, CutOff, Disagreement, Facts, LocalMachine, Peer, Place, disagreements,
+        judge,
+    };
     use crate::doctor::Level;
 
     fn peer(name: &str, rpc: &str, alive: bool, cluster: &str) -> Peer {
@@ -353,7 +364,7 @@ mod tests {
 
     fn told(leader: &str, voters: &[&str], peers: Vec<Peer>) -> Facts {
         let voters: Vec<String> = voters.iter().map(|voter| (*voter).to_owned()).collect();
-        let told = Told {
+        let told = AgentView {
             disagreements: disagreements(leader, &voters, &peers),
             voters: voters.len(),
             cluster: Some("x".to_owned()),
@@ -365,7 +376,7 @@ mod tests {
             told: Ok(told),
             should_answer: true,
             place: Place::default(),
-            here: Here { node: "a".to_owned(), ..Here::default() },
+            here: LocalMachine { node: "a".to_owned(), ..LocalMachine::default() },
         }
     }
 

@@ -20,7 +20,7 @@ pub struct CutOff {
 
 /// Facts about the machine that `doctor` examines.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Here {
+pub struct LocalMachine {
     /// Its node name; empty if no agent responds.
     pub node: String,
     /// The gossip port.
@@ -31,14 +31,18 @@ pub struct Here {
     pub others: Vec<String>,
 }
 
-impl Default for Here {
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::LocalMachine as Here;
+
+impl Default for LocalMachine {
     fn default() -> Self {
         Self { node: String::new(), port: 0, firewall: Firewall::Iptables, others: Vec::new() }
     }
 }
 
 /// Builds the finding for a blocked machine, which may be this one or another.
-pub(super) fn finding(found: &CutOff, here: &Here, program: &str) -> Finding {
+pub(super) fn finding(found: &CutOff, here: &LocalMachine, program: &str) -> Finding {
     let cause = "the machine is running, since it reaches the servers on port 8300; but with gossip blocked, the \
                  other machines mark it as failed, or it marks them as failed";
     let fix = if found.node == here.node {
@@ -49,7 +53,7 @@ pub(super) fn finding(found: &CutOff, here: &Here, program: &str) -> Finding {
     Finding::error(found.text.clone(), cause, fix)
 }
 
-impl Here {
+impl LocalMachine {
     /// Returns a command that allows the blocked traffic, but only to and from the cluster's other machines.
     fn allow(&self, blocked: Blocked) -> String {
         let mut rules = Vec::new();
@@ -115,17 +119,17 @@ mod tests {
     use corediscover_model::sync::Blocked;
     use corediscover_resolver::model::firewall::Firewall;
 
-    use super::{CutOff, Here, finding, others};
+    use super::{CutOff, LocalMachine, finding, others};
 
     const CHAINS: &str = r#"{"nftables": [{"chain": {"family": "inet", "table": "own", "name": "incoming", "hook": "input",
         "policy": "drop"}}]}"#;
 
-    fn here(firewall: Firewall, others: &[&str]) -> Here {
+    fn here(firewall: Firewall, others: &[&str]) -> LocalMachine {
         let others = others.iter().map(|other| (*other).to_owned()).collect();
-        Here { node: "m1".to_owned(), port: 8301, firewall, others }
+        LocalMachine { node: "m1".to_owned(), port: 8301, firewall, others }
     }
 
-    fn fix(blocked: Blocked, here: &Here) -> String {
+    fn fix(blocked: Blocked, here: &LocalMachine) -> String {
         let found = CutOff { node: "m1".to_owned(), blocked, text: "m1 is cut off".to_owned() };
         finding(&found, here, "/opt/bin/corediscover").fix
     }
@@ -163,7 +167,7 @@ mod tests {
 
     #[test]
     fn suggests_running_doctor_on_the_blocked_machine() {
-        let elsewhere = Here { node: "m2".to_owned(), ..here(Firewall::Iptables, &[]) };
+        let elsewhere = LocalMachine { node: "m2".to_owned(), ..here(Firewall::Iptables, &[]) };
         let fix = fix(Blocked::Incoming, &elsewhere);
         assert!(fix.starts_with("/opt/bin/corediscover doctor # on m1"), "{fix}");
     }

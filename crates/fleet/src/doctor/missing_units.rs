@@ -16,7 +16,7 @@ const FOLDER: &str = "/etc/systemd/system";
 
 /// The settings found in this machine's units.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Known {
+pub struct UnitSettings {
     /// The command that runs this program.
     pub program: String,
     /// The binary that the units run; `None` for the default path.
@@ -39,7 +39,11 @@ pub struct Known {
     pub systemd: Option<u32>,
 }
 
-impl Known {
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::UnitSettings as Known;
+
+impl UnitSettings {
     /// The units that this machine should have, in start order.
     ///
     /// # Errors

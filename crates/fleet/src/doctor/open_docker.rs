@@ -22,18 +22,22 @@ pub struct Setting {
 
 /// Result of a plain HTTP request for Docker's API to a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Asked {
+pub struct ApiProbe {
     /// The listener's address.
     pub at: SocketAddr,
     /// Whether it responded like Docker, or the reason why that is unknown.
     pub answers: Result<bool, String>,
 }
 
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::ApiProbe as Asked;
+
 /// Inputs to the check for an exposed Docker API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// The listeners that may belong to Docker, with their probe results.
-    pub asked: Vec<Asked>,
+    pub asked: Vec<ApiProbe>,
     /// Docker's configuration files and units.
     pub settings: Vec<Setting>,
     /// Socket units of this machine.
@@ -106,7 +110,7 @@ fn tcp_words(text: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Asked, Facts, Setting, candidates, judge};
+    use super::{ApiProbe, Facts, Setting, candidates, judge};
     use crate::doctor::ports::{Holder, Listener, Protocol};
 
     fn setting(path: &str, text: &str) -> Setting {
@@ -114,7 +118,7 @@ mod tests {
     }
 
     fn open(settings: Vec<Setting>, sockets: Vec<Setting>) -> String {
-        let asked = vec![Asked { at: "0.0.0.0:2375".parse().unwrap(), answers: Ok(true) }];
+        let asked = vec![ApiProbe { at: "0.0.0.0:2375".parse().unwrap(), answers: Ok(true) }];
         let found = judge(&Facts { asked, settings, sockets });
         assert_eq!(found.findings[0].symptom, "Docker's API is open at tcp://0.0.0.0:2375, without TLS");
         found.findings[0].fix.clone()
@@ -154,9 +158,10 @@ mod tests {
 
     #[test]
     fn ignores_non_docker_listener_and_reports_failed_probe_as_not_checked() {
-        let asked = vec![Asked { at: "0.0.0.0:2375".parse().unwrap(), answers: Ok(false) }];
+        let asked = vec![ApiProbe { at: "0.0.0.0:2375".parse().unwrap(), answers: Ok(false) }];
         assert!(judge(&Facts { asked, settings: Vec::new(), sockets: Vec::new() }).is_fine());
-        let asked = vec![Asked { at: "0.0.0.0:2375".parse().unwrap(), answers: Err("no answer".to_owned()) }];
+        let asked =
+            vec![ApiProbe { at: "0.0.0.0:2375".parse().unwrap(), answers: Err("no answer".to_owned()) }];
         let found = judge(&Facts { asked, settings: Vec::new(), sockets: Vec::new() });
         assert_eq!(found.not_checked, ["tcp://0.0.0.0:2375: no answer"]);
     }

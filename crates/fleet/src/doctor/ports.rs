@@ -13,7 +13,7 @@ const DOCKER_PROXY: &str = "docker-proxy";
 
 /// A port that the agent needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Needed {
+pub struct RequiredPort {
     /// The port's purpose, such as `HTTP`.
     pub what: &'static str,
     pub protocol: Protocol,
@@ -22,9 +22,13 @@ pub struct Needed {
     pub port: u16,
 }
 
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::RequiredPort as Needed;
+
 /// Checks the ports for conflicts. If an agent responds on its HTTP port, `docker-proxy` is allowed to hold
 /// the ports, because the agent then runs in a container.
-pub fn judge(needed: &[Needed], listeners: &[Listener], agent_answers: bool) -> Check {
+pub fn judge(needed: &[RequiredPort], listeners: &[Listener], agent_answers: bool) -> Check {
     let mut findings: Vec<Finding> = Vec::new();
     let mut unknown = Vec::new();
     for need in needed {
@@ -66,7 +70,7 @@ pub fn is_ours(holder: &Holder) -> bool {
     file.map_or(holder.name == "corediscover", |file| file.starts_with("corediscover"))
 }
 
-fn collides(need: &Needed, listener: &Listener) -> bool {
+fn collides(need: &RequiredPort, listener: &Listener) -> bool {
     need.protocol == listener.protocol
         && need.port == listener.port
         && (need.address == listener.address
@@ -84,10 +88,10 @@ fn fix(holder: &Holder, port: u16) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Holder, Listener, Needed, Protocol, judge};
+    use super::{Holder, Listener, Protocol, RequiredPort, judge};
 
-    fn needed(address: &str, port: u16) -> Needed {
-        Needed { what: "HTTP", protocol: Protocol::Tcp, address: address.parse().unwrap(), port }
+    fn needed(address: &str, port: u16) -> RequiredPort {
+        RequiredPort { what: "HTTP", protocol: Protocol::Tcp, address: address.parse().unwrap(), port }
     }
 
     fn listener(address: &str, port: u16, name: &str, program: Option<&str>) -> Listener {

@@ -29,7 +29,7 @@ pub enum Answer {
 
 /// Outcome of a query from inside a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Inside {
+pub struct ContainerLookup {
     /// The container's name.
     pub container: String,
     /// The DNS server that the container uses.
@@ -39,6 +39,10 @@ pub struct Inside {
     /// did not resolve the name.
     pub behind: Option<Answer>,
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::ContainerLookup as Inside;
 
 /// Inputs to the name resolution check.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,7 +62,7 @@ pub struct Facts {
     /// The answer from systemd-resolved at the address for containers; `None` if it does not serve containers.
     pub for_containers: Option<Answer>,
     /// The answer inside a running container, or the reason why it is unavailable.
-    pub inside: Result<Inside, String>,
+    pub inside: Result<ContainerLookup, String>,
     /// Whether systemd-resolved is installed.
     pub installed: bool,
     /// Whether Docker is installed.
@@ -194,7 +198,7 @@ fn after_said(facts: &Facts, fix: String) -> String {
     if facts.said.is_some() { format!("{fix} # after solving the cause above") } else { fix }
 }
 
-fn judge_inside(facts: &Facts, inside: &Inside) -> Option<Finding> {
+fn judge_inside(facts: &Facts, inside: &ContainerLookup) -> Option<Finding> {
     let said = told(&inside.answer)?;
     let (name, container) = (&facts.name, &inside.container);
     let symptom = format!("the container {container} cannot resolve {name}: {said}");
@@ -236,10 +240,10 @@ mod tests {
     use corediscover_resolver::model::KEEP_SERVERS;
     use corediscover_resolver::model::firewall::Firewall;
 
-    use super::{Answer, Facts, Inside, judge};
+    use super::{Answer, ContainerLookup, Facts, judge};
 
     fn facts() -> Facts {
-        let inside = Inside {
+        let inside = ContainerLookup {
             container: "cache".to_owned(),
             server: "169.254.53.1".parse().unwrap(),
             answer: Answer::Found,
@@ -312,7 +316,8 @@ mod tests {
         let found = judge(&Facts { for_containers: Some(failed()), ..facts() });
         assert!(found.findings[0].symptom.starts_with("containers cannot resolve"), "{found:?}");
         let Ok(inside) = facts().inside else { panic!() };
-        let found = judge(&Facts { inside: Ok(Inside { answer: Answer::Unknown, ..inside }), ..facts() });
+        let found =
+            judge(&Facts { inside: Ok(ContainerLookup { answer: Answer::Unknown, ..inside }), ..facts() });
         assert_eq!(found.findings[0].fix, "systemctl restart docker.service && docker restart cache");
         let found = judge(&Facts { inside: Err("no container runs".to_owned()), ..facts() });
         assert_eq!(found.not_checked, ["from inside a container: no container runs"]);
@@ -367,12 +372,13 @@ mod tests {
     fn attributes_container_only_timeouts_to_the_firewall() {
         let Ok(inside) = facts().inside else { panic!() };
         let silent = Answer::Silent("no answer from 169.254.53.1:53".to_owned());
-        let behind = Facts { inside: Ok(Inside { answer: silent.clone(), ..inside.clone() }), ..facts() };
+        let behind =
+            Facts { inside: Ok(ContainerLookup { answer: silent.clone(), ..inside.clone() }), ..facts() };
         // In a user-defined network, containers query Docker's embedded DNS server, which forwards to our
         // resolver.
         let docker = "127.0.0.11".parse().unwrap();
         let asks_docker = |behind| Facts {
-            inside: Ok(Inside { server: docker, answer: failed(), behind, ..inside.clone() }),
+            inside: Ok(ContainerLookup { server: docker, answer: failed(), behind, ..inside.clone() }),
             ..facts()
         };
         for firewall in [Firewall::Ufw, Firewall::Iptables] {
@@ -386,8 +392,10 @@ mod tests {
         assert!(found.findings[0].fix.starts_with("systemctl restart docker.service"), "{found:?}");
         // The local firewall is irrelevant for a container that uses another DNS server.
         let server = "10.0.0.2".parse().unwrap();
-        let found =
-            judge(&Facts { inside: Ok(Inside { server, answer: silent, ..inside.clone() }), ..facts() });
+        let found = judge(&Facts {
+            inside: Ok(ContainerLookup { server, answer: silent, ..inside.clone() }),
+            ..facts()
+        });
         assert!(found.findings[0].fix.starts_with("systemctl restart docker.service"), "{found:?}");
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use corediscover_provision::model::units::{AGENT, ALL, CONTAINERS, INSTALL, REGISTRATOR, RESOLVED};
 
-use super::missing_units::Known;
+use super::missing_units::UnitSettings;
 use super::{Check, Finding};
 
 pub const NAME: &str = "units";
@@ -89,7 +89,7 @@ pub struct Facts {
     /// The units that this machine should have.
     pub wanted: Vec<&'static str>,
     /// The settings for writing missing units.
-    pub known: Known,
+    pub known: UnitSettings,
 }
 
 impl Facts {
@@ -198,7 +198,7 @@ mod tests {
     use corediscover_provision::model::Spec;
     use corediscover_provision::model::units::{Manager, UnitFile, unit_files};
 
-    use super::{AGENT, Facts, INSTALL, Known, REGISTRATOR, Unit, judge, read};
+    use super::{AGENT, Facts, INSTALL, REGISTRATOR, Unit, UnitSettings, judge, read};
     use crate::doctor::{Finding, Level};
 
     fn text(name: &str, more: &str) -> String {
@@ -208,7 +208,12 @@ mod tests {
     }
 
     fn facts(units: Vec<Unit>) -> Facts {
-        let known = Known { docker: true, resolver: true, domain: "consul".to_owned(), ..Known::default() };
+        let known = UnitSettings {
+            docker: true,
+            resolver: true,
+            domain: "consul".to_owned(),
+            ..UnitSettings::default()
+        };
         let wanted = known.wanted().unwrap();
         Facts { units, uptime_seconds: 1000, wanted, known, ..Facts::default() }
     }
@@ -330,15 +335,15 @@ mod tests {
 
     #[test]
     fn skips_units_for_docker_and_resolver_if_those_are_not_installed() {
-        let alone = Known { domain: "consul".to_owned(), ..Known::default() };
+        let alone = UnitSettings { domain: "consul".to_owned(), ..UnitSettings::default() };
         for (docker, resolver, wanted) in
             [(false, false, 1), (false, true, 2), (true, false, 2), (true, true, 4)]
         {
-            let known = Known { docker, resolver, ..alone.clone() };
+            let known = UnitSettings { docker, resolver, ..alone.clone() };
             let facts = Facts { wanted: known.wanted().unwrap(), ..facts(read(&text(AGENT, ""))) };
             assert_eq!(judge(&facts).findings.len(), wanted - 1, "{docker} {resolver}");
         }
-        let by_fleet = Known { docker: true, resolver: true, fleet: true, ..alone };
+        let by_fleet = UnitSettings { docker: true, resolver: true, fleet: true, ..alone };
         assert_eq!(by_fleet.wanted().unwrap().len(), 3, "fleet starts its units after Docker");
     }
 

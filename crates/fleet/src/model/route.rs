@@ -1,7 +1,7 @@
 //! Resolves how to connect and log in to a machine, from the user's machine list and OpenSSH's configuration.
 
 use super::machines::{SSH_PORT, Target};
-use super::ssh_config::{Asked, Line, Options, options, parse};
+use super::ssh_config::{Line, MatchContext, Options, options, parse};
 
 /// Settings that change how `ssh` connects to a machine, but that `fleet` does not support.
 const UNREAD: [&str; 9] = [
@@ -17,7 +17,7 @@ const UNREAD: [&str; 9] = [
 ];
 
 /// The local user and machine.
-pub struct Here<'a> {
+pub struct LocalUser<'a> {
     /// The home directory.
     pub home: Option<&'a str>,
     /// The user's name.
@@ -29,6 +29,10 @@ pub struct Here<'a> {
     /// Looks up an environment variable.
     pub variable: &'a dyn Fn(&str) -> Option<String>,
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::LocalUser as Here;
 
 /// How the connection gets to the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,7 +109,7 @@ pub struct RouteError {
 
 /// The values of OpenSSH's tokens, such as `%h`.
 struct Tokens<'a> {
-    here: &'a Here<'a>,
+    here: &'a LocalUser<'a>,
     named: &'a str,
     /// The name under which the host's key is known.
     alias: &'a str,
@@ -211,11 +215,11 @@ impl Route {
         target: &Target,
         user: Option<&str>,
         files: &[Vec<Line>],
-        here: &Here<'_>,
+        here: &LocalUser<'_>,
     ) -> Result<Self, RouteError> {
         let own = target.vagrant.as_ref().map(|text| [parse("vagrant ssh-config", text)]);
         let user = target.user.as_deref().or(user);
-        let asked = Asked { host: &target.host, user, local_user: here.user };
+        let asked = MatchContext { host: &target.host, user, local_user: here.user };
         let options = options(own.as_ref().map_or(files, |own| own.as_slice()), &asked);
         let port = match (target.port, options.get("Port")) {
             (Some(port), _) => port,
@@ -301,7 +305,7 @@ fn unread(options: &Options<'_>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{AgentSocket, Here, HostKeys, Route, Via};
+    use super::{AgentSocket, HostKeys, LocalUser, Route, Via};
     use crate::model::machines::Target;
     use crate::model::ssh_config::parse;
 
@@ -309,8 +313,14 @@ mod tests {
         (name == "KEYS").then(|| "/50%".to_owned())
     }
 
-    fn here() -> Here<'static> {
-        Here { home: Some("/home/me"), user: "me", uid: 7, hostname: "desk.example", variable: &variable }
+    fn here() -> LocalUser<'static> {
+        LocalUser {
+            home: Some("/home/me"),
+            user: "me",
+            uid: 7,
+            hostname: "desk.example",
+            variable: &variable,
+        }
     }
 
     #[track_caller]

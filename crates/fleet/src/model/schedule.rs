@@ -9,7 +9,7 @@ use super::survey::Survey;
 
 /// A unit to be placed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wanted {
+pub struct UnitToPlace {
     pub name: String,
     /// Content of the unit file.
     pub text: String,
@@ -17,19 +17,31 @@ pub struct Wanted {
     pub asks: Requirements,
 }
 
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::UnitToPlace as Wanted;
+
 /// A reachable machine that units can be scheduled on.
 #[derive(Debug)]
-pub struct Known<'a> {
+pub struct Candidate<'a> {
     /// Its name in messages.
     pub name: &'a str,
     pub metadata: &'a Metadata,
     pub survey: &'a Survey,
 }
 
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::Candidate as Known;
+
 /// Returns the machines for each unit in `wanted`, as indexes into `known`, or the reason why there is none.
 /// A unit that is already on a machine stays there. `missing` lists the machines that did not respond and so
 /// may already have a unit.
-pub fn schedule(known: &[Known<'_>], wanted: &[Wanted], missing: &[&str]) -> Vec<Result<Vec<usize>, String>> {
+pub fn schedule(
+    known: &[Candidate<'_>],
+    wanted: &[UnitToPlace],
+    missing: &[&str],
+) -> Vec<Result<Vec<usize>, String>> {
     let asks_of = |name: &str, text: &str| Requirements::read(name, text).unwrap_or_default();
     let held: Vec<Vec<(String, Requirements)>> = known
         .iter()
@@ -61,15 +73,15 @@ pub fn schedule(known: &[Known<'_>], wanted: &[Wanted], missing: &[&str]) -> Vec
 }
 
 struct Schedule<'a> {
-    known: &'a [Known<'a>],
+    known: &'a [Candidate<'a>],
     held: Vec<Vec<(String, Requirements)>>,
 }
 
 impl Schedule<'_> {
-    fn find(&mut self, unit: &Wanted, missing: &[&str]) -> Result<Vec<usize>, String> {
+    fn find(&mut self, unit: &UnitToPlace, missing: &[&str]) -> Result<Vec<usize>, String> {
         if is_template(&unit.name) {
             // A template does not run. Its requirements only apply to its instances.
-            return self.choose(&Wanted { asks: Requirements::default(), ..unit.clone() }, missing);
+            return self.choose(&UnitToPlace { asks: Requirements::default(), ..unit.clone() }, missing);
         }
         let chosen = self.choose(unit, missing)?;
         for number in &chosen {
@@ -81,7 +93,7 @@ impl Schedule<'_> {
         Ok(chosen)
     }
 
-    fn choose(&self, unit: &Wanted, missing: &[&str]) -> Result<Vec<usize>, String> {
+    fn choose(&self, unit: &UnitToPlace, missing: &[&str]) -> Result<Vec<usize>, String> {
         let hosts: Vec<Host<'_>> = self
             .known
             .iter()
@@ -132,31 +144,31 @@ pub fn whole_name(name: &str) -> String {
 }
 
 /// Returns the machines that have the unit, which may be one of corediscover's own.
-pub fn holders(known: &[Known<'_>], unit: &str) -> Vec<usize> {
-    let has = |machine: &Known<'_>| machine.survey.all_units().any(|there| there.name == unit);
+pub fn holders(known: &[Candidate<'_>], unit: &str) -> Vec<usize> {
+    let has = |machine: &Candidate<'_>| machine.survey.all_units().any(|there| there.name == unit);
     (0..).zip(known).filter(|(_, machine)| has(machine)).map(|(number, _)| number).collect()
 }
 
 /// Returns the machines that have the unit as a submitted unit, which fleet may change.
-pub fn homes(known: &[Known<'_>], unit: &str) -> Vec<usize> {
-    let has = |machine: &Known<'_>| machine.survey.units.iter().any(|there| there.name == unit);
+pub fn homes(known: &[Candidate<'_>], unit: &str) -> Vec<usize> {
+    let has = |machine: &Candidate<'_>| machine.survey.units.iter().any(|there| there.name == unit);
     (0..).zip(known).filter(|(_, machine)| has(machine)).map(|(number, _)| number).collect()
 }
 
 /// Returns the machines that have a different version of the unit and do not meet the new version's
 /// requirements, each with the reason.
-pub fn misfits<'a>(known: &[Known<'a>], unit: &Wanted) -> Vec<(&'a str, String)> {
-    let has_other = |machine: &&Known<'_>| {
+pub fn misfits<'a>(known: &[Candidate<'a>], unit: &UnitToPlace) -> Vec<(&'a str, String)> {
+    let has_other = |machine: &&Candidate<'_>| {
         machine.survey.units.iter().any(|there| there.name == unit.name && there.text != unit.text)
     };
-    let objection = |machine: &Known<'a>| {
+    let objection = |machine: &Candidate<'a>| {
         Some((machine.name, unit.asks.objection(&machine.survey.machine_id, machine.metadata)?))
     };
     known.iter().filter(has_other).filter_map(objection).collect()
 }
 
 /// Returns the content of a submitted unit, falling back to that of its template.
-pub fn text_of(known: &[Known<'_>], unit: &str) -> Option<String> {
+pub fn text_of(known: &[Candidate<'_>], unit: &str) -> Option<String> {
     let find = |name: &str| {
         known
             .iter()
@@ -168,14 +180,14 @@ pub fn text_of(known: &[Known<'_>], unit: &str) -> Option<String> {
 }
 
 /// Like [`text_of`], but also finds corediscover's own units.
-pub fn text_to_read(known: &[Known<'_>], unit: &str) -> Option<String> {
+pub fn text_to_read(known: &[Candidate<'_>], unit: &str) -> Option<String> {
     let own = || known.iter().flat_map(|machine| &machine.survey.own).find(|there| there.name == unit);
     text_of(known, unit).or_else(|| own().map(|there| there.text.clone()))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Known, Wanted, misfits, schedule, text_of, whole_name};
+    use super::{Candidate, UnitToPlace, misfits, schedule, text_of, whole_name};
     use crate::model::machines::{Metadata, parse_metadata};
     use crate::model::requirements::Requirements;
     use crate::model::survey::{Desired, Survey, UnitRecord};
@@ -192,19 +204,19 @@ mod tests {
         Survey { machine_id: id.to_owned(), units: units.iter().map(unit).collect(), ..Survey::default() }
     }
 
-    fn wanted(name: &str, section: &str) -> Wanted {
+    fn wanted(name: &str, section: &str) -> UnitToPlace {
         let text = format!("[X-Fleet]\n{section}\n");
-        Wanted { name: name.to_owned(), asks: Requirements::read(name, &text).unwrap(), text }
+        UnitToPlace { name: name.to_owned(), asks: Requirements::read(name, &text).unwrap(), text }
     }
 
     #[track_caller]
-    fn check(surveys: &[Survey], units: &[Wanted], missing: &[&str], want: &str) {
+    fn check(surveys: &[Survey], units: &[UnitToPlace], missing: &[&str], want: &str) {
         let web = parse_metadata("role=web").unwrap();
         let none = Metadata::new();
-        let known: Vec<Known<'_>> = surveys
+        let known: Vec<Candidate<'_>> = surveys
             .iter()
             .enumerate()
-            .map(|(number, survey)| Known {
+            .map(|(number, survey)| Candidate {
                 name: ["a", "b", "c"][number],
                 metadata: if number == 0 { &web } else { &none },
                 survey,
@@ -299,7 +311,7 @@ mod tests {
     #[test]
     fn reports_machine_that_does_not_fit_the_replaced_unit() {
         let (survey, metadata) = (survey("1", &[("web.service", "")]), parse_metadata("role=web").unwrap());
-        let known = [Known { name: "a", metadata: &metadata, survey: &survey }];
+        let known = [Candidate { name: "a", metadata: &metadata, survey: &survey }];
         let found = |section: &str| misfits(&known, &wanted("web.service", section));
         assert_eq!(
             found("MachineMetadata=role=db"),
@@ -328,7 +340,7 @@ mod tests {
     #[test]
     fn an_instance_has_the_text_of_its_template() {
         let survey = survey("1", &[("web@.service", "Global=true")]);
-        let known = [Known { name: "a", metadata: &Metadata::new(), survey: &survey }];
+        let known = [Candidate { name: "a", metadata: &Metadata::new(), survey: &survey }];
         assert_eq!(text_of(&known, "web@1.service").as_deref(), Some("[X-Fleet]\nGlobal=true\n"));
         assert_eq!(text_of(&known, "web.service"), None);
     }

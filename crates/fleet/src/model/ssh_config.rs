@@ -26,7 +26,7 @@ impl Line {
 
 /// The inputs that select which lines apply.
 #[derive(Debug, Clone, Copy)]
-pub struct Asked<'a> {
+pub struct MatchContext<'a> {
     /// The host as the user wrote it.
     pub host: &'a str,
     /// The remote user, if specified.
@@ -34,6 +34,10 @@ pub struct Asked<'a> {
     /// The local user.
     pub local_user: &'a str,
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::MatchContext as Asked;
 
 /// The lines that apply to a host. If several set the same option, the first takes precedence.
 #[derive(Debug, Default)]
@@ -110,7 +114,7 @@ fn words(text: &str) -> Vec<String> {
 }
 
 /// The lines that apply to a host, from the user's file and then the system's.
-pub fn options<'a>(files: &'a [Vec<Line>], asked: &Asked) -> Options<'a> {
+pub fn options<'a>(files: &'a [Vec<Line>], asked: &MatchContext) -> Options<'a> {
     let mut pass = Pass { asked, is_last: false, wants_last: false, options: Options::default() };
     for lines in files {
         pass.read(lines);
@@ -126,7 +130,7 @@ pub fn options<'a>(files: &'a [Vec<Line>], asked: &Asked) -> Options<'a> {
 }
 
 struct Pass<'a, 'b> {
-    asked: &'b Asked<'b>,
+    asked: &'b MatchContext<'b>,
     is_last: bool,
     wants_last: bool,
     options: Options<'a>,
@@ -196,12 +200,12 @@ impl<'a> Pass<'a, '_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Asked, options, parse, words};
+    use super::{MatchContext, options, parse, words};
 
     #[track_caller]
     fn check(text: &str, host: &str, keyword: &str, want: Option<&str>) {
         let files = [parse("config", text)];
-        let asked = Asked { host, user: None, local_user: "me" };
+        let asked = MatchContext { host, user: None, local_user: "me" };
         let options = options(&files, &asked);
         assert_eq!(options.get(keyword).map(|line| line.words.join(" ")).as_deref(), want, "{host}: {text}");
     }
@@ -244,7 +248,7 @@ mod tests {
         let text = "Host a\nMatch exec x\nPort 1\n";
         check(text, "a", "Port", None);
         let files = [parse("config", text)];
-        let options = options(&files, &Asked { host: "a", user: None, local_user: "me" });
+        let options = options(&files, &MatchContext { host: "a", user: None, local_user: "me" });
         assert_eq!(options.unread[0].place, "config line 2");
         // `Match host` uses the name that `HostName` sets.
         check("Host a\nHostName b\nMatch host b\nPort 7\n", "a", "Port", Some("7"));
@@ -273,7 +277,7 @@ mod tests {
             vec![parse("more", "Port 5\nHost b\nPort 6\n"), parse("more-2", "User included\n")];
         let files = [main];
         for (host, port, user) in [("a", Some("5"), "included"), ("b", None, "last")] {
-            let options = options(&files, &Asked { host, user: None, local_user: "me" });
+            let options = options(&files, &MatchContext { host, user: None, local_user: "me" });
             assert_eq!(options.get("Port").map(|line| line.words[0].as_str()), port);
             assert_eq!(options.get("User").unwrap().words[0], user);
         }

@@ -53,7 +53,7 @@ pub trait Disk: Debug + Send + Sync {
 
     /// Locks a file, creating it if necessary. The lock is released when the result is dropped or the process
     /// exits. Returns `None` if another process holds the lock.
-    fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn Held>>>;
+    fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn FileLock>>>;
 
     /// The entries of a directory, sorted.
     fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>>;
@@ -79,13 +79,17 @@ pub trait Disk: Debug + Send + Sync {
 }
 
 /// A file lock, held until dropped.
-pub trait Held: Debug + Send + Sync {}
+pub trait FileLock: Debug + Send + Sync {}
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::FileLock as Held;
 
 /// A file locked by this process.
 #[derive(Debug)]
 struct LockedFile(File);
 
-impl Held for LockedFile {}
+impl FileLock for LockedFile {}
 
 impl Drop for LockedFile {
     /// Closing alone is not enough: a child process that was forked at this moment has the file open until it executes its
@@ -156,7 +160,7 @@ impl Disk for HostDisk {
         fs::remove_dir_all(folder)
     }
 
-    fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn Held>>> {
+    fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn FileLock>>> {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(false).mode(0o600);
         let file = options.open(path)?;

@@ -20,7 +20,7 @@ pub use super::faults::Faults;
 use super::names::{FileId, NameChange, Tree};
 pub use super::sectors::{SECTOR_BYTES, mix};
 use super::sectors::{put, sectors};
-use super::{Disk, DiskFile, Held};
+use super::{Disk, DiskFile, FileLock};
 
 /// A journal entry: a change to the disk, or a note from the disk's user.
 #[derive(Debug, Clone)]
@@ -404,7 +404,7 @@ impl Disk for SimulatedDisk {
         Ok(())
     }
 
-    fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn Held>>> {
+    fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn FileLock>>> {
         let mut state = self.0.lock();
         if !state.locked.insert(path.to_owned()) {
             return Ok(None);
@@ -459,7 +459,7 @@ struct Lock {
     life: u64,
 }
 
-impl Held for Lock {}
+impl FileLock for Lock {}
 
 impl Drop for Lock {
     fn drop(&mut self) {

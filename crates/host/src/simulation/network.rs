@@ -27,7 +27,7 @@ const CONNECT_RETRY: Duration = Duration::from_secs(1);
 
 /// The quality of the network.
 #[derive(Debug, Clone, Copy)]
-pub struct Weather {
+pub struct NetworkConditions {
     /// Longest delay.
     pub delay_max: Duration,
     /// Percentage of lost datagrams.
@@ -36,7 +36,11 @@ pub struct Weather {
     pub doubled: usize,
 }
 
-impl Default for Weather {
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::NetworkConditions as Weather;
+
+impl Default for NetworkConditions {
     fn default() -> Self {
         Self { delay_max: Duration::from_millis(3), lost: 0, doubled: 0 }
     }
@@ -52,7 +56,7 @@ pub(super) struct Machine {
 #[derive(Debug)]
 struct State {
     chance: Chance,
-    weather: Weather,
+    weather: NetworkConditions,
     machines: BTreeMap<IpAddr, Machine>,
     /// Directions that are cut: from the first address to the second.
     cuts: BTreeSet<(IpAddr, IpAddr)>,
@@ -72,7 +76,7 @@ impl Net {
     pub fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(State {
             chance: Chance::new(seed),
-            weather: Weather::default(),
+            weather: NetworkConditions::default(),
             machines: BTreeMap::new(),
             cuts: BTreeSet::new(),
             datagrams: BTreeMap::new(),
@@ -118,7 +122,7 @@ impl Net {
     }
 
     /// Sets the quality of the network.
-    pub fn weather(&self, weather: Weather) {
+    pub fn weather(&self, weather: NetworkConditions) {
         self.0.lock().weather = weather;
     }
 
@@ -358,7 +362,7 @@ impl Datagrams {
             return;
         }
         let mut state = self.host.net.0.lock();
-        let Weather { lost, doubled, .. } = state.weather;
+        let NetworkConditions { lost, doubled, .. } = state.weather;
         let copies = 1 + usize::from(state.chance.below(100) < doubled);
         let cut = state.cuts.contains(&(self.at.ip(), to.ip()));
         for _ in 0..copies {

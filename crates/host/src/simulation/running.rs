@@ -54,12 +54,16 @@ pub struct Founded {
 
 /// A recorded event.
 #[derive(Debug, Clone)]
-pub enum Seen {
+pub enum RecordedEvent {
     /// A state machine applied an entry.
     Applied(Applied),
     /// A successor cluster was formed.
     Founded(Box<Founded>),
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::RecordedEvent as Seen;
 
 /// 2023-11-14, the start time of every simulation run, in seconds since 1970.
 const WALL_BEGIN: u64 = 1_700_000_000;
@@ -69,7 +73,7 @@ struct Running {
     /// A hash of all events.
     hash: DefaultHasher,
     /// Entries applied and successors formed since the last check.
-    seen: Vec<Seen>,
+    seen: Vec<RecordedEvent>,
     /// Tasks that Raft started, by process.
     tasks: BTreeMap<u64, Vec<AbortHandle>>,
     begun: Instant,
@@ -175,7 +179,7 @@ pub(super) fn elapsed() -> Option<Duration> {
 }
 
 /// The entries applied and successors formed since the last call, in order.
-pub fn take_seen() -> Vec<Seen> {
+pub fn take_seen() -> Vec<RecordedEvent> {
     with(|running| std::mem::take(&mut running.seen)).unwrap_or_default()
 }
 

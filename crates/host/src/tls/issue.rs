@@ -36,7 +36,7 @@ pub struct Issued {
 
 /// The parameters of a certificate to issue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wanted {
+pub struct CertificateRequest {
     /// The common name.
     pub name: String,
     /// The DNS names that the certificate is valid for.
@@ -46,6 +46,10 @@ pub struct Wanted {
     /// The validity period in days.
     pub days: u32,
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::CertificateRequest as Wanted;
 
 /// A CA that signs certificates.
 pub struct Authority {
@@ -92,7 +96,7 @@ impl Authority {
     ///
     /// # Errors
     /// If a name is not valid in a certificate, or this CA may not sign it.
-    pub fn sign(&self, wanted: &Wanted) -> anyhow::Result<Issued> {
+    pub fn sign(&self, wanted: &CertificateRequest) -> anyhow::Result<Issued> {
         let mut params = lasting(wanted.days)?;
         params.distinguished_name = named(&wanted.name);
         for name in &wanted.names {
@@ -181,7 +185,7 @@ fn pem(label: &str, bytes: &[u8]) -> String {
 mod tests {
     use std::path::{Path, PathBuf};
 
-    use super::{Authority, Issued, Wanted, new_authority, pem, private_key};
+    use super::{Authority, CertificateRequest, Issued, new_authority, pem, private_key};
     use crate::files::{MODE_PRIVATE, write_atomic};
     use crate::hint::report;
     use crate::tls::{Authorities, Identity};
@@ -197,10 +201,10 @@ mod tests {
         (certificate, key)
     }
 
-    fn wanted(names: &[&str]) -> Wanted {
+    fn wanted(names: &[&str]) -> CertificateRequest {
         let names = names.iter().map(|name| (*name).to_owned()).collect();
         let addresses = vec!["127.0.0.1".parse().unwrap()];
-        Wanted { name: "server.dc1.consul".to_owned(), names, addresses, days: 365 }
+        CertificateRequest { name: "server.dc1.consul".to_owned(), names, addresses, days: 365 }
     }
 
     #[test]

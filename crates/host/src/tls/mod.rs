@@ -17,9 +17,9 @@ use rustls::{AlertDescription, InvalidMessage};
 
 pub use self::client::{Trust, client};
 pub use self::identity::{Authorities, Identity};
-pub use self::issue::{Authority, Issued, Wanted, new_authority};
+pub use self::issue::{Authority, CertificateRequest, Issued, Wanted, new_authority};
 pub use self::peers::{connecting, listening};
-pub use self::server::{Requirements, Served, cipher_suite, server};
+pub use self::server::{Requirements, Served, SharedServerConfig, cipher_suite, server};
 
 /// The first byte that a TLS client sends: the content type of a handshake record.
 pub const HANDSHAKE_RECORD: u8 = 22;
@@ -75,7 +75,7 @@ mod tests {
     use rustls::pki_types::ServerName;
     use tokio_rustls::TlsConnector;
 
-    use super::{Authorities, Identity, Requirements, Served, Trust, client, server};
+    use super::{Authorities, Identity, Requirements, SharedServerConfig, Trust, client, server};
     use crate::files::{MODE_PRIVATE, write_atomic};
     use crate::hint::causes;
 
@@ -92,7 +92,12 @@ mod tests {
     }
 
     /// Whether a client and a server accept each other.
-    async fn meet(served: &Served, trust: Trust, shown: Option<Identity>, name: &'static str) -> bool {
+    async fn meet(
+        served: &SharedServerConfig,
+        trust: Trust,
+        shown: Option<Identity>,
+        name: &'static str,
+    ) -> bool {
         let (here, there) = tokio::io::duplex(64 * 1024);
         let connector = TlsConnector::from(Arc::new(client(trust, shown).unwrap()));
         let name = ServerName::try_from(name).unwrap();
@@ -102,7 +107,8 @@ mod tests {
 
     #[tokio::test]
     async fn client_verifies_the_issuer_and_server_name() {
-        let served = Served::new(server(identity("server"), Requirements::default(), "http/1.1").unwrap());
+        let served =
+            SharedServerConfig::new(server(identity("server"), Requirements::default(), "http/1.1").unwrap());
         let trusts = |name| Trust::Authorities(authorities(name));
         for (trust, name, fits) in [
             (trusts("ca.pem"), "localhost", true),
@@ -132,7 +138,7 @@ mod tests {
         let own = Authorities(vec![made.clone()]);
         let key = rustls::pki_types::PrivatePkcs8KeyDer::from(key.serialize_der()).into();
         let identity = Identity { chain: vec![made], key, origin: String::new() };
-        let served = Served::new(server(identity, Requirements::default(), "http/1.1").unwrap());
+        let served = SharedServerConfig::new(server(identity, Requirements::default(), "http/1.1").unwrap());
         assert!(meet(&served, Trust::Authorities(own.clone()), None, "localhost").await);
         assert!(!meet(&served, Trust::Authorities(own), None, "elsewhere").await);
         assert!(!meet(&served, Trust::Authorities(authorities("ca.pem")), None, "localhost").await);
@@ -141,7 +147,7 @@ mod tests {
     #[tokio::test]
     async fn server_can_require_client_certificates() {
         let wanted = Requirements { authorities: Some(authorities("ca.pem")), ..Requirements::default() };
-        let served = Served::new(server(identity("server"), wanted, "http/1.1").unwrap());
+        let served = SharedServerConfig::new(server(identity("server"), wanted, "http/1.1").unwrap());
         let stranger = Identity::throw_away(vec!["client".to_owned()]).unwrap();
         for (shown, fits) in [(Some(identity("client")), true), (None, false), (Some(stranger), false)] {
             assert_eq!(meet(&served, Trust::Anybody, shown, "localhost").await, fits);

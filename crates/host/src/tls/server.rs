@@ -74,9 +74,13 @@ pub fn server(
 
 /// The configuration in use; all clones share it.
 #[derive(Debug, Clone)]
-pub struct Served(Arc<ArcSwap<ServerConfig>>);
+pub struct SharedServerConfig(Arc<ArcSwap<ServerConfig>>);
 
-impl Served {
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::SharedServerConfig as Served;
+
+impl SharedServerConfig {
     pub fn new(config: ServerConfig) -> Self {
         Self(Arc::new(ArcSwap::from_pointee(config)))
     }

@@ -69,7 +69,7 @@ pub enum Resource<'a> {
 
 /// A request from an agent to a server to resolve a token secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WhoIs {
+pub struct ResolveToken {
     /// The hash of the secret to resolve.
     pub secret: SecretHash,
     /// The requesting agent's default policy.
@@ -79,6 +79,10 @@ pub struct WhoIs {
     /// The requesting agent's current time, in nanoseconds since 1970.
     pub now: u64,
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::ResolveToken as WhoIs;
 
 /// A resolved token. Does not contain the secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -19,7 +19,7 @@ pub enum Verdict {
 
 /// A candidate address and its outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Considered {
+pub struct CandidateAddress {
     /// The address, or the invalid text where one was expected.
     pub address: String,
     /// Where the address was found: an interface, or a variable and its file.
@@ -27,7 +27,11 @@ pub struct Considered {
     pub verdict: Verdict,
 }
 
-impl fmt::Display for Considered {
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::CandidateAddress as Considered;
+
+impl fmt::Display for CandidateAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let address = if self.address.is_empty() { "(empty)" } else { &self.address };
         write!(f, "{address} ({}): ", self.origin)?;
@@ -48,7 +52,7 @@ pub struct Choice {
     /// A warning for the operator about the chosen address.
     pub warning: Option<String>,
     /// All candidates.
-    pub considered: Vec<Considered>,
+    pub considered: Vec<CandidateAddress>,
 }
 
 /// The error returned when there is no address to advertise.
@@ -59,7 +63,7 @@ pub struct Refusal {
     /// A hint on how to fix it.
     pub advice: String,
     /// All candidates.
-    pub considered: Vec<Considered>,
+    pub considered: Vec<CandidateAddress>,
 }
 
 impl std::error::Error for Refusal {}
@@ -203,12 +207,16 @@ impl SearchFailure {
 
 struct Search<'a> {
     facts: &'a Facts,
-    considered: Vec<Considered>,
+    considered: Vec<CandidateAddress>,
 }
 
 impl Search<'_> {
     fn note(&mut self, address: impl ToString, origin: impl Into<String>, verdict: Verdict) {
-        self.considered.push(Considered { address: address.to_string(), origin: origin.into(), verdict });
+        self.considered.push(CandidateAddress {
+            address: address.to_string(),
+            origin: origin.into(),
+            verdict,
+        });
     }
 
     fn origin_of(&self, address: IpAddr) -> String {
@@ -396,7 +404,7 @@ impl Search<'_> {
                 Some(objection) => Verdict::Refused(objection),
                 None => Verdict::PassedOver,
             };
-            self.considered.push(Considered { address, origin: origin.clone(), verdict });
+            self.considered.push(CandidateAddress { address, origin: origin.clone(), verdict });
         }
     }
 }

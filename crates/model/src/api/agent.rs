@@ -114,7 +114,7 @@ pub fn member(out: &mut Vec<u8>, member: &Member) {
 
 /// Content of `/v1/agent/self`.
 #[derive(Debug)]
-pub struct Myself<'a> {
+pub struct AgentSelf<'a> {
     /// The agent's datacenter.
     pub datacenter: &'a str,
     /// The node name.
@@ -139,8 +139,12 @@ pub struct Myself<'a> {
     pub meta: &'a BTreeMap<String, String>,
 }
 
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::AgentSelf as Myself;
+
 /// Writes `/v1/agent/self`, with exactly Consul's keys.
-pub fn myself(out: &mut Vec<u8>, myself: &Myself<'_>) {
+pub fn myself(out: &mut Vec<u8>, myself: &AgentSelf<'_>) {
     json::field(out, "{\"Config\":{\"Datacenter\":", myself.datacenter);
     json::field(out, ",\"PrimaryDatacenter\":", myself.datacenter);
     json::field(out, ",\"NodeName\":", myself.node_name);

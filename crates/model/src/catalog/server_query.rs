@@ -10,7 +10,7 @@ use super::snapshot::Depth;
 use super::tables::acl::{AclQuery, AclRow, AclTokens};
 use super::tables::{Listed as _, TableName};
 use super::txn::{TxnAnswer, TxnOp};
-use crate::acl::{Identity, Permissions, WhoIs};
+use crate::acl::{Identity, Permissions, ResolveToken};
 
 /// Size limit for the response to [`ServerQuery::Together`]. No more results are added once their values
 /// reach this many bytes.
@@ -37,7 +37,7 @@ pub enum ServerQuery {
         may: Permissions,
     },
     /// Resolves a token secret.
-    WhoIs(WhoIs),
+    WhoIs(ResolveToken),
     /// Tokens, policies or roles.
     Acl(AclQuery),
 }
@@ -72,7 +72,7 @@ pub enum ServerRows {
         /// Whether unreadable keys were filtered out.
         hides: bool,
     },
-    /// Response to [`ServerQuery::WhoIs`]; `None` if no valid token has the secret.
+    /// Response to [`ServerQuery::ResolveToken`]; `None` if no valid token has the secret.
     Identity(Option<Box<Identity>>),
     /// Response to [`ServerQuery::Acl`].
     Acl(Vec<AclRow>),

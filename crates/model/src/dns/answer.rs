@@ -96,7 +96,7 @@ impl fmt::Display for Rcode {
 
 /// The part of an answer that a recursor has to provide.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outside {
+pub enum RecursorQuery {
     /// Nothing: the answer is complete.
     Nothing,
     /// The whole answer. If there is no recursor, the local answer is sent instead.
@@ -104,6 +104,10 @@ pub enum Outside {
     /// The records of this name, which a CNAME in the answer points to.
     Name(Name),
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::RecursorQuery as Outside;
 
 /// An answer, before it gets its message ID and is truncated to size.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,7 +122,7 @@ pub struct Answer {
     /// The additional section, such as the addresses of names in the answer.
     pub additional: Vec<Record>,
     /// The part that a recursor has to provide.
-    pub outside: Outside,
+    pub outside: RecursorQuery,
 }
 
 impl Answer {

@@ -14,7 +14,7 @@ mod resolve;
 mod tests;
 pub mod wire;
 
-pub use self::answer::{Answer, Outside, Queries, Rcode, View, answer, is_healthy};
+pub use self::answer::{Answer, Outside, Queries, Rcode, RecursorQuery, View, answer, is_healthy};
 pub use self::limit::{Transport, bytes_max, fit};
 pub use self::name::{Name, NameError};
 pub use self::policy::{Policy, SoaPolicy};

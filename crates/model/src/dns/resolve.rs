@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::answer::{Outside, Rcode, View, answer_at_depth};
+use super::answer::{Rcode, RecursorQuery, View, answer_at_depth};
 use super::name::Name;
 use super::question::Question;
 use super::record::{Record, RecordData, RecordType};
@@ -14,7 +14,7 @@ const NAMES_FOLLOWED_MAX: usize = 3;
 /// The records of a host, and what a recursor has to add.
 pub(super) struct Resolved {
     pub(super) records: Vec<Record>,
-    pub(super) outside: Outside,
+    pub(super) outside: RecursorQuery,
 }
 
 /// `<node>.node.<datacenter>.<zone>`; `None` if the result is not a valid DNS name.

@@ -11,7 +11,8 @@ use proptest::prelude::*;
 use super::limit::bytes_max;
 use super::wire::{Edns, Head, encode, parse_query};
 use super::{
-    Name, Network, Outside, Policy, Question, Rcode, RecordType, Target, Transport, View, Zones, answer, fit,
+    Name, Network, Policy, Question, Rcode, RecordType, RecursorQuery, Target, Transport, View, Zones,
+    answer, fit,
 };
 use crate::api::prepared_query;
 use crate::catalog::tables::prepared_queries::PreparedQueryCommand;

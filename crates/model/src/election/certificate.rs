@@ -60,7 +60,7 @@ pub struct Certificate {
 
 /// Why a transition is not possible now.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Impossible {
+pub enum TransitionError {
     /// Not enough machines without a cluster have a claim.
     #[error("{have} of {expect} machines have a claim")]
     TooFewClaims {
@@ -89,6 +89,10 @@ pub enum Impossible {
     TooManyEpochs,
 }
 
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::TransitionError as Impossible;
+
 impl Certificate {
     /// Number of initial servers that make a majority.
     pub fn majority(&self) -> usize {
@@ -107,7 +111,7 @@ impl Certificate {
 
     /// Checks that this list can still be closed: the cluster has not formed, and no majority is bound to the
     /// list.
-    pub fn can_be_closed(&self) -> Result<(), Impossible> {
+    pub fn can_be_closed(&self) -> Result<(), TransitionError> {
         if self.formed {
             return Err(Impossible::Formed);
         }
@@ -140,8 +144,8 @@ impl Certificate {
 /// *freeze*: the `expect` oldest claims of machines without a cluster become the list of epoch 1.
 ///
 /// # Errors
-/// [`Impossible::TooFewClaims`].
-pub fn freeze(claims: &[Claim], expect: usize, fresh: ClusterId) -> Result<Certificate, Impossible> {
+/// [`TransitionError::TooFewClaims`].
+pub fn freeze(claims: &[Claim], expect: usize, fresh: ClusterId) -> Result<Certificate, TransitionError> {
     let initial = first(claims.iter().filter(|claim| claim.is_blank()), expect)?;
     Ok(Certificate {
         cluster_id: fresh,
@@ -159,7 +163,7 @@ pub fn freeze(claims: &[Claim], expect: usize, fresh: ClusterId) -> Result<Certi
 ///
 /// # Errors
 /// When the machine is not on the list, or when the cluster has formed, after which Raft must not be initialised.
-pub fn bind(certificate: &Certificate, incarnation: &Incarnation) -> Result<Certificate, Impossible> {
+pub fn bind(certificate: &Certificate, incarnation: &Incarnation) -> Result<Certificate, TransitionError> {
     if certificate.formed {
         return Err(Impossible::Formed);
     }
@@ -187,7 +191,7 @@ pub fn replace(
     certificate: &Certificate,
     claims: &[Claim],
     fresh: ClusterId,
-) -> Result<Certificate, Impossible> {
+) -> Result<Certificate, TransitionError> {
     certificate.can_be_closed()?;
     if certificate.epoch >= EPOCHS_MAX {
         return Err(Impossible::TooManyEpochs);
@@ -219,7 +223,7 @@ pub fn replace(
 ///
 /// # Errors
 /// When the stored certificate has formed or may still form: then there are two clusters, and both must stay.
-pub fn restore(stored: Option<&Certificate>, own: &Certificate) -> Result<Certificate, Impossible> {
+pub fn restore(stored: Option<&Certificate>, own: &Certificate) -> Result<Certificate, TransitionError> {
     let mut restored = form(own);
     if let Some(stored) = stored {
         stored.can_be_closed()?;
@@ -263,7 +267,7 @@ pub fn has_twin(own: &Certificate, successor: &ClusterId, predecessors: &[Cluste
 fn first<'a>(
     claims: impl Iterator<Item = &'a Claim>,
     expect: usize,
-) -> Result<Vec<InitialMember>, Impossible> {
+) -> Result<Vec<InitialMember>, TransitionError> {
     let mut claims: Vec<&Claim> = claims.collect();
     claims.sort_by(|one, other| (one.created, &one.machine_id).cmp(&(other.created, &other.machine_id)));
     if claims.len() < expect || expect == 0 {

@@ -11,7 +11,7 @@ pub const TICK: Duration = Duration::from_millis(1024);
 /// Suspicion timeouts: how long a suspect has to refute. `least` applies when enough other members confirm
 /// the suspicion, `most` when none does, and `alone` when there is no other member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Patience {
+pub struct SuspicionTimeouts {
     /// With all confirmations.
     pub least: Duration,
     /// With no confirmation although several are possible, in which case the accuser may be at fault.
@@ -19,6 +19,10 @@ pub struct Patience {
     /// In a cluster of two.
     pub alone: Duration,
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::SuspicionTimeouts as Patience;
 
 /// Tunable parameters. With the defaults, every member detects a machine that lost power within 3 s: at most
 /// 0.5 s until its neighbour probes it (1 s in a large cluster), 0.5 s for that probe, 1 s of suspicion, and
@@ -52,13 +56,13 @@ pub struct Config {
     /// may be dead too.
     pub confirming_neighbours: usize,
     /// Suspicion timeouts when neither UDP nor TCP reaches the suspect: the machine or the network is down.
-    pub patience_silent: Patience,
+    pub patience_silent: SuspicionTimeouts,
     /// Suspicion timeouts when the suspect's machine refuses the connection: the process has exited or is
     /// restarting.
-    pub patience_refused: Patience,
+    pub patience_refused: SuspicionTimeouts,
     /// Suspicion timeouts when the suspect accepts connections but does not respond: the process is stopped
     /// or starved.
-    pub patience_stalled: Patience,
+    pub patience_stalled: SuspicionTimeouts,
     /// Extra time for a probe in a large cluster if its target is stalled or this process is starved. Every
     /// suspicion and refutation is gossiped to all members, which would use up the remaining CPU when many
     /// members are short of it.
@@ -107,8 +111,8 @@ impl Config {
     }
 }
 
-const fn patience(least: u64, most: u64, alone: u64) -> Patience {
-    Patience {
+const fn patience(least: u64, most: u64, alone: u64) -> SuspicionTimeouts {
+    SuspicionTimeouts {
         least: Duration::from_millis(least),
         most: Duration::from_millis(most),
         alone: Duration::from_millis(alone),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::awareness::Awareness;
-use super::config::{Config, Patience};
+use super::config::{Config, SuspicionTimeouts};
 use super::message::Evidence;
 
 /// An active suspicion.
@@ -34,7 +34,7 @@ impl Suspicion {
     }
 
     fn patience(&self, others: usize, config: &Config) -> Duration {
-        let patience: Patience = match self.evidence {
+        let patience: SuspicionTimeouts = match self.evidence {
             Evidence::Refused => config.patience_refused,
             Evidence::Silent => config.patience_silent,
             Evidence::Stalled => config.patience_stalled,

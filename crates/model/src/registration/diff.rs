@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::checks::{CheckStatus, health_check_id, user_check_id};
 use super::drain::Hidden;
 use super::ownership::{Ownership, parts_of};
-use super::service::{META_CONTAINER, META_OWNER, OWNER_UNKNOWN, Service, Wanted};
+use super::service::{DesiredService, META_CONTAINER, META_OWNER, OWNER_UNKNOWN, Service};
 use crate::health::SERVICE_MAINTENANCE_PREFIX;
 
 /// A service as the agent reports it.
@@ -44,7 +44,7 @@ pub struct Registered {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     /// Register a service, or replace the one with the same id.
-    Register(Box<Wanted>),
+    Register(Box<DesiredService>),
     /// Remove a service.
     Deregister {
         /// Service id.
@@ -88,7 +88,7 @@ pub enum Command {
 /// even if it looks up to date. With `refresh`, the status of every HEALTHCHECK is reported again, to keep
 /// its TTL from expiring.
 pub fn diff(
-    wanted: &BTreeMap<String, Wanted>,
+    wanted: &BTreeMap<String, DesiredService>,
     registered: &Registered,
     sent: &BTreeMap<String, Service>,
     ownership: &Ownership,
@@ -163,7 +163,7 @@ fn removal(
     is_left_behind.then(|| Command::Deregister { id: id.to_owned(), container: None })
 }
 
-fn looks_right(held: &RegisteredService, wanted: &Wanted) -> bool {
+fn looks_right(held: &RegisteredService, wanted: &DesiredService) -> bool {
     let service = &wanted.service;
     // Agents older than Consul 1.0 have no metadata to compare.
     let is_meta_right = held.meta == service.meta || held.meta.is_empty();
@@ -176,7 +176,7 @@ fn looks_right(held: &RegisteredService, wanted: &Wanted) -> bool {
 
 fn state_commands(
     id: &str,
-    wanted: &Wanted,
+    wanted: &DesiredService,
     was_registered: bool,
     registered: &Registered,
     refresh: bool,
@@ -217,7 +217,9 @@ mod tests {
     use super::{Command, Registered, RegisteredCheck, RegisteredService, diff};
     use crate::registration::drain::Drain;
     use crate::registration::facts::{Health, HealthStatus};
-    use crate::registration::{Binding, Facts, Ownership, Rules, Service, State, Wanted, naming, unit};
+    use crate::registration::{
+        Binding, DesiredService, Facts, Ownership, Rules, Service, State, naming, unit,
+    };
 
     fn container(name: &str, state: State, health: Option<HealthStatus>) -> Facts {
         let health = health.map(|status| Health { status, output: String::new() });
@@ -227,7 +229,7 @@ mod tests {
         Facts { id, name, image, state, health, published, ..Facts::default() }
     }
 
-    fn wanted(containers: &[Facts]) -> BTreeMap<String, Wanted> {
+    fn wanted(containers: &[Facts]) -> BTreeMap<String, DesiredService> {
         let rules = Rules {
             hostname: "vm".to_owned(),
             owner: "me".to_owned(),
@@ -290,11 +292,11 @@ mod tests {
             }
         }
 
-        fn diff(&self, wanted: &BTreeMap<String, Wanted>) -> Vec<Command> {
+        fn diff(&self, wanted: &BTreeMap<String, DesiredService>) -> Vec<Command> {
             diff(wanted, &self.registered, &self.sent, &mine(), false)
         }
 
-        fn converge(&mut self, wanted: &BTreeMap<String, Wanted>) {
+        fn converge(&mut self, wanted: &BTreeMap<String, DesiredService>) {
             for command in self.diff(wanted) {
                 self.apply(&command);
             }

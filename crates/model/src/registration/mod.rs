@@ -36,5 +36,5 @@ pub use self::keys::Layout;
 pub use self::naming::{Compat, Reading, Rules, read};
 pub use self::ownership::Ownership;
 pub use self::remark::Remark;
-pub use self::service::{Service, Wanted};
+pub use self::service::{DesiredService, Service, Wanted};
 pub use self::survey::Survey;

@@ -8,7 +8,7 @@ use super::drain::{Drain, hidden, wanted_drain};
 use super::facts::{Facts, Port, Protocol};
 use super::metadata::{Metadata, is_no, names_a_service};
 use super::remark::Remark;
-use super::service::{META_CONTAINER, META_HOSTNAME, META_OWNER, Service, Wanted};
+use super::service::{DesiredService, META_CONTAINER, META_HOSTNAME, META_OWNER, Service};
 use crate::meta_limits::{META_KEY_BYTES_MAX, META_PAIRS_MAX, META_RESERVED_PREFIX, META_VALUE_BYTES_MAX};
 
 /// Label with the service's name in its compose file.
@@ -57,7 +57,7 @@ pub struct Compat {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reading {
     /// The services, by port.
-    pub services: Vec<Wanted>,
+    pub services: Vec<DesiredService>,
     /// Reasons why a port or setting was not registered as configured.
     pub remarks: Vec<Remark>,
 }
@@ -65,8 +65,11 @@ pub struct Reading {
 /// Returns the services of all containers by ID, and the remarks with their containers' short IDs. If two
 /// services have the same ID, the most recently started container takes precedence, and within one container
 /// the first port.
-pub fn wanted(containers: &[Facts], rules: &Rules) -> (BTreeMap<String, Wanted>, BTreeSet<(String, Remark)>) {
-    let mut services: BTreeMap<String, (Port, Wanted)> = BTreeMap::new();
+pub fn wanted(
+    containers: &[Facts],
+    rules: &Rules,
+) -> (BTreeMap<String, DesiredService>, BTreeSet<(String, Remark)>) {
+    let mut services: BTreeMap<String, (Port, DesiredService)> = BTreeMap::new();
     let mut remarks = BTreeSet::new();
     for facts in containers {
         let (found, said) = read_with_ports(facts, rules);
@@ -85,7 +88,7 @@ pub fn wanted(containers: &[Facts], rules: &Rules) -> (BTreeMap<String, Wanted>,
     (services.into_iter().map(|(id, (_, wanted))| (id, wanted)).collect(), remarks)
 }
 
-fn is_newer(new: &Wanted, held: &Wanted) -> bool {
+fn is_newer(new: &DesiredService, held: &DesiredService) -> bool {
     new.container != held.container && (&new.started_at, &new.container) > (&held.started_at, &held.container)
 }
 
@@ -95,7 +98,7 @@ pub fn read(facts: &Facts, rules: &Rules) -> Reading {
     Reading { services: services.into_iter().map(|(_, wanted)| wanted).collect(), remarks }
 }
 
-fn read_with_ports(facts: &Facts, rules: &Rules) -> (Vec<(Port, Wanted)>, Vec<Remark>) {
+fn read_with_ports(facts: &Facts, rules: &Rules) -> (Vec<(Port, DesiredService)>, Vec<Remark>) {
     let mut remarks = Vec::new();
     if !facts.state.offers_services() {
         return (Vec::new(), remarks);
@@ -132,7 +135,7 @@ fn service(
     publication: &Publication<'_>,
     is_group: bool,
     remarks: &mut Vec<Remark>,
-) -> Result<Wanted, Remark> {
+) -> Result<DesiredService, Remark> {
     let metadata = Metadata::of(facts, port);
     if let Some(value) = metadata.get("ignore") {
         if !is_no(value) {
@@ -165,7 +168,7 @@ fn service(
         check,
         has_health: facts.health.is_some(),
     };
-    Ok(Wanted {
+    Ok(DesiredService {
         service,
         health: facts.health.clone(),
         hidden,

@@ -41,7 +41,7 @@ pub struct Service {
 
 /// A service that should be registered, with its current state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wanted {
+pub struct DesiredService {
     pub service: Service,
     /// Result of the container's HEALTHCHECK.
     pub health: Option<Health>,
@@ -53,7 +53,11 @@ pub struct Wanted {
     pub started_at: String,
 }
 
-impl Wanted {
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::DesiredService as Wanted;
+
+impl DesiredService {
     /// Adapts the service to a registry that has no checks. Returns `None` if its container is stopping,
     /// because such a registry can only hide a service by removing it. As in gliderlabs/registrator, the
     /// service of a paused container stays.
@@ -100,7 +104,7 @@ impl Wanted {
     }
 }
 
-/// See [`Wanted::body`].
+/// See [`DesiredService::body`].
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Body<'a> {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Facts, Registered, Remark, Rules, Wanted, naming};
+use super::{DesiredService, Facts, Registered, Remark, Rules, naming};
 
 /// The desired and the actual registrations of one machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -10,7 +10,7 @@ pub struct Survey {
     /// All containers, including stopped ones.
     pub containers: Vec<Facts>,
     /// The services that should be registered, by ID.
-    pub wanted: BTreeMap<String, Wanted>,
+    pub wanted: BTreeMap<String, DesiredService>,
     /// Reasons why ports or settings are not registered, each with its container's short ID.
     pub remarks: BTreeSet<(String, Remark)>,
     /// The services and checks that are registered with the agent.

@@ -98,7 +98,7 @@ mod tests {
             machine_address: Some("10.0.0.1".to_owned()),
             ..Rules::default()
         };
-        let describe = |wanted: &crate::registration::Wanted| {
+        let describe = |wanted: &crate::registration::DesiredService| {
             let service = &wanted.service;
             let tags = service.tags.join(",");
             format!("{} {} {}:{} {tags}", service.id, service.name, service.address, service.port)

@@ -68,7 +68,7 @@ mod tests {
     use std::time::Duration;
 
     use super::{next_expiry, plan_acl};
-    use crate::acl::{Access, DefaultPolicy, Resource, Secret, WhoIs};
+    use crate::acl::{Access, DefaultPolicy, ResolveToken, Resource, Secret};
     use crate::catalog::tables::acl::{AclTokenCommand, AclTokens, Token};
     use crate::catalog::{Catalog, Command, TableCommand};
     use crate::names::uuid_text;
@@ -89,7 +89,7 @@ mod tests {
         assert_eq!(apply_plan(&mut catalog, "m", 1), 3);
         assert_eq!(apply_plan(&mut catalog, "m", 2), 0);
         let (secret, datacenter) = (Secret::from("m").hash(), "dc1".to_owned());
-        let asked = WhoIs { secret, default_policy: DefaultPolicy::Deny, datacenter, now: 0 };
+        let asked = ResolveToken { secret, default_policy: DefaultPolicy::Deny, datacenter, now: 0 };
         assert!(catalog.who_is(&asked).unwrap().permissions.allows(Resource::Acl, Access::Write));
         assert!(
             catalog.table::<AclTokens>().bootstrapped() > 0,

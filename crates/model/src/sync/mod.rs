@@ -22,5 +22,5 @@ pub use self::members::{LeaderView, UNHEARD_GRACE, dead_nodes, plan_members};
 pub use self::plan::{BATCH_COMMANDS_MAX, Owned, Scope, overridden_tags, plan};
 pub use self::registration::{CheckRegistration, ServiceRegistration};
 pub use self::rows::{agent_node, check_row};
-pub use self::sessions::{NotCounting, Timekeeper};
+pub use self::sessions::{NotCounting, NotTimerOwner, Timekeeper};
 pub use self::storage::{STORAGE_CHECK, plan_storage};

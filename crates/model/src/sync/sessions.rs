@@ -42,7 +42,11 @@ pub struct Timekeeper {
 /// This leader does not own the timers: another leader has taken them over, or this one has not started them
 /// yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NotCounting;
+pub struct NotTimerOwner;
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::NotTimerOwner as NotCounting;
 
 impl Timekeeper {
     /// Starts the timers at `now`, after [`SessionCommand::Count`] with this number was applied.
@@ -123,11 +127,11 @@ impl Timekeeper {
         now: Duration,
         table: &Sessions,
         id: &str,
-    ) -> Result<Option<Arc<Session>>, NotCounting> {
+    ) -> Result<Option<Arc<Session>>, NotTimerOwner> {
         let Some(session) = table.get(id) else { return Ok(None) };
         let Some(ttl) = ttl(session) else { return Ok(Some(session.clone())) };
         if !self.counts(table) {
-            return Err(NotCounting);
+            return Err(NotTimerOwner);
         }
         if self.ending.contains(id) {
             return Ok(None);
@@ -165,7 +169,7 @@ fn ttl(session: &Session) -> Option<Duration> {
 mod tests {
     use std::time::Duration;
 
-    use super::{NotCounting, Timekeeper};
+    use super::{NotTimerOwner, Timekeeper};
     use crate::catalog::tables::sessions::{Session, SessionCommand, Sessions};
     use crate::catalog::{Catalog, Command, NodeRegistration, Registration, TableCommand};
 
@@ -242,6 +246,6 @@ mod tests {
         apply(&mut catalog, over);
         let table = catalog.table::<Sessions>();
         assert!(table.get(ID).is_some(), "the session may have been renewed at the new leader");
-        assert_eq!(timekeeper.renew(Duration::from_secs(late), table, ID), Err(NotCounting));
+        assert_eq!(timekeeper.renew(Duration::from_secs(late), table, ID), Err(NotTimerOwner));
     }
 }

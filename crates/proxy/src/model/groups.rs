@@ -96,14 +96,18 @@ pub type Groups = BTreeMap<String, Group>;
 
 /// The desired routing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct DesiredRouting {
     pub groups: Groups,
     /// Messages about the services, instances and tags that cannot be served.
     pub faults: BTreeSet<String>,
 }
 
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::DesiredRouting as Wanted;
+
 /// Computes the desired routing for these services.
-pub fn groups(services: &Services, settings: &Settings) -> Wanted {
+pub fn groups(services: &Services, settings: &Settings) -> DesiredRouting {
     let mut served: BTreeMap<String, Vec<&Instance>> = BTreeMap::new();
     for (name, instances) in services.iter().filter(|(name, _)| *name != CONSUL) {
         let instances = instances.iter().filter(|instance| is_served(instance, settings));
@@ -119,7 +123,7 @@ pub fn groups(services: &Services, settings: &Settings) -> Wanted {
             planner.serve(name, instance, instance.container_port().or(common));
         }
     }
-    Wanted { groups: grouped(planner.places), faults: planner.faults }
+    DesiredRouting { groups: grouped(planner.places), faults: planner.faults }
 }
 
 fn is_served(instance: &Instance, settings: &Settings) -> bool {
@@ -261,7 +265,7 @@ fn grouped(places: BTreeMap<Route, RouteTarget>) -> Groups {
 
 #[cfg(test)]
 mod tests {
-    use super::{Kind, Wanted};
+    use super::{DesiredRouting, Kind};
     use crate::model::tests::{instance, services, settings, tagged, urls};
     use crate::model::{Instance, Settings, groups};
 
@@ -302,7 +306,7 @@ mod tests {
         let blue = Instance { node: "m2".to_owned(), ..tagged(&["blue_example_com", "urlprefix-/css"]) };
         let database = tagged(&["urlprefix-:5432 proto=tcp", "urlprefix-:x proto=tcp"]);
         let all = services(&[("web", vec![instance("web", 80), blue]), ("db", vec![database])]);
-        let Wanted { groups: found, faults } = groups(&all, &settings());
+        let DesiredRouting { groups: found, faults } = groups(&all, &settings());
         assert_eq!(
             urls(&found),
             [

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use super::{InstanceId, Kind, Settings, Wanted};
+use super::{DesiredRouting, InstanceId, Kind, Settings};
 
 /// The addresses at which the proxy accepts connections.
 #[derive(Debug, Clone, Copy)]
@@ -22,7 +22,7 @@ impl Listeners<'_> {
     /// Removing only that instance would not be enough. The proxy would bind the port while the instance is
     /// down and prevent it from restarting, and the proxies of two such machines would forward connections to
     /// each other in a loop.
-    pub fn leave_ports_to_instances(&self, wanted: &mut Wanted) -> BTreeSet<u16> {
+    pub fn leave_ports_to_instances(&self, wanted: &mut DesiredRouting) -> BTreeSet<u16> {
         let mut ports = BTreeSet::new();
         wanted.groups.retain(|_, group| {
             let Kind::Tcp(port) = group.kind else { return true };
@@ -43,7 +43,7 @@ impl Listeners<'_> {
 
     /// Removes the instances whose address is a listener of the proxy. `open` has the TCP ports of the running HAProxy, which
     /// stay open until its next configuration.
-    pub fn remove_loops(&self, wanted: &mut Wanted, open: &BTreeSet<u16>) {
+    pub fn remove_loops(&self, wanted: &mut DesiredRouting, open: &BTreeSet<u16>) {
         let Settings { http_port, https_port, certificate, stats, .. } = self.settings;
         let mut ports = open.clone();
         ports.extend(wanted.groups.values().filter_map(|group| match group.kind {

@@ -22,7 +22,7 @@ use std::net::{IpAddr, SocketAddr};
 use corediscover_provision::model::spec::Domain;
 
 pub use self::config::{Process, config, map};
-pub use self::groups::{Group, Groups, InstanceId, Kind, Member, Services, Wanted, groups};
+pub use self::groups::{DesiredRouting, Group, Groups, InstanceId, Kind, Member, Services, Wanted, groups};
 pub use self::instance::{Instance, instances};
 pub use self::limits::{LIMIT_KEYS, Limits};
 pub use self::loops::Listeners;

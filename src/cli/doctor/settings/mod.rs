@@ -24,7 +24,7 @@ use crate::model::count::counted;
 use crate::model::doctor::address::Advertise;
 use crate::model::doctor::command_line;
 use crate::model::doctor::other_cluster::Place;
-use crate::model::doctor::ports::{Needed, Protocol};
+use crate::model::doctor::ports::{Protocol, RequiredPort};
 use crate::model::names::MachineId;
 use crate::model::provision::draft::Draft;
 use crate::model::provision::in_force::VARIABLE;
@@ -379,8 +379,8 @@ impl Settings {
     }
 
     /// Returns the ports that the agent needs. `plain` means that the resolver can only query port 53.
-    pub(super) fn needed_ports(&self, plain: bool) -> Vec<Needed> {
-        let need = |what, protocol, address, port| Needed { what, protocol, address, port };
+    pub(super) fn needed_ports(&self, plain: bool) -> Vec<RequiredPort> {
+        let need = |what, protocol, address, port| RequiredPort { what, protocol, address, port };
         let mut needed = vec![
             need("RPC", Protocol::Tcp, self.bind, self.server_port),
             need("gossip", Protocol::Tcp, self.bind, self.gossip_port),

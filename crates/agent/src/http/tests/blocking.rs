@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Settings, TestApi};
-use crate::http::{Limits, Waits};
+use crate::http::{BlockingLimits, Limits};
 
 /// Longer than any test should take. A query that blocks this long was not woken.
 const DEADLINE: Duration = Duration::from_mins(1);
@@ -42,7 +42,7 @@ impl<F: Future<Output = super::Reply>> AwaitIn for F {}
 
 #[tokio::test]
 async fn query_wait_is_capped_by_the_configured_limits() {
-    let waits = Waits { usual: Duration::from_millis(20), longest: Duration::from_millis(40) };
+    let waits = BlockingLimits { usual: Duration::from_millis(20), longest: Duration::from_millis(40) };
     let limits = Limits { waits, ..Limits::default() };
     let subject = TestApi::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
     subject.expect_put("/v1/kv/a", "", 200, "true").await;

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use crate::handle::{
     Consensus, ConsensusState, ConsensusStatus, Freshness, JoinReport, Local, LocalError, Maintenance,
     Members, NoLeader, NoSuchMember, Order, OrderError, OrderReply, Peer, ProposeError, ReadError, ReadMode,
-    Replica, RoundTrips, ServerRead, Topic, UserEvents, Which, blocking,
+    Replica, RoundTrips, ServerRead, ServerSelector, Topic, UserEvents, blocking,
 };
 
 /// A single-server cluster that commits immediately.

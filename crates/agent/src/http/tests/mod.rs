@@ -95,7 +95,7 @@ impl TestApi {
         let identity = Identity::throw_away(vec!["localhost".to_owned()]).unwrap();
         let tls = tls::server(identity, Requirements::default(), "http/1.1").unwrap();
         let any_port = ["127.0.0.1:0".parse().unwrap()];
-        listeners.add_https(&any_port, &tls::Served::new(tls)).await.unwrap();
+        listeners.add_https(&any_port, &tls::SharedServerConfig::new(tls)).await.unwrap();
         let https = listeners.https_addresses()[0];
         let address = listeners.addresses()[0];
         let stop = CancellationToken::new();

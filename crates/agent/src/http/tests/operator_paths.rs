@@ -7,7 +7,7 @@ use corediscover_model::sync::servers::{Proposal, ServerReport};
 use serde_json::{Value, json};
 
 use super::{Reply, TestApi};
-use crate::handle::{Order, Which};
+use crate::handle::{Order, ServerSelector};
 
 const CLUSTER: &str = "9b2f3c1e-0d5a-4c7b-8e6f-1a2b3c4d5e6f";
 

@@ -83,11 +83,15 @@ exit 0"#;
 
 /// A member of the cluster, as an agent sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen {
+pub struct MemberView {
     pub hostname: String,
     /// The address that it advertises.
     pub address: IpAddr,
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::MemberView as Seen;
 
 /// The state of a machine before any change.
 #[derive(Debug, Clone, Default)]
@@ -123,7 +127,7 @@ pub struct Facts {
     /// Version of the installed binary; `None` if it is missing or does not run.
     pub version: Option<String>,
     /// The live members, according to its agent.
-    pub members: Vec<Seen>,
+    pub members: Vec<MemberView>,
     /// Its cluster, according to its agent or else its data directory.
     pub cluster: Option<ClusterId>,
     /// The cluster key that its agent uses, or will use; `None` if it has none.
@@ -264,12 +268,12 @@ fn own_cluster(members: &str, hostname: &str) -> Option<ClusterId> {
     own["tags"]["cluster"].as_str()?.parse().ok()
 }
 
-fn living_members(members: &str) -> Vec<Seen> {
+fn living_members(members: &str) -> Vec<MemberView> {
     let members: Vec<serde_json::Value> = serde_json::from_str(members).unwrap_or_default();
     let alive = members.iter().filter(|member| member["status"] == "alive");
     let seen = |member: &serde_json::Value| {
         let address: SocketAddr = member["address"].as_str()?.parse().ok()?;
-        Some(Seen { hostname: member["name"].as_str()?.to_owned(), address: address.ip() })
+        Some(MemberView { hostname: member["name"].as_str()?.to_owned(), address: address.ip() })
     };
     alive.filter_map(seen).collect()
 }

@@ -20,10 +20,10 @@ use corediscover_provision::model::binary::BINARY_PATH;
 use corediscover_provision::model::spec::{SERVERS_DEFAULT, Servers};
 use corediscover_provision::model::units::AGENT;
 
-pub use self::facts::{Facts, HEAD, SCRIPT, Seen};
+pub use self::facts::{Facts, HEAD, MemberView, SCRIPT, Seen};
 pub use self::program::keeps_program;
 pub use self::refusal::Refusal;
-pub use self::settings::{Asked, Settings, flag_in_unit};
+pub use self::settings::{Asked, RequestedSettings, Settings, flag_in_unit};
 pub use self::tokens::token_warning;
 use super::networks::{Networks, common};
 use crate::doctor::other_cluster::{NO_KEY, Place, moving_command};
@@ -81,7 +81,7 @@ pub fn architecture_of(binary: &[u8]) -> Option<&'static str> {
 ///
 /// # Errors
 /// If a machine cannot be used. In that case, no machine may be changed.
-pub fn plan(facts: &[Facts], asked: &Asked) -> Result<Plan, Refusal> {
+pub fn plan(facts: &[Facts], asked: &RequestedSettings) -> Result<Plan, Refusal> {
     let servers = match asked.servers {
         Some(servers) if usize::from(servers.count()) > facts.len() => {
             return Err(Refusal::FewMachines { machines: facts.len(), servers: servers.count() });
@@ -181,7 +181,7 @@ fn no_namesakes(facts: &[Facts], parts: &[Part]) -> Result<(), Refusal> {
     let new = facts.iter().zip(parts).filter(|(_, part)| part.becomes.is_some());
     for (machine, part) in new {
         let own = [Some(part.address), machine.advertised(), machine.connected_to, machine.reached_at];
-        let is_namesake = |seen: &&Seen| {
+        let is_namesake = |seen: &&MemberView| {
             seen.hostname.eq_ignore_ascii_case(&machine.hostname) && !own.contains(&Some(seen.address))
         };
         if let Some(seen) = facts.iter().flat_map(|facts| &facts.members).find(is_namesake) {

@@ -16,7 +16,7 @@ fn apply(setting: &str) -> String {
 
 /// The user's flags. `None` means the cluster's setting, or the default for a new cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Asked {
+pub struct RequestedSettings {
     /// Number of initial servers.
     pub servers: Option<Servers>,
     /// Name of the datacenter.
@@ -26,6 +26,10 @@ pub struct Asked {
     /// The agents' DNS port.
     pub dns_port: Option<DnsPort>,
 }
+
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::RequestedSettings as Asked;
 
 /// The settings for new machines.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -40,7 +44,7 @@ pub struct Settings {
     pub notes: Vec<String>,
 }
 
-impl Asked {
+impl RequestedSettings {
     /// Combines the flags with the settings of the machines that are already members.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 use corediscover_model::names::ClusterId;
 use corediscover_provision::model::in_force::InForce;
 
-use super::{Asked, Facts, HEAD, Networks, Plan, Role, outsiders, plan, smaller_first};
+use super::{Facts, HEAD, Networks, Plan, RequestedSettings, Role, outsiders, plan, smaller_first};
 
 fn blank(number: u8) -> Facts {
     let address = Some([10, 0, 0, number].into());
@@ -35,7 +35,10 @@ fn told(plan: &Plan) -> String {
 
 #[track_caller]
 fn check(facts: &[Facts], servers: Option<&str>, want: &str) {
-    let asked = Asked { servers: servers.map(|count| count.parse().unwrap()), ..Asked::default() };
+    let asked = RequestedSettings {
+        servers: servers.map(|count| count.parse().unwrap()),
+        ..RequestedSettings::default()
+    };
     let got = plan(facts, &asked).map_or_else(|error| error.to_string(), |plan| told(&plan));
     assert_eq!(got, want);
 }
@@ -94,18 +97,21 @@ fn rejects_machines_of_other_clusters() {
         ),
     );
     let large = Facts { remembers: vec![[10, 0, 0, 8].into(), [10, 0, 0, 9].into()], ..member(3, true, 8) };
-    let refusal = plan(&[member(1, true, 7), large.clone()], &Asked::default()).unwrap_err().to_string();
+    let refusal =
+        plan(&[member(1, true, 7), large.clone()], &RequestedSettings::default()).unwrap_err().to_string();
     let moves = "move host-1 to the other cluster by running this on it as root: /opt/bin/corediscover operator export ~/";
     assert!(refusal.contains(moves) && refusal.contains("--join 10.0.0.3:8301;"), "{refusal}");
-    let refusal = plan(&[large.clone(), member(1, true, 7)], &Asked::default()).unwrap_err().to_string();
+    let refusal =
+        plan(&[large.clone(), member(1, true, 7)], &RequestedSettings::default()).unwrap_err().to_string();
     assert!(refusal.contains(moves), "regardless of order: {refusal}");
     // The moving machine gets the other cluster's key, or drops its own.
     let key = Some("01234567".parse().unwrap());
     let keyed = [Facts { key, ..member(1, true, 7) }, Facts { key, ..large.clone() }];
-    let text = plan(&keyed, &Asked::default()).unwrap_err().to_string();
+    let text = plan(&keyed, &RequestedSettings::default()).unwrap_err().to_string();
     assert!(text.contains(" --join 10.0.0.3:8301 --encrypt @/run/corediscover-next-key; "), "{text}");
     assert_eq!(smaller_first(&keyed[1], &keyed[0])[0].name, "host-1");
-    let refusal = plan(&[Facts { key, ..member(1, true, 7) }, large.clone()], &Asked::default()).unwrap_err();
+    let refusal = plan(&[Facts { key, ..member(1, true, 7) }, large.clone()], &RequestedSettings::default())
+        .unwrap_err();
     assert!(refusal.to_string().contains(" --encrypt none; "), "{refusal}");
     let left = Facts { unit: None, ..member(2, true, 7) };
     check(
@@ -136,9 +142,9 @@ fn rejects_machine_whose_peers_are_all_unlisted() {
     check(&[met(1, 2), met(2, 1), blank(3)], None, "server server server join 10.0.0.1 10.0.0.2 10.0.0.3");
 }
 
-fn asked(servers: &str, datacenter: &str, domain: &str, dns_port: &str) -> Asked {
+fn asked(servers: &str, datacenter: &str, domain: &str, dns_port: &str) -> RequestedSettings {
     let unless_empty = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
-    Asked {
+    RequestedSettings {
         servers: unless_empty(servers).map(|text| text.parse().unwrap()),
         datacenter: unless_empty(datacenter).map(|text| text.parse().unwrap()),
         domain: unless_empty(domain).map(|text| text.parse().unwrap()),
@@ -147,7 +153,7 @@ fn asked(servers: &str, datacenter: &str, domain: &str, dns_port: &str) -> Asked
 }
 
 /// The planned settings and notes, or the error.
-fn settled(facts: &[Facts], asked: &Asked) -> String {
+fn settled(facts: &[Facts], asked: &RequestedSettings) -> String {
     plan(facts, asked).map_or_else(
         |error| error.to_string(),
         |plan| {
@@ -161,12 +167,12 @@ fn settled(facts: &[Facts], asked: &Asked) -> String {
 #[test]
 fn a_new_machine_gets_the_clusters_settings_by_default() {
     let blanks: Vec<Facts> = (1..=3).map(blank).collect();
-    assert_eq!(settled(&blanks, &Asked::default()), "dc1 consul 8600");
+    assert_eq!(settled(&blanks, &RequestedSettings::default()), "dc1 consul 8600");
     assert_eq!(settled(&blanks, &asked("3", "east", "corp.example", "53")), "east corp.example 53");
     let unit =
         member(1, true, 7).unit.unwrap().replace("-datacenter dc1", "-datacenter east -domain corp.example");
     let there = Facts { unit: Some(unit), ..member(1, true, 7) };
-    assert_eq!(settled(&[blank(2), there.clone()], &Asked::default()), "east corp.example 53");
+    assert_eq!(settled(&[blank(2), there.clone()], &RequestedSettings::default()), "east corp.example 53");
     assert_eq!(
         settled(&[blank(2), there.clone()], &asked("", "east", "corp.example", "53")),
         "east corp.example 53"
@@ -222,7 +228,7 @@ fn settings_file_takes_precedence_over_unit_flags() {
     let unit = there.unit.clone().unwrap();
     there.read(&format!("file unit\n{unit}\nfile settings\n# Ours\ndomain: \"corp.example\"\ndns_port: \"8601\"\n\nfile birth\n"));
     there.cluster = Some(ClusterId::from_random(7));
-    assert_eq!(settled(&[there.clone(), blank(2)], &Asked::default()), "dc1 corp.example 8601");
+    assert_eq!(settled(&[there.clone(), blank(2)], &RequestedSettings::default()), "dc1 corp.example 8601");
     let refusal = settled(std::slice::from_ref(&there), &asked("", "", "", "53"));
     assert!(refusal.contains("with --dns-port 8601 instead of 53"), "{refusal}");
     assert_eq!(there.in_force().unwrap().dns_port.number(), 8601);

@@ -31,7 +31,7 @@ pub struct Machine {
 
 /// Bootstrap timeouts.
 #[derive(Debug, Clone, Copy)]
-pub struct Patience {
+pub struct BootstrapTimeouts {
     /// How long another claim with our machine-id must persist to be considered a clone's. A machine that
     /// lost power leaves its claim behind for one lease TTL; half a TTL is added for a restart of the store.
     pub other_claim: Duration,
@@ -40,7 +40,11 @@ pub struct Patience {
     pub stall: Duration,
 }
 
-impl Default for Patience {
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::BootstrapTimeouts as Patience;
+
+impl Default for BootstrapTimeouts {
     fn default() -> Self {
         Self { other_claim: Duration::from_secs(90), stall: Duration::from_secs(10) }
     }

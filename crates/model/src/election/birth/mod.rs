@@ -12,7 +12,7 @@ mod recorded;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-pub use self::events::{Action, Event, Machine, Patience, Refusal};
+pub use self::events::{Action, BootstrapTimeouts, Event, Machine, Patience, Refusal};
 use super::certificate::Certificate;
 use super::claim::{Claim, Incarnation, Revision, View};
 use super::record::{JOIN_ADDRESSES_MAX, LocalState, Plan, Record, RecordedRole, Role};
@@ -39,7 +39,7 @@ enum Probe {
 #[allow(clippy::struct_excessive_bools, reason = "they are independent facts, not one state")]
 pub struct Birth {
     me: Machine,
-    patience: Patience,
+    patience: BootstrapTimeouts,
     local: LocalState,
     raft_state: bool,
     /// The store's content when it was last read.
@@ -64,7 +64,7 @@ pub struct Birth {
 
 impl Birth {
     /// `local` is the state on disk; `raft_state` says whether the agent has a Raft log.
-    pub fn new(me: Machine, patience: Patience, local: LocalState, raft_state: bool) -> Self {
+    pub fn new(me: Machine, patience: BootstrapTimeouts, local: LocalState, raft_state: bool) -> Self {
         Self {
             me,
             patience,

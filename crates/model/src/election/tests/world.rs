@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use histories::chance::Chance;
 
-use crate::election::birth::{Action, Birth, Event, Machine, Patience};
+use crate::election::birth::{Action, Birth, BootstrapTimeouts, Event, Machine};
 use crate::election::certificate::Certificate;
 use crate::election::claim::{Claim, ClaimDetails, Incarnation, Revision, View};
 use crate::election::record::{LocalState, Plan, Role};
@@ -180,7 +180,8 @@ impl World {
             expect,
             key: keyed.then(|| key_of(&it.disk.incarnation)),
         };
-        let birth = Birth::new(machine, Patience::default(), it.disk.local.clone(), it.disk.raft.is_some());
+        let birth =
+            Birth::new(machine, BootstrapTimeouts::default(), it.disk.local.clone(), it.disk.raft.is_some());
         it.changed = moves;
         it.process = Some(Process {
             number,

@@ -11,7 +11,7 @@ use crate::count::{counted, roughly};
 
 /// A cluster's data size and recent activity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holdings {
+pub struct DataSummary {
     /// Number of KV entries.
     pub keys: usize,
     /// Number of service instances, excluding the servers' own `consul` service.
@@ -23,8 +23,12 @@ pub struct Holdings {
     pub age_seconds: Option<u64>,
 }
 
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::DataSummary as Holdings;
+
 /// Formats a summary such as `12 keys, 3 services, created 2 days ago, last written 5 minutes ago`.
-impl fmt::Display for Holdings {
+impl fmt::Display for DataSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}, {}, ", counted(self.keys, "key"), counted(self.services, "service"))?;
         if let Some(age) = self.age_seconds {
@@ -50,9 +54,9 @@ impl Activity {
         }
     }
 
-    pub(super) fn holdings(&self, now: Duration, catalog: &Catalog) -> Holdings {
+    pub(super) fn holdings(&self, now: Duration, catalog: &Catalog) -> DataSummary {
         let instances = catalog.nodes().flat_map(|row| row.services.keys());
-        Holdings {
+        DataSummary {
             keys: catalog.kv_count(),
             services: instances.filter(|id| id.as_ref() != CONSUL_SERVICE).count(),
             quiet_seconds: self.seen.map_or(0, |(_, at)| now.saturating_sub(at).as_secs()),

@@ -1,7 +1,7 @@
 //! Autopilot, which decides which machines are servers. The leader changes the Raft configuration so that its
 //! servers are machines that are alive (invariant I4).
 //!
-//! Only one change happens at a time. [`Steward`] decides based on the Raft configuration, gossip and the
+//! Only one change happens at a time. [`AutopilotState`] decides based on the Raft configuration, gossip and the
 //! catalog; the time is passed in as a value. A dead server stays a voter until the client that replaces it
 //! has caught up.
 
@@ -25,12 +25,12 @@ use histories::mutants::{self, Mutant};
 
 pub use self::change::ServerChange;
 pub use self::health::Health;
-pub use self::holdings::Holdings;
+pub use self::holdings::{DataSummary, Holdings};
 pub use self::old_versions::usable;
 pub use self::replacement_limit::{COOL_DOWN, REPLACEMENTS_PER_HOUR_MAX, Replacement};
 pub use self::report::{Proposal, Report, ServerReport};
-pub use self::requests::{NotNow, Standing};
-pub use self::steward::{Action, Steward, View};
+pub use self::requests::{MembershipStatus, NotNow, RequestRejected, Standing};
+pub use self::steward::{Action, AutopilotState, Steward, View};
 use crate::membership::{Member, MemberStatus};
 pub use crate::membership::{ROLE_SERVER, TAG_CLUSTER, TAG_EPOCH, TAG_NODE_ID, TAG_ROLE};
 use crate::names::ClusterId;

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::steward::{Steward, View};
+use super::steward::{AutopilotState, View};
 use super::{ServerMember, TAG_NODE_ID};
 use crate::membership::{Member, MemberStatus};
 use crate::protocol;
@@ -45,7 +45,7 @@ impl View<'_> {
     }
 }
 
-impl Steward {
+impl AutopilotState {
     /// The protocol version to raise the cluster to, if an automatic raise is due.
     pub(super) fn due_protocol(&mut self, now: Duration, view: &View<'_>) -> Option<u32> {
         if view.catalog.protocol() >= protocol::CURRENT || !view.servers_below(protocol::CURRENT).is_empty() {
@@ -80,7 +80,7 @@ mod tests {
     use crate::membership::{Member, MemberStatus};
     use crate::names::ClusterId;
     use crate::protocol::{self, CURRENT, FIRST};
-    use crate::sync::servers::{Action, ConfiguredServer, Mode, Policy, Steward, View};
+    use crate::sync::servers::{Action, AutopilotState, ConfiguredServer, Mode, Policy, View};
 
     fn member(number: u8, speaks: u32) -> Member {
         let mut tags = BTreeMap::from([
@@ -170,8 +170,8 @@ mod tests {
     #[test]
     fn protocol_is_raised_an_hour_after_the_last_server_is_upgraded() {
         let mut world = TestCluster::new([CURRENT, CURRENT, FIRST]);
-        let mut steward = Steward::default();
-        let step = |steward: &mut Steward, world: &TestCluster, now| steward.step(now, &world.view());
+        let mut steward = AutopilotState::default();
+        let step = |steward: &mut AutopilotState, world: &TestCluster, now| steward.step(now, &world.view());
         let upgraded = Duration::from_hours(5);
         assert_eq!(step(&mut steward, &world, Duration::ZERO), None);
         assert_eq!(step(&mut steward, &world, upgraded), None, "one server is not upgraded yet");
@@ -191,7 +191,7 @@ mod tests {
             let mut world = TestCluster::new(speak);
             world.catalog = Catalog::default();
             world.catalog.apply(1, &Command::ClusterBorn { cluster_id: world.cluster.clone() });
-            let mut steward = Steward::default();
+            let mut steward = AutopilotState::default();
             let Some(Action::Write(born)) = steward.step(Duration::ZERO, &world.view()) else { panic!() };
             world.catalog.apply(2, &Command::Servers(born));
             let next = steward.step(Duration::ZERO, &world.view());

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Mode;
 use super::candidate::Requirement;
-use super::holdings::Holdings;
+use super::holdings::DataSummary;
 use super::replacement_limit::Replacement;
-use super::steward::{Steward, View, VoterChange};
+use super::steward::{AutopilotState, View, VoterChange};
 use crate::catalog::{Nomination, ServerTable, Swap};
 use crate::names::ClusterId;
 
@@ -42,7 +42,7 @@ pub struct Report {
     pub replacements: Vec<Replacement>,
     /// A summary of the cluster's data; `None` if the leader runs release 0.1.
     #[serde(default)]
-    pub holds: Option<Holdings>,
+    pub holds: Option<DataSummary>,
 }
 
 /// One server.
@@ -81,7 +81,7 @@ pub struct Proposal {
     pub new: String,
 }
 
-impl Steward {
+impl AutopilotState {
     /// Builds a report on the current state of the servers.
     pub fn report(&self, now: Duration, view: &View<'_>) -> Report {
         let table = view.catalog.servers();

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use super::candidate::Requirement;
 use super::change::has_place;
-use super::steward::{Action, Steward, View, nominate};
+use super::steward::{Action, AutopilotState, View, nominate};
 use super::{ConfiguredServer, Mode, ROLE_CLIENT, ServerMember, TAG_ROLE, TAG_SPARE, can_spare};
 use crate::catalog::{Departure, Nomination, Purpose, ServersCommand};
 use crate::membership::{Member, MemberStatus};
 
 /// A server's membership status in the running cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum Standing {
+pub enum MembershipStatus {
     /// It is in the Raft configuration.
     Configured,
     /// It is not in the Raft configuration yet, but the leader will add it.
@@ -23,12 +23,20 @@ pub enum Standing {
     Unknown,
 }
 
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::MembershipStatus as Standing;
+
 /// Why a request cannot be executed now.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[error("{0}")]
-pub struct NotNow(pub String);
+pub struct RequestRejected(pub String);
 
-impl Steward {
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::RequestRejected as NotNow;
+
+impl AutopilotState {
     /// Handles an operator command to replace the server `old` (by default the one that has been dead
     /// longest) with the client `new` (by default the best candidate). The rate limits and the configured
     /// mode do not apply, but the safety checks do.
@@ -41,7 +49,7 @@ impl Steward {
         view: &View<'_>,
         old: Option<&str>,
         new: Option<&str>,
-    ) -> Result<Action, NotNow> {
+    ) -> Result<Action, RequestRejected> {
         check_free(view)?;
         let down = || {
             let down = view.voters().filter(|server| self.dead_for(now, server.id).is_some());
@@ -50,22 +58,28 @@ impl Steward {
         let server = match old {
             Some(name) => {
                 let named = |server: &&ConfiguredServer| server.name == name || server.address == name;
-                view.voters().find(named).ok_or_else(|| NotNow(format!("{name} is not a voting server")))?
+                view.voters()
+                    .find(named)
+                    .ok_or_else(|| RequestRejected(format!("{name} is not a voting server")))?
             }
             None => match down() {
                 Some(server) => server,
                 None if view.voters().count() < view.wanted() => {
-                    let candidate = self.candidate(now, view, new, Requirement::Alive).map_err(NotNow)?;
+                    let candidate =
+                        self.candidate(now, view, new, Requirement::Alive).map_err(RequestRejected)?;
                     return Ok(nominate(candidate, Purpose::Grow));
                 }
-                None => return Err(NotNow("no server is dead; name the one to replace".to_owned())),
+                None => return Err(RequestRejected("no server is dead; name the one to replace".to_owned())),
             },
         };
         if server.leader {
-            return Err(NotNow(format!("{} is the leader: transfer the leadership first", server.name)));
+            return Err(RequestRejected(format!(
+                "{} is the leader: transfer the leadership first",
+                server.name
+            )));
         }
         let why = if view.is_up(server) { Departure::Ordered } else { Departure::Dead };
-        let candidate = self.candidate(now, view, new, Requirement::Alive).map_err(NotNow)?;
+        let candidate = self.candidate(now, view, new, Requirement::Alive).map_err(RequestRejected)?;
         Ok(nominate(candidate, Purpose::Replace { id: server.id, node: server.name.clone(), why }))
     }
 
@@ -75,7 +89,12 @@ impl Steward {
     ///
     /// # Errors
     /// Returns the reason if the server must wait before it leaves.
-    pub fn order_departure(&self, now: Duration, view: &View<'_>, id: u64) -> Result<Option<Action>, NotNow> {
+    pub fn order_departure(
+        &self,
+        now: Duration,
+        view: &View<'_>,
+        id: u64,
+    ) -> Result<Option<Action>, RequestRejected> {
         let Some(server) = view.voters().find(|server| server.id == id) else { return Ok(None) };
         let wanted = view.catalog.servers().wanted.unwrap_or(0) as usize;
         if view.policy.mode == Mode::Off || (wanted > 0 && view.voters().count() > wanted) {
@@ -85,7 +104,7 @@ impl Steward {
             &view.catalog.servers().nomination
             && *going == id
         {
-            return Err(NotNow("its replacement is in progress".to_owned()));
+            return Err(RequestRejected("its replacement is in progress".to_owned()));
         }
         check_free(view)?;
         let purpose = Purpose::Replace { id, node: server.name.clone(), why: Departure::Leaving };
@@ -100,16 +119,23 @@ impl Steward {
     ///
     /// # Errors
     /// Fails if the server is the leader, or if the others would lose quorum without it.
-    pub fn order_retirement(&self, view: &View<'_>, server: &ConfiguredServer) -> Result<Action, NotNow> {
+    pub fn order_retirement(
+        &self,
+        view: &View<'_>,
+        server: &ConfiguredServer,
+    ) -> Result<Action, RequestRejected> {
         if server.leader {
-            return Err(NotNow(format!("{} is the leader: transfer the leadership first", server.name)));
+            return Err(RequestRejected(format!(
+                "{} is the leader: transfer the leadership first",
+                server.name
+            )));
         }
         check_spare(view, server)?;
         Ok(Action::Write(ServersCommand::Retire { id: server.id }))
     }
 
     /// The membership status of the server with this Raft id.
-    pub fn standing(&self, view: &View<'_>, id: u64, nomination: Option<u64>) -> Standing {
+    pub fn standing(&self, view: &View<'_>, id: u64, nomination: Option<u64>) -> MembershipStatus {
         let table = view.catalog.servers();
         if view.configured.iter().any(|server| server.id == id) {
             return Standing::Configured;
@@ -147,19 +173,19 @@ fn is_last(view: &View<'_>, server: &ConfiguredServer) -> bool {
     view.voters().count() == 1 && !view.members.iter().any(could_serve)
 }
 
-fn check_spare(view: &View<'_>, server: &ConfiguredServer) -> Result<(), NotNow> {
+fn check_spare(view: &View<'_>, server: &ConfiguredServer) -> Result<(), RequestRejected> {
     if can_spare(server.id, view.configured, view.members) {
         return Ok(());
     }
-    Err(NotNow(format!(
+    Err(RequestRejected(format!(
         "without {} a majority of the servers would be down: bring the others back or replace them first",
         server.name
     )))
 }
 
-fn check_free(view: &View<'_>) -> Result<(), NotNow> {
+fn check_free(view: &View<'_>) -> Result<(), RequestRejected> {
     if let Some(nomination) = &view.catalog.servers().nomination {
-        return Err(NotNow(format!(
+        return Err(RequestRejected(format!(
             "{} is becoming a server ({}); only one change can run at a time",
             nomination.node, nomination.purpose
         )));
@@ -167,7 +193,7 @@ fn check_free(view: &View<'_>) -> Result<(), NotNow> {
     if view.has_quorum() {
         Ok(())
     } else {
-        Err(NotNow(
+        Err(RequestRejected(
             "a majority of the servers is down; if they are permanently lost, see `operator recover`".into(),
         ))
     }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{Action, ConfiguredServer, Mode, Policy, ServerChange, Steward, View};
+use super::{Action, AutopilotState, ConfiguredServer, Mode, Policy, ServerChange, View};
 use crate::catalog::{
     Catalog, Check, Command, NodeRegistration, Purpose, Registration, SERF_HEALTH, ServersCommand, Status,
 };
@@ -34,7 +34,7 @@ struct SimulatedCluster {
     owner: BTreeMap<u64, usize>,
     leader: Option<u64>,
     /// The autopilot state of each running server, by Raft id.
-    stewards: BTreeMap<u64, Steward>,
+    stewards: BTreeMap<u64, AutopilotState>,
     catalog: Catalog,
     cluster: ClusterId,
     next_id: u64,

@@ -1,6 +1,6 @@
 //! The autopilot state machine, which decides the leader's next action on the set of servers.
 //!
-//! State that must survive a change of leader is in the log ([`ServerTable`]). [`Steward`] holds only what
+//! State that must survive a change of leader is in the log ([`ServerTable`]). [`AutopilotState`] holds only what
 //! this server has observed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +61,7 @@ pub(super) enum VoterChange {
 /// This server's autopilot state. Replacements are tracked for as long as it is a server, everything else
 /// only while it is the leader.
 #[derive(Debug, Default)]
-pub struct Steward {
+pub struct AutopilotState {
     /// Whether each configured server is up, and since when; by Raft id.
     pub(super) state: BTreeMap<u64, (bool, Duration)>,
     alive: BTreeMap<String, Duration>,
@@ -75,7 +75,11 @@ pub struct Steward {
     pub(super) activity: Activity,
 }
 
-impl Steward {
+// The former name, for compatibility.
+#[doc(hidden)]
+pub use self::AutopilotState as Steward;
+
+impl AutopilotState {
     /// Observes the server table as a follower. Discards what this server observed as leader, because it may
     /// be stale.
     pub fn follow(&mut self, now: Duration, table: &ServerTable) {

@@ -1,7 +1,7 @@
 //! Resolves token secrets to identities.
 
 use super::{AclPolicies, AclRoles, AclTokens};
-use crate::acl::{ANONYMOUS, Identity, Permissions, Secret, WhoIs};
+use crate::acl::{ANONYMOUS, Identity, Permissions, ResolveToken, Secret};
 use crate::catalog::Catalog;
 
 impl Catalog {
@@ -13,7 +13,7 @@ impl Catalog {
 
     /// Resolves a secret; `None` if no token has it or the token has expired. Only servers have the data for
     /// this.
-    pub fn who_is(&self, asked: &WhoIs) -> Option<Identity> {
+    pub fn who_is(&self, asked: &ResolveToken) -> Option<Identity> {
         let tokens = self.table::<AclTokens>();
         let Some(token) = tokens.with_secret(&asked.secret) else {
             // Until a leader has created the anonymous token, the default policy applies to requests without

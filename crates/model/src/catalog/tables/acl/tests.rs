@@ -5,7 +5,7 @@ use super::{
     GLOBAL_MANAGEMENT, Grants, Link, NodeIdentity, Policy, Role, ServiceIdentity, TemplatedPolicy, Token,
     builtin,
 };
-use crate::acl::{Access, DefaultPolicy, Identity, Resource, Secret, WhoIs};
+use crate::acl::{Access, DefaultPolicy, Identity, ResolveToken, Resource, Secret};
 use crate::catalog::{Catalog, CatalogError, Command, Depth, Reply, TableCommand};
 use crate::names::uuid_text;
 
@@ -55,7 +55,7 @@ fn create(catalog: &mut Catalog, token: Token) -> Result<Reply, AclError> {
 
 fn who_is(catalog: &Catalog, secret: &str, now: u64) -> Option<Identity> {
     let (secret, datacenter) = (Secret::from(secret).hash(), "dc1".to_owned());
-    catalog.who_is(&WhoIs { secret, default_policy: DefaultPolicy::Deny, datacenter, now })
+    catalog.who_is(&ResolveToken { secret, default_policy: DefaultPolicy::Deny, datacenter, now })
 }
 
 #[test]
