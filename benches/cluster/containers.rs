@@ -93,7 +93,7 @@ async fn sample(cluster: &Cluster, network: &str, name: &str) -> Result<(Duratio
     let both = async { tokio::try_join!(start, answers) };
     let ((), times) = tokio::time::timeout(START_TIMEOUT, both)
         .await
-        .with_context(|| format!("{name} is not in DNS everywhere within {PATIENCE:?}"))??;
+        .with_context(|| format!("{name} is not in DNS everywhere within {START_TIMEOUT:?}"))??;
     let (last, at) = times.into_iter().max().context("the cluster has no agents")?;
     let running: Timestamp = docker(&["inspect", "--format", "{{.State.StartedAt}}", name])?.parse()?;
     Ok((Duration::try_from(at.duration_since(running))?, last - ordered))

@@ -103,7 +103,7 @@ pub(crate) async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Opt
             return Ok(value);
         }
         if Instant::now() > end {
-            bail!("timed out after {PATIENCE:?} waiting until {what}");
+            bail!("timed out after {START_TIMEOUT:?} waiting until {what}");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -1,4 +1,4 @@
-//! Machines whose disks were set up by the real Ignition before their first boot, without etcd.
+//! Machines provisioned by the real Ignition binary before their first boot, without etcd.
 
 use corediscover::host::files::{MODE_PUBLIC, write_atomic};
 
@@ -18,11 +18,11 @@ fn machines_provisioned_by_ignition_form_a_cluster_without_etcd() {
     let server = ProvisionServer::start(&network.host(), &["--join", &servers.join(",")]);
     let work = tempfile::tempdir().unwrap();
     let root = apply(work.path(), &server.get("ignition"));
-    // Makes systemd treat this as the first boot, when it enables the units from Ignition; Flatcar's image does the
-    // same.
+    // Make systemd treat this as the first boot, so that it enables the units from Ignition. Flatcar's image
+    // does the same.
     write_atomic(&root.join("etc/machine-id"), b"uninitialized\n", MODE_PUBLIC).unwrap();
     for machine in &machines {
-        machine.bring(&root);
+        machine.copy_in(&root);
         machine.power_on();
     }
     until_agreed(&all, &all[..3]);

@@ -1,5 +1,5 @@
-//! The instructions of docs/provision.md for making a cluster of blank machines. Its commands are run unchanged, on the
-//! user's machine and on those of the cluster.
+//! Runs the commands in docs/provision.md and docs/getting-started.md unchanged, on a workstation and on
+//! blank machines, and checks that they produce a cluster.
 
 use std::fs;
 use std::path::Path;
@@ -8,17 +8,17 @@ use corediscover::host::files::{MODE_PUBLIC, write_atomic};
 
 use crate::ignition::apply;
 use crate::machines::{Machine, Network, PATIENCE};
-use crate::over_ssh::vagrants_key;
+use crate::over_ssh::vagrant_key;
 use crate::released::binary;
-use crate::story::{give_image, import_busybox, until_agreed, until_resolved, until_resolver_is};
+use crate::story::{create_http_image, import_busybox, until_agreed, until_resolved, until_resolver_is};
 use crate::wait::{eventually, tell_failures_at_once};
 
-/// The page with the commands.
+/// The documentation page under test.
 const PAGE: &str = "docs/provision.md";
-/// Most commands that a cluster may need.
+/// Maximum number of commands that setting up a cluster may take.
 const COMMANDS_MAX: usize = 3;
 
-/// The code blocks with commands in a section of the page.
+/// Returns the shell code blocks in a section of the page.
 #[track_caller]
 pub(crate) fn commands(section: &str) -> Vec<String> {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE)).unwrap();
@@ -32,31 +32,34 @@ fn shell_blocks(text: &str) -> Vec<String> {
     blocks.collect()
 }
 
-/// The single code block that makes a cluster.
+/// Returns the section's only code block, which sets up a cluster.
 #[track_caller]
 pub(crate) fn way(section: &str) -> String {
     let blocks = commands(section);
-    let [block] = &blocks[..] else { panic!("{section} has one block, not {}", blocks.len()) };
-    assert!(block.lines().count() <= COMMANDS_MAX, "{section} has at most {COMMANDS_MAX} commands: {block}");
+    let [block] = &blocks[..] else { panic!("{section} must have one code block, not {}", blocks.len()) };
+    assert!(
+        block.lines().count() <= COMMANDS_MAX,
+        "{section} must have at most {COMMANDS_MAX} commands: {block}"
+    );
     block.clone()
 }
 
-/// Runs lines on a machine as if typed by root in its home folder.
+/// Runs shell commands on a machine as root, in root's home directory, and returns their output.
 #[track_caller]
-fn types(machine: &Machine, lines: &str) -> String {
-    // Background processes keep the terminal open, so use a file instead.
+fn run_shell(machine: &Machine, lines: &str) -> String {
+    // Background processes would keep the output pipe open, so redirect to a file.
     let typed = format!("cd && exec bash -e >/root/typed 2>&1 <<'END'\n{lines}END\n");
     let output = machine.try_run(&["sh", "-c", &typed]);
-    let told = machine.run(&["cat", "/root/typed"]);
-    assert!(output.status.success(), "{}: {lines}{told}", machine.name);
-    told
+    let printed = machine.run(&["cat", "/root/typed"]);
+    assert!(output.status.success(), "{}: {lines}{printed}", machine.name);
+    printed
 }
 
-/// The page's network: the user's running machine, and three blank ones that are off.
+/// The setup that the page assumes: a running workstation and three blank machines that are powered off.
 struct Site {
-    desk: Machine,
+    workstation: Machine,
     machines: Vec<Machine>,
-    // Dropped after the machines in it.
+    // Declared last, so that it is dropped after its machines.
     network: Network,
 }
 
@@ -66,8 +69,8 @@ fn three_blank(network: &Network) -> Vec<Machine> {
 
 impl Site {
     fn new() -> Self {
-        let network = Network::of_documents();
-        let desk = Machine::blank(&network, 0);
+        let network = Network::for_documentation();
+        let workstation = Machine::blank(&network, 0);
         let machines = three_blank(&network);
         let root = tempfile::tempdir().unwrap();
         let programs = root.path().join("usr/local/bin");
@@ -75,50 +78,52 @@ impl Site {
         fs::copy(binary(), programs.join("corediscover")).unwrap();
         let keys = root.path().join("root/.ssh");
         fs::create_dir_all(&keys).unwrap();
-        write_atomic(&keys.join("id_rsa"), &vagrants_key(), 0o600).unwrap();
-        desk.bring(root.path());
-        desk.power_on();
-        desk.until_running();
-        Self { desk, machines, network }
+        write_atomic(&keys.join("id_rsa"), &vagrant_key(), 0o600).unwrap();
+        workstation.copy_in(root.path());
+        workstation.power_on();
+        workstation.until_running();
+        Self { workstation, machines, network }
     }
 
-    /// Three other blank machines, for the same desk.
+    /// Replaces the three machines with blank ones and keeps the workstation.
     fn with_new_machines(mut self) -> Self {
-        // First, because the others get their names and addresses.
+        // Remove the old machines first, because the new ones reuse their names and addresses.
         self.machines.clear();
         self.machines = three_blank(&self.network);
         self
     }
 
-    /// Checks what the page promises for every method.
-    fn is_a_cluster(&self) {
+    /// Asserts the result that the page promises for every provisioning method.
+    fn assert_cluster_works(&self) {
         let machines: Vec<&Machine> = self.machines.iter().collect();
         until_agreed(&machines, &machines);
         let servers: Vec<&str> = machines.iter().map(|machine| machine.address.as_str()).collect();
         for machine in &machines {
             until_resolved(machine, "consul.service.consul", &servers);
-            // The last step when a machine joins the cluster: it restarts dockerd while no container is running.
+            // The resolver unit is the last to start. It restarts dockerd if no container is running.
             until_resolver_is(machine, "active");
         }
         let blocks = commands("Checking the cluster");
-        let [start, find] = &blocks[..] else { panic!("one machine starts, all find: {blocks:?}") };
+        let [start, find] = &blocks[..] else {
+            panic!("expected one block that starts a service and one that looks it up: {blocks:?}")
+        };
         let [_, second, _] = machines[..] else { panic!("three machines") };
-        give_image(second, "redis", 6379);
-        types(second, start);
+        create_http_image(second, "redis", 6379);
+        run_shell(second, start);
         for machine in &machines {
             until_resolved(machine, "redis.service.consul", &[&second.address]);
-            let told = types(machine, find);
-            assert!(told.contains(&second.address), "{told}");
+            let printed = run_shell(machine, find);
+            assert!(printed.contains(&second.address), "{printed}");
         }
     }
 }
 
 #[test]
-fn the_manuals_commands_make_a_cluster_of_blank_machines() {
+fn documented_commands_turn_blank_machines_into_a_cluster() {
     tell_failures_at_once();
     by_cloud_init();
     let site = by_ignition();
-    // The etcd that runs on the desk has no part in this.
+    // Provisioning over SSH does not use the etcd that is running on the workstation.
     let site = site.with_new_machines();
     by_ssh(&site);
     // These examples use the same addresses, so they cannot run in parallel with the others.
@@ -127,28 +132,28 @@ fn the_manuals_commands_make_a_cluster_of_blank_machines() {
 
 fn by_cloud_init() {
     let site = Site::new();
-    types(&site.desk, &way("Debian, Ubuntu"));
-    let user_data = site.desk.run(&["cat", "/root/user-data"]);
+    run_shell(&site.workstation, &way("Debian, Ubuntu"));
+    let user_data = site.workstation.run(&["cat", "/root/user-data"]);
     for machine in &site.machines {
         machine.user_data(&user_data);
         machine.power_on();
     }
-    site.is_a_cluster();
+    site.assert_cluster_works();
 }
 
 fn by_ignition() -> Site {
     let site = Site::new();
-    types(&site.desk, &way("Flatcar, Fedora CoreOS"));
+    run_shell(&site.workstation, &way("Flatcar, Fedora CoreOS"));
     let work = tempfile::tempdir().unwrap();
-    let root = apply(work.path(), &site.desk.run(&["cat", "/root/config.ign"]));
-    // Makes systemd treat this as the first boot, when it enables the units from Ignition; Flatcar's image does the
-    // same.
+    let root = apply(work.path(), &site.workstation.run(&["cat", "/root/config.ign"]));
+    // Make systemd treat this as the first boot, so that it enables the units from Ignition. Flatcar's image
+    // does the same.
     write_atomic(&root.join("etc/machine-id"), b"uninitialized\n", MODE_PUBLIC).unwrap();
     for machine in &site.machines {
-        machine.bring(&root);
+        machine.copy_in(&root);
         machine.power_on();
     }
-    site.is_a_cluster();
+    site.assert_cluster_works();
     site
 }
 
@@ -160,31 +165,31 @@ fn boot_plain_machines(site: &Site) {
     for machine in &site.machines {
         machine.until_running();
         eventually(PATIENCE, &format!("{}'s sshd listens", machine.name), || {
-            machine.answer(&["systemctl", "is-active", "ssh.service"])
+            machine.try_output(&["systemctl", "is-active", "ssh.service"])
         });
     }
 }
 
 fn by_ssh(site: &Site) {
     boot_plain_machines(site);
-    types(&site.desk, &way("Plain machines with SSH"));
-    site.is_a_cluster();
+    run_shell(&site.workstation, &way("Plain machines with SSH"));
+    site.assert_cluster_works();
 }
 
 /// Runs all commands of docs/getting-started.md in one shell, as a reader would.
 fn by_getting_started(site: &Site) {
     boot_plain_machines(site);
-    // The previous machines had the same addresses and other host keys.
-    site.desk.run(&["rm", "/root/.ssh/known_hosts"]);
+    // The previous machines had the same addresses but different host keys.
+    site.workstation.run(&["rm", "/root/.ssh/known_hosts"]);
     for machine in &site.machines {
         import_busybox(machine, "busybox", &[]);
     }
     let page = include_str!("../../docs/getting-started.md");
-    let output = types(&site.desk, &shell_blocks(page).concat());
+    let output = run_shell(&site.workstation, &shell_blocks(page).concat());
     let lines = |start: &str| output.lines().filter(|line| line.starts_with(start)).count();
     assert_eq!(lines("Hello from the API"), 3, "one direct request and two through the proxy: {output}");
     assert_eq!(lines("served by "), 2, "{output}");
     for machine in &site.machines {
-        assert_eq!(machine.answer(&["systemctl", "cat", "corediscover-agent.service"]), None, "{output}");
+        assert_eq!(machine.try_output(&["systemctl", "cat", "corediscover-agent.service"]), None, "{output}");
     }
 }

@@ -1,4 +1,5 @@
-//! The main job on Debian 13, whose glibc and NSS modules differ from those that the binary was built with.
+//! Cluster setup and service discovery on Debian 13, whose glibc and NSS modules differ from those that the
+//! binary was built with.
 
 use std::fmt::Write as _;
 
@@ -6,18 +7,19 @@ use corediscover::host::files::write_atomic;
 
 use crate::fleet::INSTALLED;
 use crate::machines::{DEBIAN_13, Machine, Network, PATIENCE};
-use crate::over_ssh::vagrants_key;
+use crate::over_ssh::vagrant_key;
 use crate::released::binary;
-use crate::story::{give_image, until_resolved};
+use crate::story::{create_http_image, until_resolved};
 use crate::wait::{eventually, tell_failures_at_once};
 
 const FLEET: &str = "/root/corediscover fleet --accept-new --user core --identity /root/key";
-/// OpenSSL would load the module `legacy.so` for this configuration, and would have none of the ciphers of SSH.
+/// If OpenSSL read this configuration, it would load the `legacy.so` module and lose all ciphers that SSH
+/// needs.
 const OPENSSL_CONF: &str =
     "openssl_conf = init\n[init]\nproviders = list\n[list]\nlegacy = on\n[on]\nactivate = 1\n";
 
 #[test]
-fn machines_are_set_up_and_checked_by_host_name() {
+fn fleet_up_and_health_checks_resolve_host_names() {
     tell_failures_at_once();
     let network = Network::new(14);
     let machines = [1, 2, 3].map(|number| Machine::of_image(DEBIAN_13, &network, number));
@@ -27,9 +29,9 @@ fn machines_are_set_up_and_checked_by_host_name() {
     let home = files.path().join("root");
     std::fs::create_dir(&home).unwrap();
     std::fs::copy(binary(), home.join("corediscover")).unwrap();
-    write_atomic(&home.join("key"), &vagrants_key(), 0o600).unwrap();
+    write_atomic(&home.join("key"), &vagrant_key(), 0o600).unwrap();
     write_atomic(&home.join("openssl.cnf"), OPENSSL_CONF.as_bytes(), 0o600).unwrap();
-    one.bring(files.path());
+    one.copy_in(files.path());
     let mut hosts = String::new();
     for machine in &machines {
         machine.power_on();
@@ -40,13 +42,13 @@ fn machines_are_set_up_and_checked_by_host_name() {
         machine.run(&["grep", "-q", "^13[.]", "/etc/debian_version"]);
         machine.run(&["grep", "-q", "^hosts:.* resolve ", "/etc/nsswitch.conf"]);
     }
-    // No name can be resolved before this, because the machines have no DNS server.
+    // The machines have no DNS server, so host names resolve only through /etc/hosts.
     one.run(&["sh", "-c", &format!("printf '{hosts}' >>/etc/hosts")]);
 
     let table = one.run(&["sh", "-c", &format!("{FLEET} up host-1 host-2 host-3")]);
     assert_eq!(table.matches("  alive   server  ").count(), 3, "{table}");
 
-    give_image(two, "web", 80);
+    create_http_image(two, "web", 80);
     two.run(&["docker", "run", "-d", "-p", "8080:80", "web"]);
     until_resolved(three, "web.service.consul", &[&two.address]);
 
@@ -55,7 +57,7 @@ fn machines_are_set_up_and_checked_by_host_name() {
     let restarts = ["systemctl", "show", "--property=NRestarts", "--value", "corediscover-agent"];
     eventually(PATIENCE, "the check passes", || {
         assert_eq!(three.run(&restarts), "0", "the agent has crashed");
-        let passing = one.answer(&["curl", "-fsS", "http://127.0.0.1:8500/v1/health/state/passing"])?;
+        let passing = one.try_output(&["curl", "-fsS", "http://127.0.0.1:8500/v1/health/state/passing"])?;
         passing.contains("by-name").then_some(())
     });
     assert!(three.run(&[INSTALLED, "members", "-http-addr", "localhost:8500"]).contains("host-1"));

@@ -1,5 +1,5 @@
-//! Blank machines in Docker containers: systemd as process 1, each with its own machine-id, etcd, Docker, resolver
-//! and address. They and their network are removed when the test ends.
+//! Simulates blank machines with Docker containers. Each runs systemd as PID 1 and has its own machine-id,
+//! etcd, Docker, resolver and address. The containers and their network are removed when the test ends.
 
 use std::fs;
 use std::io::Write as _;
@@ -18,23 +18,24 @@ use crate::wait::eventually;
 /// The images built by `make node-image`.
 const DEBIAN_12: &str = "corediscover-node";
 pub(crate) const DEBIAN_13: &str = "corediscover-node-trixie";
-/// The address of the machine's own Docker bridge, as on CoreOS; old user-data contains it.
+/// The address of each machine's Docker bridge. It is the same as on CoreOS, because legacy user-data
+/// hard-codes it.
 pub(crate) const BRIDGE: &str = "172.17.42.1";
-/// The settings of each machine's own Docker.
+/// Returns the `daemon.json` for the Docker daemon inside each machine.
 pub(crate) fn daemon_json() -> String {
     format!("{{\"bip\": \"{BRIDGE}/16\"}}")
 }
 
-/// Keeps other tests from removing containers and networks until it is dropped. `vagrant up` lists everything in the
-/// engine and then inspects each item, which fails if one has been removed.
-pub(crate) fn nobody_goes() -> MutexGuard<'static, ()> {
-    static GOING: Mutex<()> = Mutex::new(());
-    GOING.lock().unwrap_or_else(PoisonError::into_inner)
+/// Prevents other tests from removing containers and networks until the guard is dropped. `vagrant up` lists
+/// everything in the engine and then inspects each item, which fails if one has been removed.
+pub(crate) fn block_removals() -> MutexGuard<'static, ()> {
+    static REMOVAL: Mutex<()> = Mutex::new(());
+    REMOVAL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Docker options for running systemd and Docker inside a container. Kernel settings and clock belong to the host and
 /// cannot be changed.
-const RIGHTS: &[&str] = &[
+const PRIVILEGES: &[&str] = &[
     "--cap-add=ALL",
     "--cap-drop=SYS_RESOURCE",
     "--cap-drop=SYS_TIME",
@@ -49,37 +50,37 @@ const RIGHTS: &[&str] = &[
 ];
 /// Timeout of a step on a busy host.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(4);
-/// Journal lines of a machine that are shown when a test fails.
+/// Number of journal lines printed for each machine when a test fails.
 const JOURNAL_LINES_SHOWN: &str = "40";
 
-/// A network of machines without access to the outside.
+/// An isolated Docker network for machines.
 pub(crate) struct Network {
     name: String,
-    /// The first three numbers of its addresses.
+    /// The first three octets of its addresses.
     prefix: String,
 }
 
 impl Network {
-    /// Creates the network; `third` distinguishes the networks of one run.
+    /// Creates the network. `third` is the third octet, which must be unique among the tests of one run.
     pub(crate) fn new(third: u8) -> Self {
         // The process id distinguishes concurrent runs.
         let second = 64 + std::process::id() % 64;
-        Self::made(format!("10.{second}.{third}"), &third.to_string())
+        Self::create(format!("10.{second}.{third}"), &third.to_string())
     }
 
     /// The network used in docs/provision.md, which RFC 5737 reserves for documentation.
-    pub(crate) fn of_documents() -> Self {
+    pub(crate) fn for_documentation() -> Self {
         let prefix = "198.51.100";
         let own = Command::new("ip").args(["-4", "route"]).output().unwrap();
         let own = String::from_utf8(own.stdout).unwrap();
         assert!(
             !own.contains(&format!("{prefix}.")),
-            "this host is in the network of docs/provision.md itself:\n{own}"
+            "this host already has a route to the example network of docs/provision.md:\n{own}"
         );
-        Self::made(prefix.to_owned(), "documents")
+        Self::create(prefix.to_owned(), "documents")
     }
 
-    fn made(prefix: String, word: &str) -> Self {
+    fn create(prefix: String, word: &str) -> Self {
         let name = format!("cd-cluster-{}-{word}", std::process::id());
         docker(&["network", "create", "--internal", "--subnet", &format!("{prefix}.0/24"), &name]);
         Self { name, prefix }
@@ -90,7 +91,8 @@ impl Network {
         format!("{}.1", self.prefix)
     }
 
-    /// The address of machine `number`, counted from 1. As in the clusters that corediscover replaces, host-1 has .3.
+    /// Returns the address of machine `number`, counted from 1. As in the clusters that corediscover
+    /// replaces, host-1 has the address ending in .3.
     pub(crate) fn address(&self, number: u8) -> String {
         format!("{}.{}", self.prefix, number + 2)
     }
@@ -98,13 +100,13 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        let _going = nobody_goes();
+        let _guard = block_removals();
         // Only fails if a machine is left, which has already been reported.
         drop(Command::new("docker").args(["network", "rm", &self.name]).output());
     }
 }
 
-/// A machine.
+/// A container that simulates a machine.
 pub(crate) struct Machine {
     /// Its host name.
     pub(crate) name: String,
@@ -115,7 +117,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// Creates a blank machine that is off.
+    /// Creates a blank machine that is powered off.
     pub(crate) fn blank(network: &Network, number: u8) -> Self {
         Self::of_image(DEBIAN_12, network, number)
     }
@@ -127,26 +129,27 @@ impl Machine {
         let address = network.address(number);
         let mut line = vec!["create", "--name", &container, "--hostname", &name, "--network", &network.name];
         line.extend(["--ip", &address]);
-        line.extend(RIGHTS);
-        // The machine's `/usr` is a copy that all machines share, and a volume for its own changes. See `node/init`.
+        line.extend(PRIVILEGES);
+        // `/usr` is an overlay of a volume shared by all machines and a volume for this machine's changes.
+        // See `node/init`.
         let shared = format!("--volume={image}-usr:/.usr/shared:ro");
         line.extend([&shared, "--volume=/.usr/own", image]);
         docker(&line);
         let machine = Self { name, address, container, shells: Shells::default() };
         let root = tempfile::tempdir().unwrap();
         put(root.path(), "etc/docker/daemon.json", &format!("{}\n", daemon_json()));
-        machine.bring(root.path());
+        machine.copy_in(root.path());
         machine
     }
 
-    /// Gives the stopped machine user-data as clouds without a metadata service do (`NoCloud`).
+    /// Supplies user-data to the stopped machine through cloud-init's `NoCloud` data source.
     pub(crate) fn user_data(&self, text: &str) {
         let root = tempfile::tempdir().unwrap();
         let folder = "var/lib/cloud/seed/nocloud";
         put(root.path(), &format!("{folder}/user-data"), text);
         let meta_data = format!("instance-id: {0}\nlocal-hostname: {0}\n", self.name);
         put(root.path(), &format!("{folder}/meta-data"), &meta_data);
-        self.bring(root.path());
+        self.copy_in(root.path());
     }
 
     /// Configures the stopped machine as a member of the etcd cluster `members`.
@@ -168,11 +171,11 @@ impl Machine {
         let wants = root.path().join("etc/systemd/system/multi-user.target.wants");
         fs::create_dir_all(&wants).unwrap();
         symlink("/lib/systemd/system/etcd.service", wants.join("etcd.service")).unwrap();
-        self.bring(root.path());
+        self.copy_in(root.path());
     }
 
-    /// Copies a folder tree onto the machine, owned by root.
-    pub(crate) fn bring(&self, root: &Path) {
+    /// Copies a directory tree onto the machine, owned by root.
+    pub(crate) fn copy_in(&self, root: &Path) {
         let tar = Command::new("tar")
             .args(["--owner=0", "--group=0", "-c", "-C"])
             .arg(root)
@@ -181,10 +184,11 @@ impl Machine {
             .unwrap();
         assert!(tar.status.success());
         let target = format!("{}:/", self.container);
-        feed(Command::new("docker").args(["cp", "-", &target]), &tar.stdout).expect("docker copies a folder");
+        feed(Command::new("docker").args(["cp", "-", &target]), &tar.stdout)
+            .expect("`docker cp` copies the directory");
     }
 
-    /// A folder of the machine as a tar archive.
+    /// Returns a directory on the machine as a tar archive.
     pub(crate) fn folder(&self, path: &str) -> Vec<u8> {
         let source = format!("{}:{path}", self.container);
         let output = Command::new("docker").args(["cp", "-a", &source, "-"]).output().unwrap();
@@ -192,7 +196,7 @@ impl Machine {
         output.stdout
     }
 
-    /// Extracts such an archive on the machine.
+    /// Extracts a tar archive into `path` on the machine.
     pub(crate) fn lay(&self, path: &str, tar: &[u8]) {
         let target = format!("{}:{path}", self.container);
         feed(Command::new("docker").args(["cp", "-a", "-", &target]), tar).expect("docker copies files");
@@ -203,7 +207,7 @@ impl Machine {
         docker(&["start", &self.container]);
     }
 
-    /// Cuts its power.
+    /// Kills the machine without shutting it down.
     pub(crate) fn power_off(&self) {
         docker(&["kill", &self.container]);
     }
@@ -215,7 +219,7 @@ impl Machine {
         eventually(PATIENCE, &format!("{} is off", self.name), || self.is_off().then_some(()));
     }
 
-    /// Whether it is off.
+    /// Whether the machine is powered off.
     pub(crate) fn is_off(&self) -> bool {
         docker(&["inspect", "-f", "{{.State.Running}}", &self.container]) == "false"
     }
@@ -223,7 +227,7 @@ impl Machine {
     /// Waits until systemd has started all units without a failure.
     #[track_caller]
     pub(crate) fn until_running(&self) {
-        eventually(PATIENCE, &format!("{} runs", self.name), || {
+        eventually(PATIENCE, &format!("{} finishes booting", self.name), || {
             let state = self.try_run(&["systemctl", "is-system-running"]);
             let state = String::from_utf8_lossy(&state.stdout).trim().to_owned();
             assert_ne!(state, "degraded", "{}: {}", self.name, self.run(&["systemctl", "--failed"]));
@@ -231,12 +235,12 @@ impl Machine {
         });
     }
 
-    /// Runs a program on the machine; it may fail.
+    /// Runs a program on the machine without checking its exit status.
     pub(crate) fn try_run(&self, words: &[&str]) -> Output {
         self.shells.run(&self.container, words)
     }
 
-    /// Runs a program on the machine; returns its output.
+    /// Runs a program on the machine, asserts that it succeeds, and returns its stdout.
     #[track_caller]
     pub(crate) fn run(&self, words: &[&str]) -> String {
         let output = self.try_run(words);
@@ -251,8 +255,8 @@ impl Machine {
         String::from_utf8(output.stdout).unwrap().trim_end().to_owned()
     }
 
-    /// The output of a program, or `None` if it fails.
-    pub(crate) fn answer(&self, words: &[&str]) -> Option<String> {
+    /// Runs a program and returns its stdout, or `None` if it fails.
+    pub(crate) fn try_output(&self, words: &[&str]) -> Option<String> {
         let output = self.try_run(words);
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
     }
@@ -261,7 +265,7 @@ impl Machine {
     #[track_caller]
     pub(crate) fn until(&self, words: &[&str], wanted: impl Fn(&str) -> bool) -> String {
         let what = format!("{}: {}", self.name, words.join(" "));
-        eventually(PATIENCE, &what, || self.answer(words).filter(|text| wanted(text)))
+        eventually(PATIENCE, &what, || self.try_output(words).filter(|text| wanted(text)))
     }
 
     /// Starts a program in the background.
@@ -271,8 +275,8 @@ impl Machine {
         docker(&line);
     }
 
-    /// Creates an image in the machine's Docker from a tar archive and settings. A Docker that starts anew, with its DNS
-    /// settings, refuses it for a moment.
+    /// Imports a tar archive as an image into the machine's Docker; `changes` are Dockerfile instructions.
+    /// Retries, because Docker is briefly unavailable when it restarts with new DNS settings.
     #[track_caller]
     pub(crate) fn image(&self, name: &str, tar: &[u8], changes: &[&str]) {
         let mut command = Command::new("docker");
@@ -284,13 +288,12 @@ impl Machine {
         eventually(PATIENCE, &format!("{}: {command:?}", self.name), || feed(&mut command, tar));
     }
 
-    /// The machine's own id.
     pub(crate) fn machine_id(&self) -> String {
         self.run(&["cat", "/etc/machine-id"])
     }
 
-    /// Prints information that helps to understand a failure.
-    fn tell(&self) {
+    /// Prints unit states and logs, to help diagnose a failure.
+    fn print_diagnostics(&self) {
         for words in [
             &["systemctl", "--failed", "--no-legend"][..],
             &["systemctl", "--no-pager", "status", "corediscover-*"],
@@ -316,9 +319,9 @@ impl Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.tell();
+            self.print_diagnostics();
         }
-        let _going = nobody_goes();
+        let _guard = block_removals();
         // Only fails if the engine itself is gone.
         drop(Command::new("docker").args(["rm", "-f", "-v", &self.container]).output());
     }
@@ -330,7 +333,7 @@ fn put(root: &Path, path: &str, text: &str) {
     write_atomic(&path, text.as_bytes(), MODE_PUBLIC).unwrap();
 }
 
-/// Runs a command with this input; `None` if it fails.
+/// Runs a command with `input` on stdin. Returns `None` if it fails.
 fn feed(command: &mut Command, input: &[u8]) -> Option<()> {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
     let written = child.stdin.take().unwrap().write_all(input);

@@ -1,6 +1,7 @@
-//! Clusters of whole machines: setting them up as a user does, and handling failures.
+//! End-to-end tests that set up clusters of simulated machines as a user would, and inject failures.
 //!
-//! Tests begin in the order of their names. Long ones should not be the last, when the processors have nothing else to do.
+//! Tests start in alphabetical order. Long tests should not sort last, or they run alone while the other CPUs
+//! are idle.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod by_ignition;

@@ -1,21 +1,25 @@
-//! `corediscover fleet` with plain machines that only have sshd.
+//! Runs `corediscover fleet` against plain machines that start with nothing but sshd.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use crate::fleet::{
-    Site, finds_what_is_wrong, goes_away, moves_from_a_cluster_of_its_own, runs_units,
-    says_when_sudo_wants_a_password, takes_another_dns_port, takes_another_program, takes_one_more_machine,
+    Site, adds_a_fourth_machine, changes_dns_port_under_load, doctor_detects_faults,
+    moves_machine_between_clusters, removes_a_server, reports_that_sudo_needs_a_password, runs_units,
+    upgrades_binary_under_load,
 };
-use crate::growing::{grows_to_three_servers, outlives_its_only_server, refuses_machines_that_do_not_fit};
+use crate::growing::{
+    grows_to_three_servers, recovers_from_losing_the_only_server, rejects_conflicting_machines,
+};
 use crate::machines::{Machine, Network, PATIENCE};
 use crate::released::binary;
 use crate::wait::{eventually, tell_failures_at_once};
 
-/// Debian's Vagrant contains the private key that the image accepts, in a folder with a version in its name.
+/// Debian's Vagrant package has the private key that the image accepts, in a versioned subdirectory of this
+/// path.
 const GEMS: &str = "/usr/share/rubygems-integration/all/gems";
 
-pub(crate) fn vagrants_key() -> Vec<u8> {
+pub(crate) fn vagrant_key() -> Vec<u8> {
     let gems = fs::read_dir(GEMS).expect("Debian's package vagrant is installed");
     let mut folders = gems.map(|entry| entry.unwrap().path());
     let vagrant = folders.find(|path| path.join("keys/vagrant").exists()).expect("Vagrant's key");
@@ -36,7 +40,7 @@ fn fleet_sets_up_a_cluster_and_runs_units_on_it() {
     let lost = machines.pop().unwrap();
     let home = tempfile::tempdir().unwrap();
     let key = home.path().join("key");
-    corediscover::host::files::write_atomic(&key, &vagrants_key(), 0o600).unwrap();
+    corediscover::host::files::write_atomic(&key, &vagrant_key(), 0o600).unwrap();
     assert_eq!(fs::metadata(&key).unwrap().permissions().mode() & 0o777, 0o600);
     let binary = binary();
     let site = Site {
@@ -45,7 +49,7 @@ fn fleet_sets_up_a_cluster_and_runs_units_on_it() {
         home: home.path(),
         addresses: machines.iter().map(|machine| machine.address.clone()).collect(),
         names: machines.iter().map(|machine| machine.name.clone()).collect(),
-        look: &|number, words| String::from_utf8(machines[number].try_run(words).stdout).unwrap(),
+        exec: &|number, words| String::from_utf8(machines[number].try_run(words).stdout).unwrap(),
         until: &|what, probe| eventually(PATIENCE, what, || probe().then_some(())),
     };
     let reboot = |number: usize| {
@@ -53,20 +57,20 @@ fn fleet_sets_up_a_cluster_and_runs_units_on_it() {
         machines[number].power_on();
         machines[number].until_running();
     };
-    outlives_its_only_server(&site, &lost, &machines[1]);
+    recovers_from_losing_the_only_server(&site, &lost, &machines[1]);
     drop(lost);
     let alone = Machine::blank(&network, 6);
     alone.power_on();
     grows_to_three_servers(&site);
-    refuses_machines_that_do_not_fit(&site);
-    takes_one_more_machine(&site, &reboot);
-    finds_what_is_wrong(&site);
-    takes_another_dns_port(&site, &machines[0]);
-    takes_another_program(&site, &machines[0]);
+    rejects_conflicting_machines(&site);
+    adds_a_fourth_machine(&site, &reboot);
+    doctor_detects_faults(&site);
+    changes_dns_port_under_load(&site, &machines[0]);
+    upgrades_binary_under_load(&site, &machines[0]);
     alone.until_running();
-    moves_from_a_cluster_of_its_own(&site, &alone.address, &|line| alone.run(&["sh", "-ec", line]));
+    moves_machine_between_clusters(&site, &alone.address, &|line| alone.run(&["sh", "-ec", line]));
     drop(alone);
     runs_units(&site, &reboot);
-    goes_away(&site);
-    says_when_sudo_wants_a_password(&site);
+    removes_a_server(&site);
+    reports_that_sudo_needs_a_password(&site);
 }

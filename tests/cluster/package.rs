@@ -1,4 +1,5 @@
-//! The Debian package on a machine: it starts nothing by itself, an upgrade keeps the cluster, a removal keeps its data.
+//! Tests the Debian package: installing it starts nothing, an upgrade keeps the cluster, and removal keeps
+//! the data.
 
 use std::fs;
 use std::path::Path;
@@ -7,25 +8,25 @@ use crate::machines::{Machine, Network, PATIENCE};
 use crate::story::cluster_ids;
 use crate::wait::{eventually, tell_failures_at_once};
 
-/// Where `make deb` leaves the package, alone.
+/// The output directory of `make deb`, which contains only the package.
 const FOLDER: &str = "target/debian";
-/// The same package with a later version, as `/root/later.deb`.
+/// Shell command that repacks the package with a higher version as `/root/later.deb`.
 const MAKE_LATER: &str = "cd /root && dpkg-deb -R corediscover.deb later && \
     sed -i 's/^Version: .*/&+later/' later/DEBIAN/control && dpkg-deb -Znone -b later later.deb";
 const UNPACKED_DOCS: &str = "/root/unpacked/usr/share/doc/corediscover";
 const AGENT: &str = "corediscover-agent.service";
 const REGISTRATOR: &str = "corediscover-registrator.service";
-/// Installs a unit that names a service.
+/// Shell command that installs a unit that declares a service.
 const MAKE_SLEEPER: &str = "printf '[Service]\\nExecStart=/bin/sleep infinity\\nX-Corediscover-Service=sleeper:9999\\n' \
     >/etc/systemd/system/sleeper.service && systemctl daemon-reload";
 
-/// What one word of systemctl says about the agent, whatever its exit code.
+/// Returns the output of a systemctl query about the agent, such as `is-active`, ignoring the exit code.
 fn agent(machine: &Machine, question: &str) -> String {
     let output = machine.try_run(&["systemctl", question, AGENT]);
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
-/// A unit that names a service is in the catalog while it runs.
+/// Asserts that a unit that declares a service is in the catalog while it runs.
 #[track_caller]
 fn registers_units(machine: &Machine) {
     let services = ["corediscover", "catalog", "services"];
@@ -38,7 +39,7 @@ fn registers_units(machine: &Machine) {
     machine.run(&["systemctl", "stop", REGISTRATOR]);
 }
 
-/// The package names the libraries that are linked into the binary, with their licences and source packages.
+/// Asserts that the package lists the statically linked libraries, with their licences and source packages.
 #[track_caller]
 fn names_linked_libraries(machine: &Machine) {
     // The machine's dpkg is configured not to install documentation.
@@ -80,7 +81,7 @@ fn until_key_is_kept(machine: &Machine) {
 }
 
 #[test]
-fn the_debian_package_keeps_the_cluster_through_upgrade_and_removal() {
+fn debian_package_keeps_the_cluster_through_upgrade_and_removal() {
     tell_failures_at_once();
     let network = Network::new(12);
     let machine = Machine::blank(&network, 1);
@@ -89,21 +90,24 @@ fn the_debian_package_keeps_the_cluster_through_upgrade_and_removal() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(FOLDER);
     let package = fs::read_dir(folder).expect("`make deb` builds the package").next().unwrap().unwrap();
     fs::copy(package.path(), root.path().join("root/corediscover.deb")).unwrap();
-    machine.bring(root.path());
+    machine.copy_in(root.path());
     machine.power_on();
     machine.until_running();
     names_linked_libraries(&machine);
 
-    let told = machine.run(&["dpkg", "-i", "/root/corediscover.deb"]);
-    assert!(told.contains("/etc/corediscover/agent.hcl"), "it says what comes next: {told}");
+    let stdout = machine.run(&["dpkg", "-i", "/root/corediscover.deb"]);
+    assert!(
+        stdout.contains("/etc/corediscover/agent.hcl"),
+        "the installation must print the next step: {stdout}"
+    );
     machine.run(&["systemctl", "preset", AGENT]);
     assert_eq!([agent(&machine, "is-enabled"), agent(&machine, "is-active")], ["disabled", "inactive"]);
 
     let settings = "printf 'server = true\\nbootstrap_expect = 1\\n' >>/etc/corediscover/agent.hcl";
     machine.run(&["sh", "-ec", settings]);
     machine.run(&["systemctl", "enable", "--now", AGENT, "corediscover-resolved.service"]);
-    eventually(PATIENCE, "a key is written", || {
-        machine.answer(&["corediscover", "kv", "put", "kept", "yes"])
+    eventually(PATIENCE, "a KV write succeeds", || {
+        machine.try_output(&["corediscover", "kv", "put", "kept", "yes"])
     });
     let cluster = cluster_ids(&machine);
     registers_units(&machine);
@@ -124,8 +128,8 @@ fn the_debian_package_keeps_the_cluster_through_upgrade_and_removal() {
     until_key_is_kept(&machine);
     assert_eq!(cluster_ids(&machine), cluster);
 
-    let told = machine.run(&["dpkg", "-P", "corediscover"]);
-    assert!(told.contains("data are kept in /var/lib/corediscover"), "{told}");
+    let stdout = machine.run(&["dpkg", "-P", "corediscover"]);
+    assert!(stdout.contains("data are kept in /var/lib/corediscover"), "{stdout}");
     machine.run(&["sh", "-ec", "test ! -e /etc/corediscover && test -d /var/lib/corediscover/"]);
     machine.until_running();
 }

@@ -1,5 +1,5 @@
-//! Machines with user-data that updates ask to reboot: all do, one after the other, and names go on. Then a setting of theirs is
-//! changed.
+//! Machines provisioned from user-data reboot one at a time after an update, without interrupting DNS.
+//! Afterwards `fleet apply` changes one of their settings.
 
 use std::process::Command;
 
@@ -7,16 +7,16 @@ use corediscover::host::files::write_atomic;
 use serde_json::Value;
 
 use crate::machines::{Machine, Network, PATIENCE};
-use crate::over_ssh::vagrants_key;
+use crate::over_ssh::vagrant_key;
 use crate::released::{ProvisionServer, binary};
-use crate::story::{Asking, give_image, until_agreed, until_resolved};
+use crate::story::{RequestLoop, create_http_image, until_agreed, until_resolved};
 use crate::wait::{eventually, tell_failures_at_once};
 
 const PROGRAM: &str = "/opt/bin/corediscover";
 const NAME: &str = "redis.service.consul";
 const UNIT: &str = "corediscover-reboot.service";
 
-/// Asks all of them to reboot at once, and turns each on again when it is off.
+/// Requests a reboot on all machines at once, and powers each one on again after it has shut down.
 fn all_reboot(machines: &[&Machine]) {
     for machine in machines {
         machine.run(&["touch", "/run/reboot-required"]);
@@ -33,11 +33,12 @@ fn all_reboot(machines: &[&Machine]) {
     }
 }
 
-/// `fleet apply` takes over machines that it did not set up: their units stay, and follow another DNS port.
-fn take_another_dns_port(machines: &[&Machine]) {
+/// `fleet apply` changes the DNS port of machines that `fleet` did not set up, without modifying their unit
+/// files.
+fn change_dns_port(machines: &[&Machine]) {
     let home = tempfile::tempdir().unwrap();
     let key = home.path().join("key");
-    write_atomic(&key, &vagrants_key(), 0o600).unwrap();
+    write_atomic(&key, &vagrant_key(), 0o600).unwrap();
     let units = || {
         let text =
             |machine: &&Machine| machine.run(&["cat", "/etc/systemd/system/corediscover-agent.service"]);
@@ -49,9 +50,9 @@ fn take_another_dns_port(machines: &[&Machine]) {
     command.args(["fleet", "--accept-new", "--identity"]).arg(&key).args(["apply", "--set", "dns-port=8653"]);
     let hosts = machines.iter().map(|machine| format!("core@{}", machine.address));
     let output = command.args(hosts).output().unwrap();
-    let (change, told) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{change}{told}");
-    assert_eq!(change.matches(": dns_port: 8600 -> 8653\n").count(), machines.len(), "{change}{told}");
+    let (change, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{change}{stderr}");
+    assert_eq!(change.matches(": dns_port: 8600 -> 8653\n").count(), machines.len(), "{change}{stderr}");
     assert_eq!(units(), before);
     for machine in machines {
         machine.until(&[PROGRAM, "resolved", "status", "--json", "--dns-port", "8653"], |text| {
@@ -61,38 +62,38 @@ fn take_another_dns_port(machines: &[&Machine]) {
 }
 
 #[test]
-fn all_machines_reboot_after_an_update_and_no_question_fails() {
+fn all_machines_reboot_after_an_update_without_failed_dns_queries() {
     tell_failures_at_once();
     let network = Network::new(13);
     let machines: Vec<Machine> = (1..=3).map(|number| Machine::blank(&network, number)).collect();
     let [one, two, three] = &machines[..] else { panic!("three machines") };
-    let everybody = [one, two, three];
-    let addresses = everybody.map(|machine| machine.address.as_str());
+    let all_machines = [one, two, three];
+    let addresses = all_machines.map(|machine| machine.address.as_str());
     let server = ProvisionServer::start(&network.host(), &["--join", &addresses.join(",")]);
     let user_data = server.get("cloud-init/user-data");
-    for machine in everybody {
+    for machine in all_machines {
         machine.user_data(&user_data);
         machine.power_on();
     }
     until_resolved(one, "consul.service.consul", &addresses);
-    until_agreed(&everybody, &everybody);
-    for machine in everybody {
-        give_image(machine, "redis", 6379);
+    until_agreed(&all_machines, &all_machines);
+    for machine in all_machines {
+        create_http_image(machine, "redis", 6379);
         machine.run(&["docker", "run", "-dP", "--restart", "always", "redis"]);
         machine.run(&[PROGRAM, "units", "--only", UNIT, "--out", "/etc/systemd/system"]);
         machine.run(&["systemctl", "enable", "--now", UNIT]);
     }
-    for machine in everybody {
+    for machine in all_machines {
         until_resolved(machine, NAME, &addresses);
     }
 
     for (asking, rebooting) in [(one, &[two, three][..]), (two, &[one])] {
-        let questions = Asking::start(asking, NAME);
+        let questions = RequestLoop::start(asking, NAME);
         all_reboot(rebooting);
         until_resolved(asking, NAME, &addresses);
         let lock = ["curl", "-sS", "http://127.0.0.1:8500/v1/operator/reboot-lock"];
         asking.until(&lock, |text| text == "null");
-        questions.all_were_answered();
+        questions.assert_no_failures();
     }
-    take_another_dns_port(&everybody);
+    change_dns_port(&all_machines);
 }

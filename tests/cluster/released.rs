@@ -1,4 +1,4 @@
-//! The released binary.
+//! Helpers for running the release binary.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
@@ -7,21 +7,21 @@ use std::process::{Child, Command, Stdio};
 /// The output of `make release`.
 const PATH: &str = "target/x86_64-unknown-linux-gnu/release/corediscover";
 
-/// Path of the released binary.
+/// Returns the path of the release binary.
 pub(crate) fn binary() -> PathBuf {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(PATH);
     assert!(path.exists(), "{PATH} is missing: `make release` builds it");
     path
 }
 
-/// `serve-provision` on an address of the host; stopped when the test ends.
+/// A `serve-provision` process that listens on an address of the host. It is killed on drop.
 pub(crate) struct ProvisionServer {
     process: Child,
     url: String,
 }
 
 impl ProvisionServer {
-    /// Starts to serve the binary, and user-data with these settings.
+    /// Starts serving the binary and the user-data generated from `settings`.
     #[track_caller]
     pub(crate) fn start(address: &str, settings: &[&str]) -> Self {
         let mut process = Command::new(binary())
@@ -37,12 +37,12 @@ impl ProvisionServer {
         Self { process, url }
     }
 
-    /// Its URL with a slash at the end.
+    /// Returns the server's URL, with a trailing slash.
     pub(crate) fn url(&self) -> &str {
         &self.url
     }
 
-    /// The content at this path.
+    /// Fetches `path` and returns the response body.
     #[track_caller]
     pub(crate) fn get(&self, path: &str) -> String {
         let url = format!("{}{path}", self.url);
@@ -54,13 +54,13 @@ impl ProvisionServer {
 
 impl Drop for ProvisionServer {
     fn drop(&mut self) {
-        // Both only fail if the process has already ended.
+        // Both calls fail only if the process has already exited.
         drop(self.process.kill());
         drop(self.process.wait());
     }
 }
 
-/// The output of a command of the released binary.
+/// Runs the release binary, asserts that it succeeds, and returns its stdout.
 #[track_caller]
 pub(crate) fn corediscover(arguments: &[&str]) -> String {
     let output = Command::new(binary()).args(arguments).output().unwrap();

@@ -1,4 +1,5 @@
-//! The life of a cluster from the first boot, with the same user-data on every machine.
+//! The lifecycle of a cluster whose machines all boot with the same user-data, and helpers shared with other
+//! tests.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,16 +17,18 @@ use crate::wait::{eventually, tell_failures_at_once};
 /// The path of the binary in the user-data.
 const INSTALLED: &str = "/opt/bin/corediscover";
 
-/// Waits until the resolver's unit is in this state. It stops and restarts with the agent, but `systemctl` does not wait for it.
+/// Waits until the resolver unit is in this state. The unit stops and restarts with the agent, but
+/// `systemctl` does not wait for it.
 #[track_caller]
 pub(crate) fn until_resolver_is(machine: &Machine, wanted: &str) {
     let state = ["systemctl", "show", "--property=ActiveState", "--value", "corediscover-resolved.service"];
     machine.until(&state, |state| state == wanted);
 }
 
-/// Creates an image with this name that serves HTTP with busybox and exposes `port`; a container of it can be started at once.
-pub(crate) fn give_image(machine: &Machine, name: &str, port: u16) {
-    // This unit restarts dockerd while no container is running.
+/// Creates an image that serves HTTP with busybox and exposes `port`. Docker is ready to run it when this
+/// returns.
+pub(crate) fn create_http_image(machine: &Machine, name: &str, port: u16) {
+    // The resolver unit restarts dockerd if no container is running, so wait for it first.
     until_resolver_is(machine, "active");
     let command = format!(r#"CMD ["/bin/httpd","-f","-p","{port}"]"#);
     import_busybox(machine, name, &[&format!("EXPOSE {port}"), &command]);
@@ -45,9 +48,9 @@ pub(crate) fn import_busybox(machine: &Machine, name: &str, changes: &[&str]) {
     machine.image(name, &tar.stdout, changes);
 }
 
-/// The addresses of a name according to the machine's own resolver.
+/// Resolves `name` with the machine's system resolver.
 fn resolved(machine: &Machine, name: &str) -> BTreeSet<String> {
-    let text = machine.answer(&["getent", "ahostsv4", name]).unwrap_or_default();
+    let text = machine.try_output(&["getent", "ahostsv4", name]).unwrap_or_default();
     text.lines().filter_map(|line| line.split(' ').next()).map(str::to_owned).collect()
 }
 
@@ -57,17 +60,17 @@ pub(crate) fn until_resolved(machine: &Machine, name: &str, addresses: &[&str]) 
     let wanted: BTreeSet<String> = addresses.iter().map(|address| (*address).to_owned()).collect();
     let mut last = BTreeSet::new();
     let found = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        eventually(PATIENCE, &format!("{} finds {wanted:?} for {name}", machine.name), || {
+        eventually(PATIENCE, &format!("{} resolves {name} to {wanted:?}", machine.name), || {
             last = resolved(machine, name);
             (last == wanted).then_some(())
         });
     }));
-    assert!(found.is_ok(), "{} finds {last:?} for {name}, not {wanted:?}", machine.name);
+    assert!(found.is_ok(), "{} resolves {name} to {last:?}, not {wanted:?}", machine.name);
 }
 
 /// The output of `status --json` on the machine.
 fn status(machine: &Machine) -> Option<Value> {
-    serde_json::from_str(&machine.answer(&[INSTALLED, "status", "--json"])?).ok()
+    serde_json::from_str(&machine.try_output(&[INSTALLED, "status", "--json"])?).ok()
 }
 
 /// The cluster ids that the members announce, as the machine sees them.
@@ -81,7 +84,8 @@ pub(crate) fn cluster_ids(machine: &Machine) -> BTreeSet<String> {
         .collect()
 }
 
-/// Waits until these machines agree on one leader, these voters, and that no other member is alive.
+/// Waits until each of `machines` has a leader, lists exactly `voters` as voters, and sees exactly `machines`
+/// as alive.
 #[track_caller]
 pub(crate) fn until_agreed(machines: &[&Machine], voters: &[&Machine]) {
     let addresses = |machines: &[&Machine], port: &str| -> BTreeSet<String> {
@@ -92,7 +96,7 @@ pub(crate) fn until_agreed(machines: &[&Machine], voters: &[&Machine]) {
         value.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
     };
     for machine in machines {
-        eventually(PATIENCE, &format!("{} agrees that {wanted:?} vote", machine.name), || {
+        eventually(PATIENCE, &format!("{} reports the voters {wanted:?}", machine.name), || {
             let status = status(machine)?;
             let members = status["members"].as_array()?.iter();
             let up = members.filter(|member| member["status"] == "alive");
@@ -104,14 +108,14 @@ pub(crate) fn until_agreed(machines: &[&Machine], voters: &[&Machine]) {
     }
 }
 
-/// Repeats a command on a machine, such as the lookup of a name with its own resolver, and counts failures.
-pub(crate) struct Asking<'a> {
+/// Repeats a DNS lookup or KV write on a machine in the background, and counts the failures.
+pub(crate) struct RequestLoop<'a> {
     machine: &'a Machine,
-    /// Where the counts are.
+    /// Path of the file on the machine that holds the counts.
     place: &'static str,
 }
 
-impl<'a> Asking<'a> {
+impl<'a> RequestLoop<'a> {
     /// Runs the command about 50 times per second.
     const SCRIPT: &'static str = r#"
         trap 'exit 0' TERM; asked=0; failed=0; echo $$ >"$0.pid"
@@ -120,7 +124,7 @@ impl<'a> Asking<'a> {
           asked=$((asked + 1)); echo "$asked $failed" >"$0.new"; mv "$0.new" "$0"
           sleep 0.02
         done"#;
-    /// A write is repeated because it may have to wait for a new leader.
+    /// Retries the write, because it may have to wait for a new leader.
     const WRITE: &'static str = "until /opt/bin/corediscover kv put written again; do sleep 0.1; done";
     /// Seconds within which a write must succeed in a soak run.
     const WRITE_SECONDS_MAX: u64 = 10;
@@ -129,8 +133,8 @@ impl<'a> Asking<'a> {
         Self::repeat(machine, "/run/asking", &["getent", "ahostsv4", name])
     }
 
-    /// Writes a key instead.
-    pub(crate) fn to_write(machine: &'a Machine) -> Self {
+    /// Starts repeating a KV write.
+    pub(crate) fn start_writes(machine: &'a Machine) -> Self {
         let seconds = if soak::is_on() { Self::WRITE_SECONDS_MAX } else { PATIENCE.as_secs() };
         Self::repeat(machine, "/run/writing", &["timeout", &seconds.to_string(), "sh", "-c", Self::WRITE])
     }
@@ -141,46 +145,42 @@ impl<'a> Asking<'a> {
         Self { machine, place }
     }
 
-    /// The number of queries so far, and of those without an answer.
+    /// Returns the total number of requests so far, and the number that failed.
     fn counts(&self) -> (u64, u64) {
         let text = self.machine.until(&["cat", self.place], |text| text.contains(' '));
         let (asked, failed) = text.split_once(' ').unwrap();
         (asked.parse().unwrap(), failed.parse().unwrap())
     }
 
-    /// Stops; there must have been queries, and all must have been answered.
+    /// Stops the loop and asserts that at least one request ran and none failed.
     #[track_caller]
-    pub(crate) fn all_were_answered(self) {
-        // The command that is running now counts too: it may be stuck.
+    pub(crate) fn assert_no_failures(self) {
+        // Wait for the request in flight, because it may be stuck.
         let (before, _) = self.counts();
         let (asked, failed) = eventually(PATIENCE, "the current request finishes", || {
             let (asked, failed) = self.counts();
             (asked > before).then_some((asked, failed))
         });
-        let when = self.machine.answer(&["cat", &format!("{}.failed", self.place)]).unwrap_or_default();
+        let when = self.machine.try_output(&["cat", &format!("{}.failed", self.place)]).unwrap_or_default();
         self.machine.run(&["sh", "-c", r#"kill $(cat "$0.pid"); rm -f "$0" "$0.failed""#, self.place]);
-        assert_eq!(
-            failed, 0,
-            "{}: {failed} of {asked} questions had no answer, at {when}",
-            self.machine.name
-        );
+        assert_eq!(failed, 0, "{}: {failed} of {asked} requests failed, at {when}", self.machine.name);
     }
 }
 
 #[allow(clippy::print_stdout, reason = "the durations are useful output")]
-fn told(what: &str, since: Instant) {
+fn print_elapsed(what: &str, since: Instant) {
     println!("{what}: {:.1} s", since.elapsed().as_secs_f64());
 }
 
 #[test]
-fn one_user_data_makes_a_cluster_that_survives_reboots_and_failures() {
+fn cluster_from_shared_user_data_survives_reboots_and_failures() {
     tell_failures_at_once();
     let network = Network::new(1);
     let machines: Vec<Machine> = (1..=3).map(|number| Machine::blank(&network, number)).collect();
     let [one, two, three] = &machines[..] else { panic!("three machines") };
-    let everybody = [one, two, three];
+    let all_machines = [one, two, three];
     let etcd: Vec<String> =
-        everybody.iter().map(|machine| format!("http://{}:2379", machine.address)).collect();
+        all_machines.iter().map(|machine| format!("http://{}:2379", machine.address)).collect();
     let etcd = etcd.join(",");
     let server = ProvisionServer::start(&network.host(), &["--etcd", &etcd, "--proxy"]);
     let user_data = server.get("cloud-init/user-data");
@@ -189,75 +189,76 @@ fn one_user_data_makes_a_cluster_that_survives_reboots_and_failures() {
     let how = format!("url={}corediscover/{digest},sha512={digest}", server.url());
     assert_eq!(user_data, corediscover(&["cloud-init", "--etcd", &etcd, "--proxy", "--binary", &how]));
 
-    for machine in everybody {
-        machine.etcd(&everybody);
+    for machine in all_machines {
+        machine.etcd(&all_machines);
         machine.user_data(&user_data);
     }
     let power_on = Instant::now();
-    for machine in everybody {
+    for machine in all_machines {
         machine.power_on();
     }
     until_resolved(one, "consul.service.consul", &[&one.address, &two.address, &three.address]);
-    told("power-on to the first answer", power_on);
-    for machine in everybody {
+    print_elapsed("power-on to the first DNS answer", power_on);
+    for machine in all_machines {
         machine.until_running();
     }
-    until_agreed(&everybody, &everybody);
-    assert!(one.run(&["corediscover", "version"]).contains("corediscover"), "it is on the PATH");
+    until_agreed(&all_machines, &all_machines);
+    assert!(one.run(&["corediscover", "version"]).contains("corediscover"), "the binary is on the PATH");
     let ids = cluster_ids(one);
     assert_eq!(ids.len(), 1, "{ids:?}");
-    let machine_ids: BTreeSet<String> = everybody.iter().map(|machine| machine.machine_id()).collect();
+    let machine_ids: BTreeSet<String> = all_machines.iter().map(|machine| machine.machine_id()).collect();
     assert_eq!(machine_ids.len(), 3, "each machine has its own id: {machine_ids:?}");
-    told("power-on to a whole cluster", power_on);
+    print_elapsed("power-on to a complete cluster", power_on);
 
-    container_is_found_everywhere(everybody);
-    resolver_is_left_as_it_was(three);
-    reboots(&everybody, &ids);
+    container_is_discoverable(all_machines);
+    resolver_changes_are_reverted(three);
+    reboots(&all_machines, &ids);
 
     let four = Machine::blank(&network, 4);
     four.user_data(&user_data);
     three.power_off();
     let lost = Instant::now();
     four.power_on();
-    let everybody = [one, two, &four];
-    until_agreed(&everybody, &everybody);
-    told("a machine lost for good to three voters again", lost);
+    let all_machines = [one, two, &four];
+    until_agreed(&all_machines, &all_machines);
+    print_elapsed("permanent loss of a server to three voters", lost);
     assert_eq!(cluster_ids(&four), ids);
 
     for machine in [one, &four] {
-        give_image(machine, "redis", 6379);
+        create_http_image(machine, "redis", 6379);
     }
-    for machine in everybody {
+    for machine in all_machines {
         machine.run(&["docker", "run", "-dP", "--name", "cache", "redis"]);
     }
-    for machine in everybody {
+    for machine in all_machines {
         until_resolved(machine, "redis.service.consul", &[&one.address, &two.address, &four.address]);
     }
-    cut_off_and_healed(everybody);
-    etcd_is_lost(everybody);
-    agents_are_restarted(everybody);
+    partition_and_heal(all_machines);
+    etcd_is_lost(all_machines);
+    agents_are_restarted(all_machines);
     assert_eq!(cluster_ids(one), ids);
 }
 
-/// Runs `docker run -dP` on the second machine.
-fn container_is_found_everywhere([one, two, three]: [&Machine; 3]) {
-    give_image(two, "redis", 6379);
+/// A container started with `docker run -dP` on the second machine is discoverable from all machines until it
+/// stops.
+fn container_is_discoverable([one, two, three]: [&Machine; 3]) {
+    create_http_image(two, "redis", 6379);
     let begin = Instant::now();
     two.run(&["docker", "run", "-dP", "--name", "cache", "redis"]);
     for machine in [one, two, three] {
         until_resolved(machine, "redis.service.consul", &[&two.address]);
     }
-    told("docker run to the answer on every machine", begin);
+    print_elapsed("docker run to a DNS answer on every machine", begin);
     for machine in [one, three] {
         machine.run(&["ping", "-c", "1", "-W", "60", "redis.service.consul"]);
     }
-    // The image's program answers HTTP. Every machine's proxy leads there, whatever the domain.
+    // The container serves HTTP. The proxy on every machine routes to it, regardless of the domain.
     for (machine, host) in [(one, "redis-6379.one.example"), (two, "Redis.two.example"), (three, "redis")] {
         let (header, url) = (format!("Host: {host}"), "http://127.0.0.1/bin/httpd");
         let line = ["curl", "-sS", "-o", "/dev/null", "-w", "%{http_code}", "-H", &header, url];
         machine.until(&line, |code| code == "200");
     }
-    containers_find_it(three, &two.address);
+    containers_resolve_the_service(three, &two.address);
     let port = two.run(&["docker", "port", "cache", "6379/tcp"]);
     let port = port.lines().next().and_then(|line| line.rsplit(':').next()).unwrap();
     let srv = one.run(&["resolvectl", "query", "--type=SRV", "redis.service.consul"]);
@@ -272,19 +273,19 @@ fn container_is_found_everywhere([one, two, three]: [&Machine; 3]) {
     two.run(&["docker", "rm", "cache"]);
 }
 
-/// Containers find the service without options, and with the options common on CoreOS. Other names are not answered
-/// by the agent.
-fn containers_find_it(machine: &Machine, address: &str) {
-    give_image(machine, "tools", 80);
+/// Containers resolve the service both without options and with the options that are common on CoreOS. The
+/// agent does not answer queries for other domains.
+fn containers_resolve_the_service(machine: &Machine, address: &str) {
+    create_http_image(machine, "tools", 80);
     let name = "redis.service.consul";
     let asks = |options: &[&str], name: &str| {
         let line = [&["docker", "run", "--rm"], options, &["tools", "/bin/nslookup", name]].concat();
         machine.try_run(&line)
     };
     for options in [&[][..], &["--dns", BRIDGE, "--dns-search", "service.consul"]] {
-        eventually(PATIENCE, &format!("a container with {options:?} finds {name}"), || {
-            let told = asks(options, name);
-            String::from_utf8_lossy(&told.stdout).contains(address).then_some(())
+        eventually(PATIENCE, &format!("a container with {options:?} resolves {name}"), || {
+            let printed = asks(options, name);
+            String::from_utf8_lossy(&printed.stdout).contains(address).then_some(())
         });
     }
     let foreign = asks(&[], "www.example.org");
@@ -296,16 +297,17 @@ fn containers_find_it(machine: &Machine, address: &str) {
     machine.run(&["docker", "run", "--rm", "tools", "/bin/ping", "-c", "1", "-W", "60", address]);
 }
 
-/// `systemctl stop` undoes the resolver's configuration for the machine; that for containers is only removed on
-/// request.
-fn resolver_is_left_as_it_was(machine: &Machine) {
+/// `systemctl stop` reverts the host's resolver configuration. The configuration for containers is removed
+/// only on request.
+fn resolver_changes_are_reverted(machine: &Machine) {
     machine.run(&["systemctl", "stop", "corediscover-agent.service"]);
-    // `resolvectl status` asks for one link after the other: during a change it shows a mixture of both states.
+    // `resolvectl status` queries the links one at a time, so during a change it shows a mixture of both
+    // states.
     until_resolver_is(machine, "inactive");
     let state = machine.run(&["resolvectl", "status"]);
     assert!(!state.contains("consul") && !state.contains("8600"), "{state}");
     machine.run(&[INSTALLED, "resolved", "remove", "--docker"]);
-    assert_eq!(machine.run(&["cat", "/etc/docker/daemon.json"]), daemon_json(), "as it was before");
+    assert_eq!(machine.run(&["cat", "/etc/docker/daemon.json"]), daemon_json(), "daemon.json is restored");
     // Docker keeps the old DNS address until it restarts, so the resolver keeps answering there.
     machine.run(&["systemctl", "restart", "docker.service"]);
     machine.run(&[INSTALLED, "resolved", "remove", "--docker"]);
@@ -338,12 +340,13 @@ fn reboots(machines: &[&Machine], ids: &BTreeSet<String>) {
         machine.until_running();
     }
     until_agreed(machines, machines);
-    told("power-on of all to a whole cluster again", power_on);
+    print_elapsed("power-on of all machines to a complete cluster", power_on);
     assert_eq!(cluster_ids(machines[0]), *ids);
 }
 
-/// The last machine is isolated. Both sides continue to work, and reunite afterwards.
-fn cut_off_and_healed([one, two, cut]: [&Machine; 3]) {
+/// Partitions the last machine from the others. Both sides keep working, and converge after the partition
+/// heals.
+fn partition_and_heal([one, two, cut]: [&Machine; 3]) {
     let rules = |action: &str| {
         for other in [one, two] {
             cut.run(&["iptables", "-w", action, "INPUT", "-s", &other.address, "-j", "DROP"]);
@@ -362,11 +365,11 @@ fn cut_off_and_healed([one, two, cut]: [&Machine; 3]) {
     for machine in [one, two, cut] {
         until_resolved(machine, "redis.service.consul", &[&one.address, &two.address, &cut.address]);
     }
-    told("a healed cut to one cluster again", healed);
+    print_elapsed("end of the partition to a complete cluster", healed);
     assert_eq!(cut.run(&[INSTALLED, "kv", "get", "while-cut"]), "yes");
 }
 
-/// The cluster only needs etcd when it is founded.
+/// The cluster needs etcd only for bootstrap.
 fn etcd_is_lost([one, two, three]: [&Machine; 3]) {
     for machine in [one, two] {
         machine.run(&["systemctl", "disable", "--now", "etcd.service"]);
@@ -379,12 +382,12 @@ fn etcd_is_lost([one, two, three]: [&Machine; 3]) {
     until_resolved(three, "later.service.consul", &[&two.address]);
 }
 
-/// Restarts one agent after the other, as in an update; on the other machines every query must be answered.
+/// Restarts the agents one at a time, as in an upgrade. No DNS query may fail on the other machines.
 fn agents_are_restarted(machines: [&Machine; 3]) {
     for (turn, restarted) in machines.iter().enumerate() {
         let others = machines.iter().enumerate().filter(|(number, _)| *number != turn);
-        let asking: Vec<Asking<'_>> =
-            others.map(|(_, machine)| Asking::start(machine, "redis.service.consul")).collect();
+        let asking: Vec<RequestLoop<'_>> =
+            others.map(|(_, machine)| RequestLoop::start(machine, "redis.service.consul")).collect();
         restarted.run(&["systemctl", "restart", "corediscover-agent.service"]);
         until_resolver_is(restarted, "active");
         until_agreed(&machines, &machines);
@@ -393,7 +396,7 @@ fn agents_are_restarted(machines: [&Machine; 3]) {
             until_resolved(machine, "redis.service.consul", &all);
         }
         for asking in asking {
-            asking.all_were_answered();
+            asking.assert_no_failures();
         }
     }
 }

@@ -6,25 +6,26 @@ use std::process::{Command, Output};
 use tempfile::TempDir;
 
 use crate::by_manual::way;
-use crate::machines::nobody_goes;
+use crate::machines::block_removals;
 use crate::released::binary;
 use crate::wait::{PATIENCE, eventually, tell_failures_at_once};
 
-/// The folder of the Vagrantfile in docs/provision.md.
+/// The directory of the Vagrantfile in docs/provision.md.
 const FOLDER: &str = "desk";
 
-/// A folder for the Vagrantfile; its machines are destroyed when the test ends.
-struct Desk {
+/// A working directory for Vagrant. Its machines are destroyed on drop.
+struct Workspace {
     folder: TempDir,
     home: TempDir,
 }
 
-impl Desk {
+impl Workspace {
     fn new() -> Self {
         Self { folder: tempfile::tempdir().unwrap(), home: tempfile::tempdir().unwrap() }
     }
 
-    /// Runs a program with Vagrant's settings, including the provider, which the page leaves to Vagrant.
+    /// Builds a command with Vagrant's environment. This selects the provider, which the documentation leaves
+    /// open.
     fn command(&self, program: &str) -> Command {
         let mut command = Command::new(program);
         command
@@ -35,18 +36,18 @@ impl Desk {
         command
     }
 
-    /// Runs the page's commands in the folder.
+    /// Runs commands from the documentation in the working directory.
     #[track_caller]
-    fn types(&self, lines: &str) {
+    fn run_shell(&self, lines: &str) {
         let released = binary();
         let programs = released.parent().unwrap().display();
         let path = format!("{programs}:{}", std::env::var("PATH").unwrap());
         let mut bash = self.command("bash");
-        let _there = nobody_goes();
+        let _guard = block_removals();
         let output = bash.args(["-ec", lines]).current_dir(self.folder.path()).env("PATH", path).output();
         let output = output.unwrap();
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "{lines}{told}{}", String::from_utf8_lossy(&output.stdout));
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "{lines}{stderr}{}", String::from_utf8_lossy(&output.stdout));
     }
 
     fn vagrant(&self, arguments: &[&str]) -> Output {
@@ -59,7 +60,7 @@ impl Desk {
 
     #[track_caller]
     fn run(&self, arguments: &[&str]) -> String {
-        let _there = nobody_goes();
+        let _guard = block_removals();
         let output = self.vagrant(arguments);
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -78,7 +79,7 @@ impl Desk {
     }
 }
 
-impl Drop for Desk {
+impl Drop for Workspace {
     fn drop(&mut self) {
         if self.folder.path().join(FOLDER).exists() {
             // An error was already printed, and nothing more can be done.
@@ -87,7 +88,7 @@ impl Drop for Desk {
     }
 }
 
-/// The number of living machines in the output of `corediscover members`.
+/// Counts the alive members in the output of `corediscover members`.
 fn alive(text: &str) -> usize {
     text.lines().filter(|line| line.split_whitespace().any(|word| word == "alive")).count()
 }
@@ -95,24 +96,24 @@ fn alive(text: &str) -> usize {
 #[test]
 fn vagrant_can_start_halt_and_destroy_a_cluster() {
     tell_failures_at_once();
-    let desk = Desk::new();
-    desk.types(&way("Vagrant"));
+    let workspace = Workspace::new();
+    workspace.run_shell(&way("Vagrant"));
     let members = "/opt/bin/corediscover members";
     for machine in ["host-1", "host-2", "host-3"] {
-        desk.until(machine, members, |text| alive(text) == 3);
+        workspace.until(machine, members, |text| alive(text) == 3);
     }
-    desk.until("host-3", "getent ahostsv4 consul.service.consul", |text| {
+    workspace.until("host-3", "getent ahostsv4 consul.service.consul", |text| {
         ["172.28.128.3", "172.28.128.4", "172.28.128.5"].iter().all(|address| text.contains(address))
     });
-    desk.until("host-1", "/opt/bin/corediscover kv put greeting hello", |_| true);
+    workspace.until("host-1", "/opt/bin/corediscover kv put greeting hello", |_| true);
 
-    desk.run(&["halt"]);
-    desk.run(&["up"]);
-    desk.until("host-2", members, |text| alive(text) == 3);
-    let kept = desk.until("host-2", "/opt/bin/corediscover kv get greeting", |_| true);
+    workspace.run(&["halt"]);
+    workspace.run(&["up"]);
+    workspace.until("host-2", members, |text| alive(text) == 3);
+    let kept = workspace.until("host-2", "/opt/bin/corediscover kv get greeting", |_| true);
     assert_eq!(kept.trim(), "hello");
 
-    desk.run(&["destroy", "--force"]);
-    let status = desk.run(&["status", "--machine-readable"]);
+    workspace.run(&["destroy", "--force"]);
+    let status = workspace.run(&["status", "--machine-readable"]);
     assert_eq!(status.matches(",state,not_created").count(), 3, "{status}");
 }

@@ -1,4 +1,4 @@
-//! Waiting for whole machines.
+//! Polling with longer intervals, for probes that run commands on simulated machines.
 
 #[path = "../it/support/wait.rs"]
 mod polling;
@@ -7,22 +7,22 @@ use std::time::{Duration, Instant};
 
 pub(crate) use polling::{PATIENCE, tell_failures_at_once};
 
-/// Shortest pause between two looks.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// Longest pause between two looks.
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Minimum delay between two probes.
+const DELAY_MIN: Duration = Duration::from_millis(100);
+/// Maximum delay between two probes.
+const DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// Polls `probe` until it returns a value; panics with `what` after `deadline`.
 ///
-/// A look starts programs on the machine. It is followed by a pause that is twice as long, so that the looks leave the
-/// processors to what is waited for.
+/// A probe starts processes on the machine. The delay after it is twice the probe's duration, so that polling
+/// leaves CPU time for the work being awaited.
 #[track_caller]
 pub(crate) fn eventually<T>(deadline: Duration, what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     polling::eventually(deadline, what, || {
         let begin = Instant::now();
         let found = probe();
         if found.is_none() {
-            std::thread::park_timeout((2 * begin.elapsed()).clamp(PAUSE_MIN, PAUSE_MAX));
+            std::thread::park_timeout((2 * begin.elapsed()).clamp(DELAY_MIN, DELAY_MAX));
         }
         found
     })

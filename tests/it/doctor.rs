@@ -1,5 +1,5 @@
-//! `corediscover doctor` on a machine without agent, etcd and Docker: it reports what it could not check. Its
-//! findings on machines of a cluster are tested in tests/cluster.
+//! Tests `corediscover doctor` on a machine without an agent, etcd or Docker, where it reports what it could
+//! not check. tests/cluster covers its findings on cluster machines.
 
 use std::net::TcpListener;
 use std::os::unix::net::UnixListener;
@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use crate::support::{corediscover, soak};
 
-/// Longest duration of the command: half a minute for the slowest check, doubled for a busy machine.
+/// Time limit for the command: 30 seconds for the slowest check, doubled for a busy machine.
 const END_MAX: Duration = Duration::from_mins(1);
 
 fn doctor(arguments: &[&str]) -> Output {
@@ -27,7 +27,7 @@ fn doctor(arguments: &[&str]) -> Output {
     for name in ["CONSUL_HTTP_ADDR", "DOCKER_HOST"] {
         command.env_remove(name);
     }
-    // As under sudo, whose user is the one to type the printed commands.
+    // Simulate running under sudo, so that the printed commands are meant for a non-root user.
     command.env("SUDO_UID", "1000").output().unwrap()
 }
 
@@ -36,7 +36,7 @@ fn check<'a>(report: &'a Value, name: &str) -> &'a Value {
 }
 
 #[test]
-fn without_agent_etcd_and_docker_doctor_lists_unchecked_items() {
+fn doctor_lists_skipped_checks_without_agent_etcd_and_docker() {
     let folder = tempfile::tempdir().unwrap();
     let socket = format!("unix://{}", folder.path().join("none.sock").display());
     let machine_id = folder.path().join("machine-id");
@@ -55,18 +55,18 @@ fn without_agent_etcd_and_docker_doctor_lists_unchecked_items() {
     assert_eq!(output.status.code(), Some(1), "{report:#}");
     assert!(report["errors"].as_u64().unwrap() >= 2, "{report:#}");
     let etcd = &check(&report, "etcd")["findings"][0];
-    assert!(etcd["symptom"].as_str().unwrap().starts_with("etcd at http://127.0.0.1:1 does not answer"));
+    assert!(etcd["symptom"].as_str().unwrap().starts_with("etcd at http://127.0.0.1:1 does not respond"));
     assert_eq!((&etcd["level"], etcd["cause"].is_string()), (&Value::from("error"), true));
     assert!(etcd["fix"].as_str().unwrap().starts_with("sudo sh -c "), "{etcd}");
-    assert_eq!(check(&report, "keys")["not_checked"][0], "no etcd answers");
+    assert_eq!(check(&report, "keys")["not_checked"][0], "no etcd endpoint responds");
     let agent = check(&report, "cluster")["not_checked"][0].as_str().unwrap();
-    assert!(agent.starts_with("no agent answers at http://127.0.0.1:1"), "{agent}");
+    assert!(agent.starts_with("no agent responds at http://127.0.0.1:1"), "{agent}");
     let id = &check(&report, "machine-id")["findings"][0]["symptom"];
     assert_eq!(*id, format!("{} is missing", machine_id.display()));
 }
 
 #[test]
-fn doctor_ends_even_if_every_service_accepts_connections_but_never_answers() {
+fn doctor_finishes_when_services_accept_connections_but_never_respond() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
     let folder = tempfile::tempdir().unwrap();
@@ -85,7 +85,7 @@ fn doctor_ends_even_if_every_service_accepts_connections_but_never_answers() {
     soak::at_most("doctor", begin.elapsed(), END_MAX);
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(1), "{report:#}");
-    for (name, word) in [("etcd", "no answer within"), ("docker", "does not answer")] {
+    for (name, word) in [("etcd", "no response within"), ("docker", "does not respond")] {
         let symptom = check(&report, name)["findings"][0]["symptom"].as_str().unwrap();
         assert!(symptom.contains(word), "{symptom}");
     }
@@ -99,7 +99,7 @@ fn doctor_ends_even_if_every_service_accepts_connections_but_never_answers() {
 }
 
 #[test]
-fn doctor_refuses_invalid_settings() {
+fn doctor_rejects_invalid_settings() {
     for wrong in [["--http-addr", "a:port"], ["--advertise", "nowhere"], ["--dns-port", "x"]] {
         let output = doctor(&wrong);
         let errors = String::from_utf8(output.stderr).unwrap();
@@ -109,7 +109,7 @@ fn doctor_refuses_invalid_settings() {
 }
 
 #[test]
-fn fleet_up_can_read_a_unit_after_doctors_address_fix() {
+fn fleet_up_can_parse_a_unit_after_doctors_address_fix() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join(AGENT);
     let place = Place { head: formation::HEAD, advertise: [10, 9, 0, 1].into(), is_server: true };

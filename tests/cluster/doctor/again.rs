@@ -1,11 +1,11 @@
-//! Missing or disabled units on a machine with special settings: the repair must not change its other units. Then what
-//! every user may write or read there.
+//! Repairing missing or disabled units on a machine with non-default settings, which must leave its other
+//! units unchanged. The file permission checks run on the same machine.
 
 use std::fs;
 
 use corediscover::host::files::MODE_PUBLIC;
 
-use super::{breakages, carry_out, is_found, is_healthy, lay, provision, sh};
+use super::{breakages, expect_finding, lay, provision, run_fix, sh, until_healthy};
 use crate::machines::{Machine, Network};
 use crate::released::corediscover;
 use crate::wait::tell_failures_at_once;
@@ -17,8 +17,8 @@ const REGISTRATOR: &str = "corediscover-registrator.service";
 const CONTAINERS: &str = "corediscover-containers.service";
 const RESOLVED: &str = "corediscover-resolved.service";
 
-/// A cluster of one machine, whose units were generated with these flags.
-fn alone(network: &Network, flags: &[&str]) -> Machine {
+/// Starts a single-machine cluster whose units are generated with `flags`.
+fn single_machine_cluster(network: &Network, flags: &[&str]) -> Machine {
     let machine = Machine::blank(network, 1);
     machine.etcd(&[&machine]);
     provision(&machine, ETCD);
@@ -30,18 +30,18 @@ fn alone(network: &Network, flags: &[&str]) -> Machine {
         let text = fs::read(made.path().join(unit)).unwrap();
         lay(root.path(), &format!("{}/{unit}", &FOLDER[1..]), &text, MODE_PUBLIC);
     }
-    machine.bring(root.path());
+    machine.copy_in(root.path());
     machine.power_on();
     machine.until_running();
-    is_healthy(&machine);
+    until_healthy(&machine);
     machine
 }
 
 #[test]
-fn doctor_restores_missing_and_disabled_units_with_the_machines_settings() {
+fn doctor_restores_missing_and_disabled_units_with_existing_settings() {
     tell_failures_at_once();
     let network = Network::new(10);
-    let machine = alone(&network, &["--domain", "corp.example", "--servers", "1"]);
+    let machine = single_machine_cluster(&network, &["--domain", "corp.example", "--servers", "1"]);
     missing(&machine);
     disabled_and_rebooted(&machine);
     breakages::files(&machine);
@@ -56,9 +56,9 @@ fn missing(machine: &Machine) {
     let before = agent();
     for unit in [REGISTRATOR, CONTAINERS, RESOLVED] {
         sh(machine, &format!("systemctl disable --now {unit}; rm {FOLDER}/{unit}; systemctl daemon-reload"));
-        let fix = is_found(machine, "units", "warning", &format!("{unit} is not installed"));
-        carry_out(machine, &fix);
-        is_healthy(machine);
+        let fix = expect_finding(machine, "units", "warning", &format!("{unit} is not installed"));
+        run_fix(machine, &fix);
+        until_healthy(machine);
         assert_eq!(sh(machine, &format!("systemctl is-active {unit}")), "active");
         assert_eq!(sh(machine, &format!("diff -r /root/before {FOLDER}")), "");
         assert_eq!(agent(), before);
@@ -71,9 +71,9 @@ fn disabled_and_rebooted(machine: &Machine) {
     machine.shut_down();
     machine.power_on();
     machine.until_running();
-    let fix = is_found(machine, "units", "error", &format!("{REGISTRATOR} is not running"));
+    let fix = expect_finding(machine, "units", "error", &format!("{REGISTRATOR} is not running"));
     assert_eq!(fix, format!("systemctl enable --now {REGISTRATOR}"));
-    carry_out(machine, &fix);
-    is_healthy(machine);
+    run_fix(machine, &fix);
+    until_healthy(machine);
     assert_eq!(sh(machine, &format!("systemctl is-active {REGISTRATOR}")), "active");
 }

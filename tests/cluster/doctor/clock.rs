@@ -1,16 +1,17 @@
-//! A wrong clock, and a clock that is not synchronised. A container cannot change its host's clock, so the tests
-//! change what programs and systemd are told about it.
+//! Clock skew and unsynchronised clocks. A container cannot change its host's clock, so these tests fake the
+//! time and the synchronisation status that programs and systemd see.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use super::{INSTALLED, is_found, is_healthy, lay, sh, told};
+use super::{INSTALLED, expect_finding, lay, run_doctor, sh, until_healthy};
 use crate::machines::Machine;
 
-/// The library of Debian's package faketime, which the image's tests use too.
+/// The library from Debian's faketime package, which the image tests also use.
 const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
-/// Replaces the system call with which systemd asks whether the clock is synchronised; the answer comes from a file.
+/// C source that overrides `adjtimex`, which systemd calls to check clock synchronisation. The clock counts
+/// as synchronised if `/run/clock-is-kept` exists.
 const KERNEL: &str = r#"
 #include <sys/timex.h>
 #include <unistd.h>
@@ -22,20 +23,20 @@ int adjtimex(struct timex *state) {
 int ntp_adjtime(struct timex *state) { return adjtimex(state); }
 "#;
 
-/// Runs the program with a clock that is 90 seconds ahead. The released binary is static, so the library has no
-/// effect on it; a test build is used instead.
-pub(super) fn is_ahead(machine: &Machine) {
+/// Runs `doctor` with a clock that is 90 seconds ahead or behind. This uses the test build, because
+/// `LD_PRELOAD` has no effect on the statically linked release binary.
+pub(super) fn skewed(machine: &Machine) {
     let root = tempfile::tempdir().unwrap();
     let program = fs::read(env!("CARGO_BIN_EXE_corediscover")).unwrap();
     lay(root.path(), "root/corediscover", &program, 0o755);
     let library = fs::read(FAKETIME).expect("Debian's package faketime is installed");
     lay(root.path(), "root/faketime.so", &library, 0o644);
-    machine.bring(root.path());
+    machine.copy_in(root.path());
     let at = |offset: &str| {
         let offset = format!("FAKETIME={offset}");
         let line =
             ["env", "LD_PRELOAD=/root/faketime.so", &offset, "DONT_FAKE_MONOTONIC=1", "/root/corediscover"];
-        let (code, found) = told(machine, &[&line[..], &["doctor", "--json"]].concat());
+        let (code, found) = run_doctor(machine, &[&line[..], &["doctor", "--json"]].concat());
         (code, found.into_iter().filter(|(check, _)| check == "clock").collect::<Vec<_>>())
     };
     for (offset, way) in [("+90s", "ahead of"), ("-90s", "behind")] {
@@ -52,12 +53,12 @@ pub(super) fn is_ahead(machine: &Machine) {
             assert_eq!(finding["fix"], "timedatectl set-ntp true");
         }
     }
-    assert_eq!(at("+0s").1, [], "the right time is fine");
+    assert_eq!(at("+0s").1, [], "a correct clock must produce no findings");
     sh(machine, "rm /root/corediscover /root/faketime.so");
 }
 
 /// Makes the machine look like a physical one whose clock is first unsynchronised and then synchronised.
-pub(super) fn is_set_by_nobody(machine: &Machine) {
+pub(super) fn unsynchronised(machine: &Machine) {
     let root = tempfile::tempdir().unwrap();
     let source = root.path().join("kernel.c");
     corediscover::host::files::write_atomic(&source, KERNEL.as_bytes(), 0o644).unwrap();
@@ -70,19 +71,19 @@ pub(super) fn is_set_by_nobody(machine: &Machine) {
     let drop_in = "[Service]\nEnvironment=LD_PRELOAD=/usr/local/lib/kernel.so\n";
     let path = "etc/systemd/system/systemd-timedated.service.d/kernel.conf";
     lay(tree.path(), path, drop_in.as_bytes(), 0o644);
-    machine.bring(tree.path());
+    machine.copy_in(tree.path());
     let marks = ["/run/systemd/container", "/.dockerenv"];
     for mark in marks {
         let kept = format!("/root/{}", Path::new(mark).file_name().unwrap().to_str().unwrap());
         sh(machine, &format!("test ! -e {mark} || mv {mark} {kept}"));
     }
     sh(machine, "systemctl daemon-reload; systemctl stop systemd-timedated.service");
-    let fix = is_found(machine, "clock", "warning", "the clock is not synchronised");
+    let fix = expect_finding(machine, "clock", "warning", "the clock is not synchronised");
     assert_eq!(fix, "timedatectl set-ntp true");
-    // In a container no service can fix this, so it is only a warning, which does not affect the exit code.
+    // Nothing inside a container can fix this. It is only a warning, so `doctor` still exits with status 0.
     assert!(machine.try_run(&[INSTALLED, "doctor"]).status.success());
     sh(machine, ": >/run/clock-is-kept");
-    is_healthy(machine);
+    until_healthy(machine);
     for mark in marks {
         let kept = format!("/root/{}", Path::new(mark).file_name().unwrap().to_str().unwrap());
         sh(machine, &format!("test ! -e {kept} || mv {kept} {mark}"));

@@ -1,27 +1,28 @@
-//! Problems with Docker.
+//! Docker faults that `doctor` must detect.
 
 use super::breakages::write;
-use super::{INSTALLED, is_found_and_repaired, is_found_by, is_healthy, sh};
+use super::{INSTALLED, expect_finding_and_fix, expect_finding_with, sh, until_healthy};
 use crate::machines::Machine;
 
-/// Docker is not running, the registrator may not use its socket, or every user may.
+/// Docker is not running, or its socket is inaccessible to the registrator or accessible to every user.
 pub(super) fn docker(machine: &Machine) {
     sh(machine, "systemctl stop docker.socket docker.service");
-    is_found_and_repaired(machine, "docker", "error", "the Docker daemon does not run");
+    expect_finding_and_fix(machine, "docker", "error", "the Docker daemon is not running");
     for (mode, symptom) in [
-        ("0600", "the registrator may not open /var/run/docker.sock"),
+        ("0600", "the registrator lacks permission to open /var/run/docker.sock"),
         ("0666", "every user of this machine can use Docker through /var/run/docker.sock"),
     ] {
         sh(machine, &format!("chmod {mode} /var/run/docker.sock"));
-        is_found_and_repaired(machine, "docker", "error", symptom);
+        expect_finding_and_fix(machine, "docker", "error", symptom);
     }
 }
 
-/// Docker's API is open to the network: by dockerd's flags, and by a socket unit as on CoreOS.
+/// Docker's API is exposed to the network, first through dockerd's flags and then through a socket unit as on
+/// CoreOS.
 pub(super) fn open_docker(machine: &Machine) {
     write(machine, "/etc/default/docker", "DOCKER_OPTS=\"-H tcp://0.0.0.0:2375\"\n");
     sh(machine, "systemctl restart docker.service");
-    is_found_and_repaired(machine, "docker-tcp", "error", "Docker's API is open at tcp://");
+    expect_finding_and_fix(machine, "docker-tcp", "error", "Docker's API is open at tcp://");
     sh(machine, "rm /etc/default/docker; systemctl restart docker.service");
 
     let unit = "[Socket]\nListenStream=2375\nBindIPv6Only=both\nService=docker.service\n";
@@ -30,9 +31,9 @@ pub(super) fn open_docker(machine: &Machine) {
         machine,
         "systemctl daemon-reload; systemctl stop docker.socket docker.service; systemctl start docker-tcp.socket; systemctl start docker.service",
     );
-    is_found_and_repaired(machine, "docker-tcp", "error", "Docker's API is open at tcp://");
+    expect_finding_and_fix(machine, "docker-tcp", "error", "Docker's API is open at tcp://");
     sh(machine, "rm /etc/systemd/system/docker-tcp.socket; systemctl daemon-reload");
-    is_healthy(machine);
+    until_healthy(machine);
 }
 
 /// A proxy that makes the engine report the API version of Docker 1.11.
@@ -64,9 +65,14 @@ pub(super) fn old_docker(machine: &Machine) {
     sh(machine, "systemd-run --unit old-docker python3 /root/old-docker.py");
     machine.until(&["ss", "-Hlx"], |text| text.contains("/run/old-docker.sock"));
     let line = ["env", "DOCKER_HOST=unix:///run/old-docker.sock", INSTALLED, "doctor", "--json"];
-    let fix =
-        is_found_by(machine, &line, "docker", "error", " speaks API 1.23, but the registrator needs 1.24");
+    let fix = expect_finding_with(
+        machine,
+        &line,
+        "docker",
+        "error",
+        " supports API 1.23, but the registrator needs 1.24",
+    );
     assert_eq!(fix, "apt-get install -y --only-upgrade docker.io");
     sh(machine, "systemctl stop old-docker.service; rm /root/old-docker.py /run/old-docker.sock");
-    is_healthy(machine);
+    until_healthy(machine);
 }

@@ -1,10 +1,10 @@
-//! A firewall on one machine drops the port of gossip, while RPC works.
+//! A firewall on one machine blocks the gossip port but not RPC.
 
-use super::{INSTALLED, carry_out, is_found, is_healthy, sh};
+use super::{INSTALLED, expect_finding, run_fix, sh, until_healthy};
 use crate::machines::{Machine, PATIENCE};
 use crate::wait::eventually;
 
-/// The chains in which a rule drops the packets of each direction.
+/// Each blocked direction, with the iptables chains that block it.
 const DIRECTIONS: [(&str, &[&str]); 3] =
     [("incoming", &["INPUT"]), ("outgoing", &["OUTPUT"]), ("incoming and outgoing", &["INPUT", "OUTPUT"])];
 
@@ -17,29 +17,29 @@ fn firewall(machine: &Machine, action: &str, chains: &[&str]) {
     }
 }
 
-/// The machine names its own firewall and prints the rules that help; another one names the machine, the port and the
-/// direction, and does not count on it.
-pub(super) fn is_dropped(machine: &Machine, other: &Machine) {
+/// On the blocked machine, `doctor` prints firewall rules that fix the problem. On another machine, it names
+/// the blocked machine, port and direction. Both exclude the blocked machine from the fault tolerance.
+pub(super) fn blocked_in_each_direction(machine: &Machine, other: &Machine) {
     for (direction, chains) in DIRECTIONS {
         firewall(machine, "-I", chains);
         let symptom = format!(
             "{} is cut off from gossip: its firewall drops {direction} packets for port 8301 (UDP and TCP)",
             machine.name
         );
-        let there = is_found(other, "cluster", "error", &symptom);
+        let there = expect_finding(other, "cluster", "error", &symptom);
         assert!(there.starts_with(&format!("{INSTALLED} doctor # on {}", machine.name)), "{there}");
-        for told in [machine, other] {
-            eventually(PATIENCE, &format!("{} knows that no server may fail", told.name), || {
-                let status = String::from_utf8(told.try_run(&[INSTALLED, "status"]).stdout).unwrap();
+        for observer in [machine, other] {
+            eventually(PATIENCE, &format!("{} reports a fault tolerance of 0", observer.name), || {
+                let status = String::from_utf8(observer.try_run(&[INSTALLED, "status"]).stdout).unwrap();
                 status.contains(" 3 voters, 0 may fail\n").then_some(())
             });
         }
-        let fix = is_found(machine, "cluster", "error", &symptom);
-        carry_out(machine, &fix);
-        is_healthy(machine);
-        is_healthy(other);
+        let fix = expect_finding(machine, "cluster", "error", &symptom);
+        run_fix(machine, &fix);
+        until_healthy(machine);
+        until_healthy(other);
         firewall(machine, "-D", chains);
         sh(machine, &fix.replace(" -I ", " -D "));
     }
-    is_healthy(machine);
+    until_healthy(machine);
 }

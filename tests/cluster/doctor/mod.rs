@@ -1,4 +1,5 @@
-//! `corediscover doctor` on a cluster: each problem is caused for real, detected, and fixed with the printed command.
+//! Tests `corediscover doctor` on a cluster. Each fault is really caused, then detected, and fixed with the
+//! printed command.
 
 mod again;
 mod breakages;
@@ -17,13 +18,13 @@ use serde_json::Value;
 
 use crate::machines::{Machine, Network, PATIENCE};
 use crate::released::{binary, corediscover};
-use crate::story::{give_image, until_agreed};
+use crate::story::{create_http_image, until_agreed};
 use crate::wait::{eventually, tell_failures_at_once};
 
 /// The path of the binary in the units.
 pub(super) const INSTALLED: &str = "/opt/bin/corediscover";
 
-/// Writes a machine's file in a folder.
+/// Writes a file under `root`, a staging directory that is later copied to a machine.
 pub(super) fn lay(root: &Path, path: &str, text: &[u8], mode: u32) {
     let path = root.join(path);
     fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -31,12 +32,12 @@ pub(super) fn lay(root: &Path, path: &str, text: &[u8], mode: u32) {
     fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
 }
 
-/// Installs the binary and enabled units, which use this etcd.
+/// Installs the binary and enables units for a three-server cluster that uses `etcd`.
 pub(super) fn provision(machine: &Machine, etcd: &str) {
     provision_with(machine, etcd, 3);
 }
 
-/// The same for a cluster with this many servers.
+/// Like [`provision`], with the given number of servers.
 pub(super) fn provision_with(machine: &Machine, etcd: &str, servers: usize) {
     let root = tempfile::tempdir().unwrap();
     let system = root.path().join("etc/systemd/system");
@@ -48,17 +49,18 @@ pub(super) fn provision_with(machine: &Machine, etcd: &str, servers: usize) {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_str().unwrap().to_owned();
         if path.is_file() {
-            // The umask may have made the folders inaccessible to others.
+            // The umask may have made the files unreadable for other users.
             fs::set_permissions(&path, fs::Permissions::from_mode(MODE_PUBLIC)).unwrap();
             symlink(format!("/etc/systemd/system/{name}"), wants.join(name)).unwrap();
         }
     }
     lay(root.path(), &INSTALLED[1..], &fs::read(binary()).unwrap(), 0o755);
-    machine.bring(root.path());
+    machine.copy_in(root.path());
 }
 
-/// Runs a command line with `doctor`; returns its exit code and findings, each with the name of its check.
-pub(super) fn told(machine: &Machine, line: &[&str]) -> (i32, Vec<(String, Value)>) {
+/// Runs a `doctor --json` command line. Returns the exit code and the findings, each with the name of its
+/// check.
+pub(super) fn run_doctor(machine: &Machine, line: &[&str]) -> (i32, Vec<(String, Value)>) {
     let output = machine.try_run(line);
     let text = String::from_utf8(output.stdout).unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -77,29 +79,29 @@ pub(super) fn told(machine: &Machine, line: &[&str]) -> (i32, Vec<(String, Value
 
 const DOCTOR: &[&str] = &[INSTALLED, "doctor", "--json"];
 
-/// Waits until there are no findings: a cluster needs time after a repair, and a unit that was restarted often stays
-/// in the report for a while.
+/// Waits until `doctor` has no findings. A cluster needs time to settle after a repair, and a unit that
+/// restarted often is reported for a while.
 #[track_caller]
-pub(super) fn is_healthy(machine: &Machine) {
+pub(super) fn until_healthy(machine: &Machine) {
     let mut last = Vec::new();
     let healthy = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         eventually(PATIENCE, &format!("{} is healthy", machine.name), || {
-            last = told(machine, DOCTOR).1;
+            last = run_doctor(machine, DOCTOR).1;
             last.is_empty().then_some(())
         });
     }));
     assert!(healthy.is_ok(), "{}: {last:#?}", machine.name);
 }
 
-/// Waits until doctor reports this problem; returns the printed command.
+/// Waits until `doctor` reports this finding, and returns the suggested fix.
 #[track_caller]
-pub(super) fn is_found(machine: &Machine, check: &str, level: &str, symptom: &str) -> String {
-    is_found_by(machine, DOCTOR, check, level, symptom)
+pub(super) fn expect_finding(machine: &Machine, check: &str, level: &str, symptom: &str) -> String {
+    expect_finding_with(machine, DOCTOR, check, level, symptom)
 }
 
-/// The same with additional arguments.
+/// Like [`expect_finding`], with a custom `doctor` command line.
 #[track_caller]
-pub(super) fn is_found_by(
+pub(super) fn expect_finding_with(
     machine: &Machine,
     line: &[&str],
     check: &str,
@@ -109,7 +111,7 @@ pub(super) fn is_found_by(
     let mut last = Vec::new();
     let found = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         eventually(PATIENCE, &format!("{}: {check}: {symptom}", machine.name), || {
-            last = told(machine, line).1;
+            last = run_doctor(machine, line).1;
             let wanted = |(name, finding): &&(String, Value)| {
                 name == check
                     && finding["level"] == level
@@ -118,21 +120,21 @@ pub(super) fn is_found_by(
             last.iter().find(wanted).map(|(_, finding)| finding["fix"].as_str().unwrap().to_owned())
         })
     }));
-    found.unwrap_or_else(|_| panic!("{}: {check}: `{symptom}` is not found: {last:#?}", machine.name))
+    found.unwrap_or_else(|_| panic!("{}: {check}: `{symptom}` was not reported: {last:#?}", machine.name))
 }
 
-/// Runs a command that doctor printed.
+/// Runs a fix that `doctor` printed.
 #[track_caller]
-pub(super) fn carry_out(machine: &Machine, fix: &str) {
+pub(super) fn run_fix(machine: &Machine, fix: &str) {
     machine.run(&["sh", "-c", fix]);
 }
 
 /// Waits until the problem is reported, runs the printed command, and waits until the problem is gone.
 #[track_caller]
-pub(super) fn is_found_and_repaired(machine: &Machine, check: &str, level: &str, symptom: &str) {
-    let fix = is_found(machine, check, level, symptom);
-    carry_out(machine, &fix);
-    is_healthy(machine);
+pub(super) fn expect_finding_and_fix(machine: &Machine, check: &str, level: &str, symptom: &str) {
+    let fix = expect_finding(machine, check, level, symptom);
+    run_fix(machine, &fix);
+    until_healthy(machine);
 }
 
 /// Runs a shell script on a machine.
@@ -141,22 +143,22 @@ pub(super) fn sh(machine: &Machine, script: &str) -> String {
     machine.run(&["sh", "-ec", script])
 }
 
-/// Starts a cluster of three machines; returns them with the URLs of their etcd.
+/// Starts a three-machine cluster. Returns the machines and their comma-separated etcd URLs.
 fn formed(network: &Network) -> (Vec<Machine>, String) {
     let machines: Vec<Machine> = (1..=3).map(|number| Machine::blank(network, number)).collect();
-    let everybody: Vec<&Machine> = machines.iter().collect();
+    let all_machines: Vec<&Machine> = machines.iter().collect();
     let etcd: Vec<String> =
-        everybody.iter().map(|machine| format!("http://{}:2379", machine.address)).collect();
+        all_machines.iter().map(|machine| format!("http://{}:2379", machine.address)).collect();
     let etcd = etcd.join(",");
-    for machine in &everybody {
-        machine.etcd(&everybody);
+    for machine in &all_machines {
+        machine.etcd(&all_machines);
         provision(machine, &etcd);
         machine.power_on();
     }
-    for machine in &everybody {
+    for machine in &all_machines {
         machine.until_running();
     }
-    until_agreed(&everybody, &everybody);
+    until_agreed(&all_machines, &all_machines);
     (machines, etcd)
 }
 
@@ -166,35 +168,35 @@ fn doctor_detects_each_problem_and_prints_a_working_fix() {
     let network = Network::new(8);
     let (machines, _) = formed(&network);
     let [one, two, three] = &machines[..] else { panic!("three machines") };
-    let everybody = [one, two, three];
-    is_told_in_words(three);
-    for machine in everybody {
-        is_healthy(machine);
+    let all_machines = [one, two, three];
+    check_text_output(three);
+    for machine in all_machines {
+        until_healthy(machine);
     }
-    give_image(three, "web", 80);
-    // The unit's limit is three starts per minute, but these tests start it more often.
+    create_http_image(three, "web", 80);
+    // Docker's unit allows three starts per minute, but these tests start it more often.
     let starts = "[Unit]\nStartLimitIntervalSec=0\n";
     breakages::write(three, "/etc/systemd/system/docker.service.d/10-starts.conf", starts);
     sh(three, "systemctl daemon-reload");
     sh(three, "docker run -d --name early web");
-    is_healthy(three);
+    until_healthy(three);
 
     engine::open_docker(three);
     breakages::units(three);
     fellow::one_etcd_is_down(one, three);
-    fellow::keys_in_the_other_space(one);
+    fellow::certificate_in_other_key_space(one);
     fellow::stale_keys(one);
-    fellow::certificate_of_another_cluster(&everybody);
-    fellow::agent_that_is_down(one, three);
-    gossip_port::is_dropped(three, one);
-    fellow::all_etcds_are_down(&everybody);
+    fellow::certificate_of_another_cluster(&all_machines);
+    fellow::stopped_server(one, three);
+    gossip_port::blocked_in_each_direction(three, one);
+    fellow::all_etcds_are_down(&all_machines);
     breakages::ports(three);
-    clock::is_ahead(three);
-    clock::is_set_by_nobody(three);
-    // Must come before the machine-id changes, because the journal belongs to the old one.
-    containers::nobody_serves_them(three);
-    containers::docker_forgets_us(three);
-    containers::a_firewall_is_between(three);
+    clock::skewed(three);
+    clock::unsynchronised(three);
+    // Must run before the machine-id changes, because the journal is stored under the old id.
+    containers::conflicting_dns_flag(three);
+    containers::overwritten_docker_settings(three);
+    containers::firewall_on_default_bridge(three);
     breakages::empty_machine_ids(three);
     breakages::cloned_machine_id(three, one);
     breakages::addresses(three, &network.address(77));
@@ -202,26 +204,26 @@ fn doctor_detects_each_problem_and_prints_a_working_fix() {
     engine::docker(three);
     engine::old_docker(three);
     breakages::full_disk(three, one);
-    for machine in everybody {
-        is_healthy(machine);
+    for machine in all_machines {
+        until_healthy(machine);
     }
-    until_agreed(&everybody, &everybody);
+    until_agreed(&all_machines, &all_machines);
 }
 
 #[test]
-fn doctor_detects_isolated_copied_and_foreign_clients() {
+fn doctor_detects_isolated_and_cloned_clients_and_foreign_clusters() {
     tell_failures_at_once();
     let network = Network::new(9);
     let (machines, etcd) = formed(&network);
     let client = fellow::client(&network, 4, &etcd);
-    fellow::replica_that_lags(&client, &machines[0]);
-    let other = fellow::of_another_cluster(&network, &machines[0], &etcd);
-    fellow::one_data_directory(&client, &other, &machines[0]);
+    fellow::stale_replica(&client, &machines[0]);
+    let other = fellow::machine_in_another_cluster(&network, &machines[0], &etcd);
+    fellow::cloned_data_directory(&client, &other, &machines[0]);
 }
 
-/// The text output: the source of the settings, and a line for each check.
-fn is_told_in_words(machine: &Machine) {
-    is_healthy(machine);
+/// Checks the human-readable output, which has the source of the settings and a line for each check.
+fn check_text_output(machine: &Machine) {
+    until_healthy(machine);
     let text = machine.run(&[INSTALLED, "doctor"]);
     assert!(
         text.starts_with(
@@ -242,10 +244,10 @@ fn is_told_in_words(machine: &Machine) {
         machine,
         "stat -c '%n %Y %a' /etc/systemd/system/* /var/lib/corediscover /etc/machine-id /opt/bin",
     );
-    is_healthy(machine);
+    until_healthy(machine);
     let after = sh(
         machine,
         "stat -c '%n %Y %a' /etc/systemd/system/* /var/lib/corediscover /etc/machine-id /opt/bin",
     );
-    assert_eq!(before, after, "it changes nothing");
+    assert_eq!(before, after, "`doctor` must not modify any file");
 }

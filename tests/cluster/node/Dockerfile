@@ -1,10 +1,12 @@
-# A blank Debian machine in a container: systemd is process 1, with sshd, systemd-resolved, cloud-init, Docker and etcd.
+# A blank Debian machine in a container: systemd is PID 1, with sshd, systemd-resolved, cloud-init, Docker and
+# etcd.
 ARG BASE
 FROM $BASE
-# Where the storage driver is FUSE, each step compares all files of the image. So `build` gives the base most settings.
+# With a FUSE storage driver, every step compares all files of the image, so `build` puts most settings into
+# the base image.
 COPY . /tmp/node
-# Masked: units that would change the kernel's settings of the whole host, or wait for devices that a container has not.
-# etcd: only where a node is given a configuration of it. HAProxy: only as `corediscover proxy` runs it.
+# Mask units that would change the host's kernel settings or wait for devices that a container lacks.
+# etcd is enabled only on nodes that a test configures for it. HAProxy runs only under `corediscover proxy`.
 RUN cd /tmp/node && cp init /sbin/node-init && cp host-keys.service /etc/systemd/system && cp 50-node.cfg /etc/cloud/cloud.cfg.d \
  && systemctl mask systemd-sysctl.service systemd-modules-load.service systemd-firstboot.service systemd-timesyncd.service \
       systemd-udevd.service systemd-networkd-wait-online.service systemd-remount-fs.service getty.target console-getty.service \

@@ -1,4 +1,4 @@
-//! The rules that `doctor` prints for each firewall.
+//! Tests the rules that `doctor` prints for each firewall.
 
 use corediscover::model::doctor::cluster::{self, Disagreement};
 use corediscover::model::doctor::gossip_port::CutOff;
@@ -7,10 +7,10 @@ use corediscover::model::doctor::resolver::{self, Answer, ContainerLookup};
 use corediscover::model::resolved::firewall::Firewall;
 use corediscover::model::sync::Blocked;
 
-use super::{are_run, names, on_m1, told};
+use super::{assert_fixes_run, names, on_m1, told};
 
 #[test]
-fn commands_for_firewalls_know_directions_and_ip_versions() {
+fn firewall_fixes_match_the_direction_and_ip_version() {
     let cut_off = |blocked, firewall, others: &str| {
         let found = CutOff { node: "m1".to_owned(), blocked, text: "m1 is cut off".to_owned() };
         let told = told(vec![Disagreement::CutOff(found)]);
@@ -32,7 +32,7 @@ fn commands_for_firewalls_know_directions_and_ip_versions() {
     };
     let accept = "meta l4proto { tcp, udp } th dport 8301 accept";
     let (v4, v6) = ("10.0.0.0/24", "fd00::/64");
-    are_run([
+    assert_fixes_run([
         (
             cut_off(Blocked::Both, Firewall::Ufw, v4),
             "ufw <prepend> <allow> <from> <10.0.0.0/24> <to> <any> <port> <8301>\n\
@@ -64,7 +64,7 @@ fn commands_for_firewalls_know_directions_and_ip_versions() {
 }
 
 #[test]
-fn commands_for_firewalls_let_containers_ask_and_keep_strangers_from_docker() {
+fn firewall_fixes_allow_container_dns_and_block_dockers_api() {
     let silent = Answer::Silent("no answer".to_owned());
     let blocked = names().inside.map(|inside| ContainerLookup { answer: silent, ..inside });
     let open = |at: &str| {
@@ -72,7 +72,7 @@ fn commands_for_firewalls_let_containers_ask_and_keep_strangers_from_docker() {
         open_docker::judge(&open_docker::Facts { asked, settings: Vec::new(), sockets: Vec::new() })
     };
     let rule = "<-I> <INPUT> <-p> <tcp> <--dport> <2375> <!> <-i> <lo> <-j> <DROP>\n";
-    are_run([
+    assert_fixes_run([
         (
             resolver::judge(&resolver::Facts { inside: blocked, firewall: Firewall::Ufw, ..names() }),
             "ufw <allow> <in> <on> <docker0> <to> <169.254.53.1> <port> <53>\n\

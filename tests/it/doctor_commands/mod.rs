@@ -1,5 +1,6 @@
-//! The commands that `doctor` prints, run by a shell: each program gets its arguments as they were meant, whatever
-//! characters are in paths and names, with and without sudo. The programs are stand-ins that print their arguments.
+//! Runs the fixes that `doctor` prints in a shell, with and without sudo. Each program must receive the
+//! intended arguments, even if paths and names contain special characters. The programs are stubs that print
+//! their arguments.
 
 mod firewalls;
 mod settings;
@@ -22,7 +23,7 @@ use corediscover::model::names::ClusterId;
 use corediscover::model::resolved::firewall::Firewall;
 use corediscover::model::sync::Blocked;
 
-/// What a shell would change, run or cut off.
+/// A name with characters that a shell would split, execute or treat as a comment.
 const NAME: &str = "a b;$(reboot) # it's";
 const ID: &str = "0123456789abcdef0123456789abcdef";
 const AGENT: &str = "corediscover-agent.service";
@@ -44,27 +45,27 @@ const PROGRAMS: [&str; 16] = [
     "timedatectl",
     "ufw",
 ];
-const STAND_INS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/stand-ins");
+const STUBS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/stand-ins");
 
-/// Runs the line with nothing but the stand-ins on its PATH; returns what they print.
+/// Runs a command line with only the stubs on its `PATH`, and returns their output.
 fn run(folder: &Path, line: &str) -> String {
     let output = Command::new("/bin/sh").args(["-c", line]).env_clear().env("PATH", folder).output().unwrap();
     assert!(output.status.success() && output.stderr.is_empty(), "{line}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// A folder with the stand-ins.
-fn stand_ins() -> tempfile::TempDir {
+/// Creates a directory with the stubs.
+fn stubs() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     for program in PROGRAMS {
-        symlink(format!("{STAND_INS}/print-arguments"), folder.path().join(program)).unwrap();
+        symlink(format!("{STUBS}/print-arguments"), folder.path().join(program)).unwrap();
     }
-    symlink(format!("{STAND_INS}/sudo"), folder.path().join("sudo")).unwrap();
+    symlink(format!("{STUBS}/sudo"), folder.path().join("sudo")).unwrap();
     symlink("/bin/sh", folder.path().join("sh")).unwrap();
     folder
 }
 
-/// The printed command of the check's only finding, for root and for another user.
+/// Returns the fix for the check's only finding, as printed for root and for another user.
 #[track_caller]
 fn printed(check: Check) -> [String; 2] {
     let report = Report { settings: Vec::new(), checks: vec![check], notes: Vec::new() };
@@ -74,10 +75,11 @@ fn printed(check: Check) -> [String; 2] {
     })
 }
 
-/// Asserts what the programs get from the printed command of each check's only finding, as root and as another user.
+/// Runs the fix for each check's only finding, both with and without sudo, and asserts the arguments that the
+/// programs receive.
 #[track_caller]
-fn are_run<const COUNT: usize>(rows: [(Check, String); COUNT]) {
-    let folder = stand_ins();
+fn assert_fixes_run<const COUNT: usize>(rows: [(Check, String); COUNT]) {
+    let folder = stubs();
     for (check, want) in rows {
         for fix in printed(check) {
             assert_eq!(run(folder.path(), &fix), want, "{fix}");
@@ -104,7 +106,7 @@ fn socket(mode: u32) -> docker::Socket {
     docker::Socket { path: format!("/{NAME}"), mode, group: "docker".to_owned(), podman: false }
 }
 
-/// A machine on which all names are found, without the unit that configures the resolver.
+/// Facts for a machine on which all names resolve, but which lacks the resolver unit.
 fn names() -> resolver::Facts {
     let server = "169.254.53.1".parse().unwrap();
     let inside = ContainerLookup { container: "web".to_owned(), server, answer: Answer::Found, behind: None };
@@ -130,7 +132,7 @@ fn names() -> resolver::Facts {
 }
 
 #[test]
-fn programs_get_the_arguments_that_doctor_means() {
+fn fixes_pass_special_characters_to_programs_unchanged() {
     let file =
         files::Entry { path: format!("/{NAME}"), purpose: files::Purpose::State, mode: 0o602, folder: false };
     let address = [127, 0, 0, 1].into();
@@ -172,7 +174,7 @@ fn programs_get_the_arguments_that_doctor_means() {
     let broken = format!("Id={AGENT}\nLoadState=bad-setting\nFragmentPath=/u\n");
     let broken = units::Facts { units: units::read(&broken), ..units::Facts::default() };
     let no_docker = docker::Facts { host: "unix:///none".to_owned(), installed: false, ..docker_facts() };
-    are_run([
+    assert_fixes_run([
         (files::judge(&[file], &[]), format!("chmod <o-w> </{NAME}>\n")),
         (
             ports::judge(&[needed], &[listener], false),
@@ -220,13 +222,13 @@ fn programs_get_the_arguments_that_doctor_means() {
     ]);
 }
 
-/// What an agent says about its cluster that has these problems.
+/// Builds an agent's report of a cluster with these problems.
 fn told(disagreements: Vec<Disagreement>) -> AgentView {
     let peers = Vec::new();
     AgentView { disagreements, voters: 1, cluster: None, peers, heard_millis_ago: Some(0) }
 }
 
-/// The machine `m1`, whose agent says this, and the network of the others.
+/// Facts for the machine `m1`, given its agent's report. `others` is the network of the other machines.
 fn on_m1(told: Result<AgentView, AgentUnavailable>, firewall: Firewall, others: &str) -> cluster::Facts {
     cluster::Facts {
         agent: "http://127.0.0.1:8500".to_owned(),
@@ -237,18 +239,18 @@ fn on_m1(told: Result<AgentView, AgentUnavailable>, firewall: Firewall, others: 
     }
 }
 
-/// The check of a cluster on the machine `m1`, whose agent says this.
+/// Runs the cluster check for the machine `m1`, given its agent's report.
 fn judged(told: Result<AgentView, AgentUnavailable>, firewall: Firewall) -> Check {
     cluster::judge(&on_m1(told, firewall, "10.0.0.0/24"))
 }
 
-/// The check of a cluster with this problem.
+/// Runs the cluster check for a cluster with this problem.
 fn with(problem: Disagreement, firewall: Firewall) -> Check {
     judged(Ok(told(vec![problem])), firewall)
 }
 
 #[test]
-fn commands_for_the_cluster_run_with_their_comments() {
+fn cluster_fixes_run_despite_their_trailing_comments() {
     let plain = |problem| with(problem, Firewall::Iptables);
     let voter = Disagreement::Voter { address: "10.0.0.2:8300".to_owned(), name: Some("m2".to_owned()) };
     // The agent has no unit here, so no command can move the machine.
@@ -262,7 +264,7 @@ fn commands_for_the_cluster_run_with_their_comments() {
         encrypt: None,
     };
     let late = AgentView { heard_millis_ago: Some(3_600_000), ..told(Vec::new()) };
-    are_run([
+    assert_fixes_run([
         (plain(voter), systemctl("<start>")),
         (plain(Disagreement::NoLeader), systemctl("<restart>")),
         (plain(Disagreement::Clusters(2)), systemctl("<restart>")),
@@ -275,13 +277,16 @@ fn commands_for_the_cluster_run_with_their_comments() {
         ),
         (plain(Disagreement::WaitsForAcls), "corediscover <acl> <bootstrap>\n".to_owned()),
         (plain(Disagreement::OtherCluster(larger)), systemctl("<cat>")),
-        (judged(Err(Untold::Silent("it hangs".to_owned())), Firewall::Iptables), systemctl("<restart>")),
+        (
+            judged(Err(AgentUnavailable::Silent("it hangs".to_owned())), Firewall::Iptables),
+            systemctl("<restart>"),
+        ),
         (judged(Ok(late), Firewall::Iptables), systemctl("<restart>")),
     ]);
 }
 
 #[test]
-fn commands_for_each_firewall_open_the_port_of_gossip() {
+fn fixes_open_the_gossip_port_in_each_firewall() {
     let cut_off = |node: &str| {
         let (node, text) = (node.to_owned(), format!("{node} is cut off"));
         Disagreement::CutOff(CutOff { node, blocked: Blocked::Incoming, text })
@@ -291,7 +296,7 @@ fn commands_for_each_firewall_open_the_port_of_gossip() {
     let rule = |protocol: &str| {
         format!("iptables <-I> <INPUT> <-s> <10.0.0.0/24> <-p> <{protocol}> <--dport> <8301> <-j> <ACCEPT>\n")
     };
-    are_run([
+    assert_fixes_run([
         (with(cut_off("m2"), Firewall::Iptables), "corediscover <doctor>\n".to_owned()),
         (
             with(cut_off("m1"), Firewall::Ufw),
@@ -307,7 +312,7 @@ fn commands_for_each_firewall_open_the_port_of_gossip() {
 }
 
 #[test]
-fn commands_for_etcd_name_its_unit_and_each_endpoint() {
+fn etcd_fixes_name_the_unit_and_each_endpoint() {
     let endpoint = |address: &str, version: Result<&str, &str>| etcd::Endpoint {
         url: format!("http://{address}:2379"),
         version: version.map(str::to_owned).map_err(str::to_owned),
@@ -337,7 +342,7 @@ fn commands_for_etcd_name_its_unit_and_each_endpoint() {
         prefix: "/p".to_owned(),
         remove: "etcdctl del".to_owned(),
     };
-    are_run([
+    assert_fixes_run([
         (
             etcd::judge(&facts(down("10.0.0.1"), Some("etcd2.service"))),
             "systemctl <restart> <etcd2.service>\n".to_owned(),

@@ -1,4 +1,4 @@
-//! Printed commands that write settings of this machine, or free what the agent needs.
+//! Tests the fixes that write this machine's settings or free a port that the agent needs.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -9,14 +9,15 @@ use corediscover::model::doctor::missing_units::UnitSettings;
 use corediscover::model::doctor::resolver::Answer;
 use corediscover::model::doctor::{Check, address, docker, ports, resolver, units};
 
-use super::{AGENT, are_run, docker_facts, names, printed, run, socket, stand_ins, systemctl};
+use super::{AGENT, assert_fixes_run, docker_facts, names, printed, run, socket, stubs, systemctl};
 
-/// As [`are_run`], for a command that writes to `/etc`, which is a folder of the test here. The programs that read and write
-/// files are the system's. `before` and `after` are files below `/etc` with their texts.
+/// Like [`assert_fixes_run`], for a fix that writes to `/etc`, which is redirected to a temporary directory.
+/// `grep`, `mkdir` and `sed` are the real programs. `before` and `after` are each a path under `/etc` and its
+/// content.
 #[track_caller]
-fn is_written(check: Check, before: (&str, &str), after: (&str, &str), want: &str) {
+fn assert_fix_writes(check: Check, before: (&str, &str), after: (&str, &str), want: &str) {
     for fix in printed(check) {
-        let folder = stand_ins();
+        let folder = stubs();
         for program in ["grep", "mkdir", "sed"] {
             symlink(format!("/usr/bin/{program}"), folder.path().join(program)).unwrap();
         }
@@ -31,8 +32,8 @@ fn is_written(check: Check, before: (&str, &str), after: (&str, &str), want: &st
 }
 
 #[test]
-fn commands_that_write_settings_write_what_the_programs_read() {
-    is_written(
+fn fixes_write_the_expected_configuration_files() {
+    assert_fix_writes(
         resolver::judge(&resolver::Facts { runs: false, installed: false, unit: true, ..names() }),
         ("resolv.conf", "nameserver 10.0.2.3\n"),
         ("systemd/resolved.conf.d/50-kept.conf", "[Resolve]\nDNS=10.0.2.3\n"),
@@ -41,7 +42,7 @@ fn commands_that_write_settings_write_what_the_programs_read() {
     );
 
     let podman = docker::Socket { podman: true, ..socket(0o660) };
-    is_written(
+    assert_fix_writes(
         docker::judge(&docker::Facts { socket: Some(podman), has_group: false, ..docker_facts() }),
         ("group", ""),
         (
@@ -60,7 +61,7 @@ fn commands_that_write_settings_write_what_the_programs_read() {
     };
     let gone = [10, 9, 0, 1].into();
     let unit = format!("systemd/system/{AGENT}");
-    is_written(
+    assert_fix_writes(
         address::judge(&address::Facts {
             advertise: address::Advertise::Fixed(gone),
             advertised: Ok(gone),
@@ -75,7 +76,7 @@ fn commands_that_write_settings_write_what_the_programs_read() {
 }
 
 #[test]
-fn commands_without_units_and_for_a_containers_port_are_run() {
+fn fixes_for_missing_units_and_container_ports_run() {
     let silent = Answer::Silent("no answer".to_owned());
     let (protocol, address, port) = (ports::Protocol::Tcp, [127, 0, 0, 1].into(), 8500);
     let proxy = ports::Holder { pid: 1, name: "docker-proxy".to_owned(), program: None, unit: None };
@@ -87,14 +88,14 @@ fn commands_without_units_and_for_a_containers_port_are_run() {
         meet: vec![("--etcd", "http://10.0.0.1:2379".to_owned())],
         ..UnitSettings::default()
     };
-    are_run([
+    assert_fixes_run([
         (
             resolver::judge(&resolver::Facts { for_containers: Some(silent), ..names() }),
             "corediscover <resolved> <apply> <--docker>\n".to_owned(),
         ),
         (
             ports::judge(&[needed], &[listener], false),
-            // What the inner command prints is given to the outer one.
+            // The output of the command substitution becomes arguments of the outer command.
             "docker <stop> <docker> <<ps>> <<-q>> <<--filter>> <<publish=8500>>\n".to_owned(),
         ),
         (

@@ -1,4 +1,4 @@
-//! `fleet down` takes machines away.
+//! Tests `fleet down`, which removes machines from a cluster.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -7,7 +7,7 @@ use super::machine::PATIENCE;
 use super::up::Site;
 use crate::support::{corediscover, eventually, said};
 
-/// What may be left of corediscover on a machine.
+/// Paths that corediscover creates on a machine and `fleet down` must remove.
 const TRACES: [&str; 5] = [
     "opt/bin/corediscover",
     "system/corediscover-agent.service",
@@ -17,25 +17,25 @@ const TRACES: [&str; 5] = [
 ];
 
 #[test]
-fn machines_leave_without_a_trace_and_can_come_back() {
+fn removed_machines_keep_no_files_and_can_rejoin() {
     let site = Site::new(3);
     let (code, stdout, stderr) = site.up(3, &[]);
     assert_eq!(code, 0, "{stdout}{stderr}");
     let (code, stdout, stderr) = site.fleet(&["--accept-new", "down"], &[2]);
-    assert_eq!((code, stdout.as_str()), (0, "Took 10.77.0.3 away\n"), "{stderr}");
+    assert_eq!((code, stdout.as_str()), (0, "Removed 10.77.0.3\n"), "{stderr}");
     assert!(stderr.contains("10.77.0.3: left the cluster\n"), "{stderr}");
     let left = |number: usize| TRACES.iter().filter(|path| site.machines[number].path(path).exists()).count();
     assert_eq!((left(0), left(2)), (5, 0));
-    eventually(PATIENCE, "the others go on without it", || {
+    eventually(PATIENCE, "two voters remain", || {
         (site.status(0)["voters"].as_array()?.len() == 2).then_some(())
     });
-    // It comes back as a new machine.
+    // The machine rejoins as a new member.
     let (code, stdout, stderr) = site.up(3, &[]);
     assert_eq!(code, 0, "{stdout}{stderr}{}", site.machines[2].read("lib/agent.log"));
     let (code, stdout, stderr) = site.fleet(&["--accept-new", "down"], &[0, 1, 2]);
     assert_eq!((code, stdout.lines().count()), (0, 3), "{stdout}{stderr}");
     assert_eq!([0, 1, 2].map(left), [0; 3]);
-    // Once more changes nothing.
+    // Repeating the command changes nothing.
     let (code, _, stderr) = site.fleet(&["--accept-new", "down"], &[0]);
     assert_eq!(code, 0, "{stderr}");
 }
@@ -76,7 +76,7 @@ fn purging_all_machines_saves_a_snapshot_first() {
 }
 
 #[test]
-fn a_server_that_is_named_in_a_configuration_file_gets_its_snapshot() {
+fn purge_snapshots_a_server_with_a_custom_node_name() {
     let site = Site::new(1);
     let (code, stdout, stderr) = site.up(1, &[]);
     assert_eq!(code, 0, "{stdout}{stderr}");
@@ -87,8 +87,8 @@ fn a_server_that_is_named_in_a_configuration_file_gets_its_snapshot() {
                 -config-file /var/lib/name.json -data-dir /var/lib/corediscover\n";
     site.machines[0].put("system/corediscover-agent.service", unit, 0o644);
     site.ssh(0, &["systemctl", "start", "corediscover-agent.service"]);
-    eventually(PATIENCE, "the agent takes writes", || {
-        (site.types_on(0, "/opt/bin/corediscover kv put precious value").0 == 0).then_some(())
+    eventually(PATIENCE, "the agent accepts writes", || {
+        (site.run_shell_on(0, "/opt/bin/corediscover kv put precious value").0 == 0).then_some(())
     });
     assert_eq!(site.status(0)["node"], "one");
     let directory = tempfile::tempdir().unwrap();
@@ -97,7 +97,7 @@ fn a_server_that_is_named_in_a_configuration_file_gets_its_snapshot() {
 }
 
 #[test]
-fn the_last_copy_is_only_purged_without_a_snapshot_on_request() {
+fn purging_the_last_copy_needs_a_snapshot_or_an_explicit_flag() {
     let site = Site::new(1);
     let (code, stdout, stderr) = site.up(1, &[]);
     assert_eq!(code, 0, "{stdout}{stderr}");
@@ -117,7 +117,7 @@ fn the_last_copy_is_only_purged_without_a_snapshot_on_request() {
     site.ssh(0, &["systemctl", "restart", "corediscover-agent.service"]);
     eventually(PATIENCE, "the management token works", || {
         let save = "CONSUL_HTTP_TOKEN=secret /opt/bin/corediscover snapshot save /var/lib/test.snap";
-        (site.types_on(0, save).0 == 0).then_some(())
+        (site.run_shell_on(0, save).0 == 0).then_some(())
     });
     is_refused("--token-file");
     // With the token the snapshot is fetched, and only the directory is wrong.

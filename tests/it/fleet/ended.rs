@@ -1,16 +1,16 @@
-//! Remote programs that end by a signal, or whose connection ends first.
+//! Remote commands that are killed by a signal or lose their connection.
 
 use std::process::Stdio;
 
 use super::machine::{Machine, PATIENCE, User};
 use crate::support::{Running, eventually};
 
-/// The message if the exit code is unknown.
+/// The error message for an unknown exit code.
 const LOST: &str = "the connection ended before the command's exit code arrived\n";
 
-fn met() -> (User, Machine, String) {
+fn setup() -> (User, Machine, String) {
     let user = User::new();
-    let machine = Machine::new("host-1").let_in(&user.key());
+    let machine = Machine::new("host-1").authorize(&user.key());
     machine.configure("LogLevel DEBUG2");
     let machine = machine.start();
     let name = machine.address.to_string();
@@ -18,8 +18,8 @@ fn met() -> (User, Machine, String) {
 }
 
 #[test]
-fn a_command_that_ends_its_own_connection_has_exit_code_255() {
-    let (user, machine, name) = met();
+fn command_that_kills_its_own_connection_exits_with_255() {
+    let (user, machine, name) = setup();
     // The parent process is the sshd process of this connection.
     let (code, stdout, stderr) =
         user.on(&[&machine], &["ssh", &name, "sh", "-c", "echo begun; kill -9 $PPID; sleep 1000"]);
@@ -32,27 +32,27 @@ fn a_command_that_ends_its_own_connection_has_exit_code_255() {
 
 #[test]
 fn a_connection_lost_before_the_exit_code_is_an_error() {
-    let (user, machine, name) = met();
+    let (user, machine, name) = setup();
     let script = "exec >&- 2>&-; until [ -e /opt/end ]; do sleep 0.1; done; kill -9 $PPID";
     let output = user.home.path().join("output");
     let mut command =
-        user.command(&["--accept-new", "--machines", &machine.spoken(), "ssh", &name, "sh", "-c", script]);
+        user.command(&["--accept-new", "--machines", &machine.target(), "ssh", &name, "sh", "-c", script]);
     command.stderr(std::fs::File::create(&output).unwrap()).stdout(Stdio::null());
     let mut process = Running::start("fleet ssh", &mut command);
     // The first connection reads the machine's state.
-    eventually(PATIENCE, "sshd says that there is no more output", || {
+    eventually(PATIENCE, "sshd sends EOF", || {
         (machine.sshd_log().matches("send eof").count() > 1).then_some(())
     });
     machine.put("opt/end", "", 0o644);
     assert_eq!(process.exit_code(PATIENCE), Some(255));
-    let told = std::fs::read_to_string(output).unwrap();
-    assert!(told.contains(LOST), "{told}");
+    let stderr = std::fs::read_to_string(output).unwrap();
+    assert!(stderr.contains(LOST), "{stderr}");
 }
 
 #[test]
-fn a_command_ended_by_a_signal_has_the_shells_exit_code() {
-    let (user, machine, name) = met();
-    // sshd does not name the last one.
+fn command_killed_by_a_signal_exits_with_128_plus_its_number() {
+    let (user, machine, name) = setup();
+    // sshd does not report the name of SIGVTALRM, so its exit code is unknown.
     for (signal, want) in [("KILL", 137), ("TERM", 143), ("VTALRM", 255)] {
         let script = format!("kill -{signal} $$");
         let (code, _, stderr) = user.on(&[&machine], &["ssh", &name, "sh", "-c", &script]);
@@ -63,7 +63,7 @@ fn a_command_ended_by_a_signal_has_the_shells_exit_code() {
 #[test]
 fn a_unit_start_with_unknown_result_is_not_reported_as_started() {
     let user = User::new();
-    let machine = Machine::new("host-1").let_in(&user.key());
+    let machine = Machine::new("host-1").authorize(&user.key());
     machine.put("systemctl", "#!/bin/sh\nkill -9 $PPID\n", 0o755);
     let machine = machine.start();
     let file = user.home.path().join("hello.service");

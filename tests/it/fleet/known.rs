@@ -1,4 +1,4 @@
-//! Host keys: known, unknown, hashed, changed, and of several kinds.
+//! Host key verification: known, unknown, hashed and changed keys, and hosts with several key types.
 
 use std::fs;
 use std::process::Command;
@@ -7,35 +7,36 @@ use super::machine::{Machine, User};
 use crate::support::etc::Etc;
 use crate::support::{bare_command, said};
 
-fn met() -> (User, Machine) {
+fn setup() -> (User, Machine) {
     let user = User::new();
-    let machine = Machine::new("host-1").let_in(&user.key()).start();
-    user.fine(&[&machine], &["list-machines"]);
+    let machine = Machine::new("host-1").authorize(&user.key()).start();
+    user.run_ok(&[&machine], &["list-machines"]);
     (user, machine)
 }
 
 #[test]
-fn an_unknown_host_is_refused_with_a_working_command_to_add_it() {
+fn unknown_host_is_rejected_with_a_working_command_to_add_it() {
     let user = User::new();
-    let machine = Machine::new("host-1").let_in(&user.key()).start();
-    let spoken = machine.spoken();
-    let ask = || user.fleet(&["--machines", &spoken, "list-machines"]);
+    let machine = Machine::new("host-1").authorize(&user.key()).start();
+    let target = machine.target();
+    let ask = || user.fleet(&["--machines", &target, "list-machines"]);
     let (code, stdout, stderr) = ask();
     assert_eq!((code, stdout.as_str()), (1, "MACHINE\tIP\tMETADATA\n"), "{stderr}");
     let print = Command::new("ssh-keygen").arg("-lf").arg(machine.path("host_ed25519.pub")).output().unwrap();
     let print = String::from_utf8(print.stdout).unwrap().split(' ').nth(1).unwrap().to_owned();
     assert!(stderr.contains(&format!("is not known: ssh-ed25519 {print}\n")), "{stderr}");
     assert!(!user.known_hosts().exists());
-    let advised = stderr.split('`').find(|part| part.starts_with("echo ")).expect("a command is advised");
+    let advised =
+        stderr.split('`').find(|part| part.starts_with("echo ")).expect("the hint suggests a command");
     assert!(bare_command("sh").args(["-c", advised]).status().unwrap().success(), "{advised}");
     let (code, _, stderr) = ask();
     assert_eq!(code, 0, "{stderr}");
 }
 
 #[test]
-fn accept_new_adds_unknown_hosts_but_refuses_changed_keys() {
-    let (user, mut machine) = met();
-    user.fine(&[&machine], &["list-machines"]);
+fn accept_new_adds_unknown_hosts_but_rejects_changed_keys() {
+    let (user, mut machine) = setup();
+    user.run_ok(&[&machine], &["list-machines"]);
     let known = fs::read_to_string(user.known_hosts()).unwrap();
     let name = format!("[{}]:2222 ssh-ed25519 ", machine.address.ip());
     assert!(known.starts_with(&name) && known.lines().count() == 1, "{known}");
@@ -47,26 +48,28 @@ fn accept_new_adds_unknown_hosts_but_refuses_changed_keys() {
     assert!(stderr.contains("HAS CHANGED") && stderr.contains("line 1 of "), "{stderr}");
     assert_eq!(fs::read_to_string(user.known_hosts()).unwrap(), known);
     // The suggested command removes the old key.
-    let advised =
-        stderr.split('`').find(|part| part.starts_with("ssh-keygen -R")).expect("a command is advised");
+    let advised = stderr
+        .split('`')
+        .find(|part| part.starts_with("ssh-keygen -R"))
+        .expect("the hint suggests a command");
     assert!(bare_command("sh").args(["-c", advised]).output().unwrap().status.success(), "{advised}");
-    user.fine(&[&machine], &["list-machines"]);
+    user.run_ok(&[&machine], &["list-machines"]);
 }
 
 #[test]
 fn hashed_host_names_are_supported() {
-    let (user, machine) = met();
+    let (user, machine) = setup();
     let hashed = Command::new("ssh-keygen").arg("-H").arg("-f").arg(user.known_hosts()).output().unwrap();
     assert!(hashed.status.success());
     assert!(fs::read_to_string(user.known_hosts()).unwrap().starts_with("|1|"));
-    let (code, _, stderr) = user.fleet(&["--machines", &machine.spoken(), "list-machines"]);
+    let (code, _, stderr) = user.fleet(&["--machines", &machine.target(), "list-machines"]);
     assert_eq!(code, 0, "{stderr}");
 }
 
 #[test]
-fn of_several_host_keys_the_known_one_is_requested() {
+fn prefers_the_host_key_type_that_is_in_known_hosts() {
     let user = User::new();
-    let machine = Machine::new("host-1").let_in(&user.key());
+    let machine = Machine::new("host-1").authorize(&user.key());
     machine.new_host_key("rsa");
     machine.configure("");
     let machine = machine.start();
@@ -76,14 +79,14 @@ fn of_several_host_keys_the_known_one_is_requested() {
     corediscover::host::files::write_atomic(&file, line.as_bytes(), 0o600).unwrap();
     let file = file.display().to_string();
     let (code, _, stderr) =
-        user.fleet(&["--known-hosts", &file, "--machines", &machine.spoken(), "list-machines"]);
+        user.fleet(&["--known-hosts", &file, "--machines", &machine.target(), "list-machines"]);
     assert_eq!(code, 0, "{stderr}");
 }
 
 #[test]
-fn a_machine_is_reached_and_remembered_by_its_host_name() {
+fn connects_by_host_name_and_records_it_in_known_hosts() {
     let user = User::new();
-    let machine = Machine::new("host-1").let_in(&user.key()).start();
+    let machine = Machine::new("host-1").authorize(&user.key()).start();
     let etc = Etc::new();
     etc.write("hosts", &format!("{} host-1\n", machine.address.ip()));
     let mut command = etc.command();

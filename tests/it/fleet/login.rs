@@ -8,7 +8,7 @@ use super::machine::{Machine, PATIENCE, User, key};
 use super::terminal::at_prompt;
 use crate::support::{Running, bare_command, eventually, said};
 
-/// An ssh-agent with some keys.
+/// A running ssh-agent.
 struct Agent {
     _process: Running,
     folder: tempfile::TempDir,
@@ -20,7 +20,7 @@ impl Agent {
         let mut command = bare_command("ssh-agent");
         command.arg("-D").arg("-a").arg(folder.path().join("socket")).stdout(Stdio::null());
         let agent = Self { _process: Running::start("ssh-agent", &mut command), folder };
-        eventually(PATIENCE, "the agent listens", || agent.socket().exists().then_some(()));
+        eventually(PATIENCE, "ssh-agent listens", || agent.socket().exists().then_some(()));
         agent
     }
 
@@ -39,39 +39,39 @@ impl Agent {
 #[test]
 fn a_key_in_the_ssh_agent_needs_no_file() {
     let (user, other) = (User::without_key(), User::new());
-    let machine = Machine::new("host-1").let_in(&other.key()).start();
+    let machine = Machine::new("host-1").authorize(&other.key()).start();
     let agent = Agent::new();
     agent.add(&other.key());
-    let spoken = machine.spoken();
-    let words = ["--accept-new", "--machines", &spoken, "list-machines"];
+    let target = machine.target();
+    let words = ["--accept-new", "--machines", &target, "list-machines"];
     let (code, _, stderr) = user.fleet(&words);
     assert_eq!(code, 1);
     assert!(stderr.contains("there is no key to log in with") && stderr.contains("ssh-copy-id"), "{stderr}");
     let (code, _, stderr) =
         said(&user.command(&words).env("SSH_AUTH_SOCK", agent.socket()).output().unwrap());
     assert_eq!(code, 0, "{stderr}");
-    // The address of a stopped ssh-agent may still be set.
+    // `SSH_AUTH_SOCK` may still point to an ssh-agent that has exited.
     let (code, _, stderr) = said(&other.command(&words).env("SSH_AUTH_SOCK", "/nowhere").output().unwrap());
     assert_eq!(code, 0, "{stderr}");
 }
 
 #[test]
-fn common_kinds_of_keys_work_and_refused_keys_are_named() {
+fn common_key_types_work_and_rejected_keys_are_listed() {
     for kind in ["ecdsa", "rsa"] {
         let user = User::without_key();
         let path = user.home.path().join(format!(".ssh/id_{kind}"));
         key(&path, kind, "");
-        let machine = Machine::new("host-1").let_in(&path).start();
-        user.fine(&[&machine], &["list-machines"]);
+        let machine = Machine::new("host-1").authorize(&path).start();
+        user.run_ok(&[&machine], &["list-machines"]);
     }
     let (user, other) = (User::new(), User::new());
-    let machine = Machine::new("host-1").let_in(&other.key()).start();
+    let machine = Machine::new("host-1").authorize(&other.key()).start();
     let (code, _, stderr) = user.on(&[&machine], &["list-machines"]);
     assert_eq!(code, 1);
     let tried = format!("the machine accepts none of these keys for root: {}\n", user.key().display());
     assert!(stderr.contains(&tried) && stderr.contains("hint: check the user (--user)"), "{stderr}");
     let named = other.key().display().to_string();
-    user.fine(&[&machine], &["--identity", &named, "list-machines"]);
+    user.run_ok(&[&machine], &["--identity", &named, "list-machines"]);
     let public = format!("{named}.pub");
     let (code, _, stderr) = user.on(&[&machine], &["--identity", &public, "list-machines"]);
     assert!(code == 1 && stderr.contains("is not a private key"), "{stderr}");
@@ -80,13 +80,14 @@ fn common_kinds_of_keys_work_and_refused_keys_are_named() {
 }
 
 #[test]
-fn a_passphrase_is_asked_for_once_for_all_machines() {
+fn prompts_for_a_passphrase_once_for_all_machines() {
     let user = User::without_key();
     key(&user.key(), "ed25519", "a long secret");
-    let machines = [1, 2].map(|number| Machine::new(&format!("host-{number}")).let_in(&user.key()).start());
-    let list = format!("{},{}", machines[0].spoken(), machines[1].spoken());
+    let machines =
+        [1, 2].map(|number| Machine::new(&format!("host-{number}")).authorize(&user.key()).start());
+    let list = format!("{},{}", machines[0].target(), machines[1].target());
     let words = ["--accept-new", "--machines", &list, "list-machines", "--no-legend"];
-    // Without a terminal the passphrase cannot be asked for.
+    // Without a terminal, `fleet` cannot prompt for the passphrase.
     let mut alone = Command::new("setsid");
     alone.arg("--wait").arg(crate::support::binary()).env_clear().arg("fleet").args(words);
     let alone = alone.env("HOME", user.home.path()).stdin(Stdio::null()).output().unwrap();
@@ -106,9 +107,9 @@ fn a_passphrase_is_asked_for_once_for_all_machines() {
 }
 
 #[test]
-fn reaching_sshds_limit_of_attempts_is_reported_as_such() {
+fn reports_when_sshds_limit_of_attempts_is_reached() {
     let (user, owner) = (User::without_key(), User::new());
-    let machine = Machine::new("host-1").let_in(&owner.key());
+    let machine = Machine::new("host-1").authorize(&owner.key());
     machine.configure("MaxAuthTries 2");
     let machine = machine.start();
     let agent = Agent::new();
@@ -119,9 +120,9 @@ fn reaching_sshds_limit_of_attempts_is_reported_as_such() {
         agent.add(path);
     }
     agent.add(&owner.key());
-    let spoken = machine.spoken();
+    let target = machine.target();
     let ask = |more: &[&str]| {
-        let words = [&["--accept-new", "--machines", &spoken], more, &["list-machines"]].concat();
+        let words = [&["--accept-new", "--machines", &target], more, &["list-machines"]].concat();
         said(&user.command(&words).env("SSH_AUTH_SOCK", agent.socket()).output().unwrap())
     };
     let (code, _, stderr) = ask(&[]);
@@ -141,15 +142,15 @@ fn reaching_sshds_limit_of_attempts_is_reported_as_such() {
 #[test]
 fn keys_beyond_sshds_default_limit_are_reported_as_untried() {
     let (user, owner) = (User::without_key(), User::new());
-    let machine = Machine::new("host-1").let_in(&owner.key()).start();
+    let machine = Machine::new("host-1").authorize(&owner.key()).start();
     let agent = Agent::new();
     for number in 0..7 {
         let path = user.home.path().join(format!("other-{number}"));
         key(&path, "ed25519", "");
         agent.add(&path);
     }
-    let spoken = machine.spoken();
-    let words = ["--accept-new", "--machines", &spoken, "list-machines"];
+    let target = machine.target();
+    let words = ["--accept-new", "--machines", &target, "list-machines"];
     let (code, _, stderr) =
         said(&user.command(&words).env("SSH_AUTH_SOCK", agent.socket()).output().unwrap());
     assert_eq!((code, stderr.matches("a test (agent)").count()), (1, 5), "{stderr}");
@@ -160,27 +161,27 @@ fn keys_beyond_sshds_default_limit_are_reported_as_untried() {
 }
 
 #[test]
-fn a_machine_that_only_accepts_passwords_is_reported_as_such() {
+fn reports_a_machine_that_only_accepts_passwords() {
     let user = User::new();
-    let machine = Machine::new("host-1").let_in(&user.key());
+    let machine = Machine::new("host-1").authorize(&user.key());
     machine.configure("PubkeyAuthentication no\nPasswordAuthentication yes");
     let machine = machine.start();
     let (code, _, stderr) = user.on(&[&machine], &["list-machines"]);
     assert_eq!(code, 1);
-    assert!(stderr.contains("root cannot log in with a key there, only by"), "{stderr}");
+    assert!(stderr.contains("root cannot log in with a key; the machine allows only"), "{stderr}");
 }
 
 #[test]
-fn after_an_encrypted_key_without_passphrase_the_next_key_is_tried() {
+fn tries_the_next_key_when_a_passphrase_is_unavailable() {
     let user = User::without_key();
     key(&user.key(), "ed25519", "a long secret");
     let second = user.home.path().join(".ssh/id_rsa");
     key(&second, "rsa", "");
-    let machine = Machine::new("host-1").let_in(&second).start();
-    let spoken = machine.spoken();
+    let machine = Machine::new("host-1").authorize(&second).start();
+    let target = machine.target();
     let mut alone = Command::new("setsid");
     alone.arg("--wait").arg(crate::support::binary()).env_clear();
-    alone.args(["fleet", "--user", "root", "--accept-new", "--machines", &spoken, "list-machines"]);
+    alone.args(["fleet", "--user", "root", "--accept-new", "--machines", &target, "list-machines"]);
     let alone = alone.env("HOME", user.home.path()).stdin(Stdio::null()).output().unwrap();
     let (code, _, stderr) = said(&alone);
     assert_eq!(code, 0, "{stderr}");

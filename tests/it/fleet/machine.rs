@@ -1,4 +1,4 @@
-//! A machine to log in to: a real sshd with its own keys, mounts, processes and host name in namespaces.
+//! A simulated SSH target: a real sshd with its own keys, running in separate mount, PID and UTS namespaces.
 //!
 //! systemctl and journalctl are small mocks that record their calls; the cluster tests use the real ones.
 
@@ -11,14 +11,15 @@ use std::time::Duration;
 
 use crate::support::{Running, bare_command, corediscover, eventually, loopback, said, shell};
 
-/// Timeout on a busy machine.
+/// Timeout that is long enough for a busy host.
 pub(super) const PATIENCE: Duration = Duration::from_mins(2);
 /// sshd must be started with its full path.
 const SSHD: &str = "/usr/sbin/sshd";
-/// Parent of the machines' folders. sshd ignores keys below a folder that others may write to, such as /tmp.
+/// Parent of the machines' directories. sshd ignores keys under a world-writable directory such as /tmp.
 const ROOT: &str = "/srv";
 
-/// Sets up the machine in the folder $1 with the host name $2 and the commands in its file `more`, then becomes sshd.
+/// Script that sets up a machine in the directory `$1` with the host name `$2`, sources its optional `more`
+/// file, and executes sshd.
 const INIT: &str = r#"set -e
 mount --make-rprivate /
 hostname "$2"
@@ -30,7 +31,7 @@ mount --bind "$1/lib" /var/lib
 mount --bind "$1/opt" /opt
 mount --bind "$1/systemctl" /usr/bin/systemctl
 mount --bind "$1/journalctl" /usr/bin/journalctl
-# What the shell of the tests' user does at its start does not belong to this machine. There is no HOME here, and so no `~`.
+# Hide the test user's shell startup file from this machine. HOME is unset here, so `~` cannot be used.
 bashrc=$(getent passwd 0 | cut -d: -f6)/.bashrc
 if [ -e "$bashrc" ]; then mount --bind /dev/null "$bashrc"; fi
 mount -t tmpfs none /run
@@ -40,7 +41,7 @@ if [ -e "$1/more" ]; then . "$1/more"; fi
 exec /usr/sbin/sshd -D -e -f "$1/sshd_config"
 "#;
 
-/// Mock of systemctl: records calls and the states of units. It only really starts agents.
+/// Mock of systemctl that records calls and unit states. Only agents are really started.
 const SYSTEMCTL: &str = r#"#!/bin/sh
 echo "$*" >>/var/lib/systemctl.log
 mkdir -p /var/lib/state
@@ -99,7 +100,7 @@ case $verb in
         # As for a unit with DynamicUser and StateDirectory.
         mkdir -p /var/lib/private/corediscover
         ln -sfn private/corediscover /var/lib/corediscover
-        # As for a unit with RuntimeDirectory, before whose start root copies files.
+        # As for a unit with RuntimeDirectory, into which root copies files before the unit starts.
         mkdir -p -m 0700 /run/corediscover-etcd
         sed -n 's/^ExecStartPre=+//p' "$file" | sh
         line=$(sed -n '/^ExecStart=/,/[^\\]$/p' "$file" | sed 's/^ExecStart=//; s/\\$//' | tr '\n' ' ')
@@ -139,7 +140,8 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    /// Creates a machine with its own loopback address, at a port above 1024, as lower ones belong to the host.
+    /// Creates a machine with its own loopback address. It uses a port above 1024, because lower ports belong
+    /// to the host.
     pub(super) fn new(name: &str) -> Self {
         Self::at(name, (loopback(), 2222).into(), Vec::new())
     }
@@ -147,7 +149,10 @@ impl Machine {
     /// Creates a machine at this address, started through the command `launcher`.
     pub(super) fn at(name: &str, address: SocketAddr, launcher: Vec<String>) -> Self {
         assert!(Path::new(SSHD).exists(), "{SSHD} is missing: install the Debian package openssh-server");
-        assert!(nix::unistd::geteuid().is_root(), "this test makes mount namespaces: run the tests as root");
+        assert!(
+            nix::unistd::geteuid().is_root(),
+            "this test creates mount namespaces: run the tests as root"
+        );
         let folder = tempfile::tempdir_in(ROOT).unwrap();
         let machine = Self { name: name.to_owned(), address, folder, process: None, launcher };
         for name in ["system", "lib", "opt"] {
@@ -182,7 +187,7 @@ impl Machine {
         self.put("sshd_config", &text, 0o600);
     }
 
-    /// Creates a host key of this kind, replacing an existing one.
+    /// Creates a host key of this type, replacing any existing one.
     pub(super) fn new_host_key(&self, kind: &str) {
         let path = self.path(&format!("host_{kind}"));
         // The first time there is no key to remove.
@@ -191,7 +196,7 @@ impl Machine {
     }
 
     /// Allows the owner of this key to log in as root.
-    pub(super) fn let_in(self, key: &Path) -> Self {
+    pub(super) fn authorize(self, key: &Path) -> Self {
         let public = fs::read_to_string(key.with_extension("pub")).unwrap();
         self.put("authorized_keys", &public, 0o600);
         self
@@ -199,7 +204,7 @@ impl Machine {
 
     /// Also allows the owner of this key to log in as `core`, for whom sudo requires a password.
     pub(super) fn with_user(self, key: &Path) -> Self {
-        let machine = self.let_in(key);
+        let machine = self.authorize(key);
         let users = fs::read_to_string("/etc/passwd").unwrap();
         machine.put("passwd", &format!("{users}core:x:4711:4711::/:/bin/sh\n"), 0o644);
         fs::create_dir(machine.path("bin")).unwrap();
@@ -247,7 +252,9 @@ impl Machine {
     pub(super) fn power_off(&mut self) {
         self.process = None;
         if self.launcher.is_empty() {
-            eventually(PATIENCE, "sshd is gone", || TcpStream::connect(self.address).is_err().then_some(()));
+            eventually(PATIENCE, "sshd stops listening", || {
+                TcpStream::connect(self.address).is_err().then_some(())
+            });
         }
     }
 
@@ -256,22 +263,22 @@ impl Machine {
         fs::read_to_string(self.path("sshd.log")).unwrap_or_default()
     }
 
-    /// The path of a file in the machine's folder.
+    /// Returns the path of a file in the machine's directory.
     pub(super) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
-    /// The text of a file on the machine; empty if it does not exist.
+    /// Returns the content of a file on the machine, or an empty string if it does not exist.
     pub(super) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
     /// The machine's entry for `--machines`.
-    pub(super) fn spoken(&self) -> String {
+    pub(super) fn target(&self) -> String {
         format!("root@{}", self.address)
     }
 
-    /// Writes a file in the machine's folder.
+    /// Writes a file in the machine's directory.
     pub(super) fn put(&self, name: &str, text: &str, mode: u32) {
         let path = self.path(name);
         corediscover::host::files::write_atomic(&path, text.as_bytes(), mode).unwrap();
@@ -279,7 +286,7 @@ impl Machine {
     }
 }
 
-/// Creates a key of this kind.
+/// Generates an SSH key pair of this type.
 pub(super) fn key(path: &Path, kind: &str, passphrase: &str) {
     let output = Command::new("ssh-keygen")
         .args(["-q", "-t", kind, "-N", passphrase, "-C", "a test", "-f"])
@@ -289,20 +296,20 @@ pub(super) fn key(path: &Path, kind: &str, passphrase: &str) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// A user of the machines, with a home folder and a key.
+/// A local user of `fleet`, with a home directory and an SSH key.
 pub(super) struct User {
     pub(super) home: tempfile::TempDir,
 }
 
 impl User {
-    /// With an ed25519 key and no known hosts.
+    /// Creates a user with an Ed25519 key and no known hosts.
     pub(super) fn new() -> Self {
         let user = Self::without_key();
         key(&user.key(), "ed25519", "");
         user
     }
 
-    /// With an empty home folder.
+    /// Creates a user with an empty `.ssh` directory.
     pub(super) fn without_key() -> Self {
         let home = tempfile::tempdir().unwrap();
         fs::create_dir(home.path().join(".ssh")).unwrap();
@@ -319,15 +326,15 @@ impl User {
         self.home.path().join(".ssh/known_hosts")
     }
 
-    /// `corediscover fleet` with the user's home folder.
+    /// Builds a `corediscover fleet` command that uses the user's home directory.
     pub(super) fn command(&self, words: &[&str]) -> Command {
         let mut command = corediscover();
         command.env("HOME", self.home.path()).env("USER", "root").arg("fleet").args(words);
         command
     }
 
-    /// Types a line of the manual into a shell in the user's home folder; returns exit code, stdout and stderr.
-    pub(super) fn types(&self, line: &str) -> (i32, String, String) {
+    /// Runs a shell command line in the user's home directory. Returns the exit code, stdout and stderr.
+    pub(super) fn run_shell(&self, line: &str) -> (i32, String, String) {
         let mut command = shell(self.home.path(), line);
         said(&command.env("HOME", self.home.path()).env("USER", "root").output().unwrap())
     }
@@ -339,7 +346,7 @@ impl User {
 
     /// Runs the command on these machines, whose host keys are trusted; it must succeed. Returns stdout.
     #[track_caller]
-    pub(super) fn fine(&self, machines: &[&Machine], words: &[&str]) -> String {
+    pub(super) fn run_ok(&self, machines: &[&Machine], words: &[&str]) -> String {
         let (code, stdout, stderr) = self.on(machines, words);
         assert_eq!(code, 0, "{words:?}: {stdout}{stderr}");
         stdout
@@ -347,13 +354,13 @@ impl User {
 
     /// Runs the command on these machines, whose host keys are trusted.
     pub(super) fn on(&self, machines: &[&Machine], words: &[&str]) -> (i32, String, String) {
-        let spoken: Vec<String> = machines.iter().map(|machine| machine.spoken()).collect();
-        let list = spoken.join(",");
+        let targets: Vec<String> = machines.iter().map(|machine| machine.target()).collect();
+        let list = targets.join(",");
         self.fleet(&[&["--accept-new", "--machines", &list], words].concat())
     }
 }
 
 /// An unused loopback address.
-pub(super) fn nobody() -> Ipv4Addr {
+pub(super) fn unused_address() -> Ipv4Addr {
     loopback()
 }

@@ -1,43 +1,44 @@
-//! Unreachable machines are reported, and the others are processed.
+//! Selecting and reaching machines: machine lists, remote commands, and connections that fail or hang.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Stdio;
 
-use super::machine::{Machine, PATIENCE, User, nobody};
+use super::machine::{Machine, PATIENCE, User, unused_address};
 use crate::support::{Running, eventually, said};
 
 #[test]
 fn unreachable_machines_are_reported_and_the_others_processed() {
     let user = User::new();
-    let machine = Machine::new("host-1").let_in(&user.key()).start();
-    // Accepts connections but never answers.
-    let mute = TcpListener::bind((nobody(), 0)).unwrap();
+    let machine = Machine::new("host-1").authorize(&user.key()).start();
+    // Accepts connections but never responds.
+    let mute = TcpListener::bind((unused_address(), 0)).unwrap();
     let mute_name = mute.local_addr().unwrap().to_string();
-    let off = format!("{}:2222", nobody());
-    let list = format!("{},{off},{mute_name},no-such-host.invalid", machine.spoken());
+    let off = format!("{}:2222", unused_address());
+    let list = format!("{},{off},{mute_name},no-such-host.invalid", machine.target());
     let words = ["--accept-new", "--timeout", "10s", "--machines", &list, "list-machines", "--no-legend"];
     let (code, stdout, stderr) = user.fleet(&words);
     assert_eq!(code, 1, "{stderr}");
     let ip = machine.address.ip();
     assert_eq!(stdout, format!("686f7374...\t{ip}\t-\n"), "{stderr}");
-    for said in [
+    for expected in [
         format!("{}: connected\n", machine.address),
         format!("error: {off}: cannot connect to {off}\n -> Connection refused"),
-        format!("error: {mute_name}: {mute_name} does not speak SSH with us\n"),
+        format!("error: {mute_name}: the SSH handshake with {mute_name} failed\n"),
         "error: no-such-host.invalid: cannot resolve `no-such-host.invalid`\n".to_owned(),
     ] {
-        assert!(stderr.contains(&said), "{said}\n{stderr}");
+        assert!(stderr.contains(&expected), "{expected}\n{stderr}");
     }
     assert_eq!(stderr.matches("hint: ").count(), 3, "{stderr}");
 }
 
 #[test]
-fn machines_come_from_a_file_with_metadata() {
+fn reads_machines_and_metadata_from_a_file() {
     let user = User::new();
-    let machines = [1, 2].map(|number| Machine::new(&format!("{number}-host")).let_in(&user.key()).start());
+    let machines =
+        [1, 2].map(|number| Machine::new(&format!("{number}-host")).authorize(&user.key()).start());
     let file = user.home.path().join("machines");
-    let text = format!("# ours\n{} role=web,disk=ssd\n{}\n", machines[0].spoken(), machines[1].spoken());
+    let text = format!("# ours\n{} role=web,disk=ssd\n{}\n", machines[0].target(), machines[1].target());
     corediscover::host::files::write_atomic(&file, text.as_bytes(), 0o600).unwrap();
     let file = file.display().to_string();
     let words = ["--accept-new", "--machines", &file, "list-machines"];
@@ -57,54 +58,54 @@ fn machines_come_from_a_file_with_metadata() {
 #[test]
 fn an_invalid_list_of_machines_is_a_usage_error_with_a_hint() {
     let user = User::new();
-    for (words, said) in [
-        (&["list-units"][..], "no machine is named"),
+    for (words, expected) in [
+        (&["list-units"][..], "no machines were given"),
         (&["--machines", "a,,b", "list-units"], "is not a valid machine: use [user@]host[:port]"),
-        (&["--machines", "a,a", "list-units"], "a is named twice"),
-        (&["--machines", "a", "--vagrant", "list-units"], "both name machines"),
+        (&["--machines", "a,a", "list-units"], "a is listed twice"),
+        (&["--machines", "a", "--vagrant", "list-units"], "--machines and --vagrant cannot be combined"),
         (&["--machines", "a", "--timeout", "soon", "list-units"], "--timeout"),
         (&["--machines", "a", "--timeout", "0", "list-units"], "it must be longer than zero"),
         (&["up", "a", "--wait", "0s"], "it must be longer than zero"),
         (&["--machines", "a", "ssh"], "no machine was given"),
-        (&["--machines", "a", "start", "/etc/"], "/etc/ is a folder"),
+        (&["--machines", "a", "start", "/etc/"], "/etc/ is a directory"),
         (&["up", "a", "--machines", "b"], "two lists of machines were given"),
         (&["--machines", "a", "start", "we b"], "unit name must contain"),
         (&["--machines", "a", "start", "web@.service"], "web@.service is a template"),
     ] {
         let (code, stdout, stderr) = user.fleet(words);
-        assert!(code == 2 && stdout.is_empty() && stderr.contains(said), "{words:?}: {code} {stderr}");
+        assert!(code == 2 && stdout.is_empty() && stderr.contains(expected), "{words:?}: {code} {stderr}");
     }
     let (code, _, stderr) = user.fleet(&["--machines", "./none", "list-units"]);
     assert!(code == 1 && stderr.contains("cannot read the machines in ./none"), "{stderr}");
 }
 
 #[test]
-fn a_remote_command_gets_its_arguments_unchanged_and_returns_its_exit_code() {
+fn ssh_passes_arguments_unchanged_and_returns_the_exit_code() {
     let user = User::new();
-    let machine = Machine::new("host-1").let_in(&user.key()).start();
+    let machine = Machine::new("host-1").authorize(&user.key()).start();
     let name = machine.address.to_string();
     let script = "printf '%s|' \"$@\"; echo to-stderr >&2; exit 7";
     let (code, stdout, stderr) =
         user.on(&[&machine], &["ssh", &name, "sh", "-c", script, "sh", "a b", "$HOME", "it's", "*", ""]);
     assert_eq!((code, stdout.as_str()), (7, "a b|$HOME|it's|*||"), "{stderr}");
     assert!(stderr.contains("to-stderr"), "{stderr}");
-    // By the beginning of its id, and by its host name.
+    // Select the machine by a prefix of its id, and by its host name.
     for name in ["686f7374", "host-1"] {
         let (code, stdout, _) = user.on(&[&machine], &["ssh", name, "hostname"]);
         assert_eq!((code, stdout.as_str()), (0, "host-1\n"));
     }
-    // A single word is a line for the shell there.
-    assert_eq!(user.fine(&[&machine], &["ssh", &name, "echo a; echo b | tr b c"]), "a\nc\n");
+    // A single argument is a command line for the remote shell.
+    assert_eq!(user.run_ok(&[&machine], &["ssh", &name, "echo a; echo b | tr b c"]), "a\nc\n");
     let (code, _, stderr) = user.on(&[&machine], &["ssh", "other", "true"]);
-    assert!(code == 1 && stderr.contains("no machine that answered is called `other`"), "{stderr}");
+    assert!(code == 1 && stderr.contains("no reachable machine is called `other`"), "{stderr}");
     let (code, _, stderr) = user.on(&[&machine], &["ssh", &name]);
     assert!(code == 1 && stderr.contains("a shell needs a terminal"), "{stderr}");
 }
 
 #[test]
-fn a_command_that_closes_its_outputs_may_run_longer_than_the_timeout() {
+fn command_that_closes_its_outputs_may_outlast_the_timeout() {
     let user = User::new();
-    let machine = Machine::new("host-1").let_in(&user.key()).start();
+    let machine = Machine::new("host-1").authorize(&user.key()).start();
     // The default timeout is 10 s.
     let script = "exec >/dev/null 2>&1; sleep 11; exit 7";
     let (code, _, stderr) = user.on(&[&machine], &["ssh", &machine.address.to_string(), script]);
@@ -112,34 +113,35 @@ fn a_command_that_closes_its_outputs_may_run_longer_than_the_timeout() {
 }
 
 #[test]
-fn a_power_failure_during_a_command_is_reported_as_a_lost_connection() {
+fn power_failure_during_a_command_is_reported_as_lost_connection() {
     let user = User::new();
-    let mut machine = Machine::new("host-1").let_in(&user.key()).start();
-    let (spoken, name) = (machine.spoken(), machine.address.to_string());
+    let mut machine = Machine::new("host-1").authorize(&user.key()).start();
+    let (target, name) = (machine.target(), machine.address.to_string());
     let words =
-        ["--accept-new", "--machines", &spoken, "ssh", &name, "sh", "-c", "touch /opt/begun; sleep 1000"];
+        ["--accept-new", "--machines", &target, "ssh", &name, "sh", "-c", "touch /opt/begun; sleep 1000"];
     let output = user.home.path().join("output");
     let mut command = user.command(&words);
     command.stderr(std::fs::File::create(&output).unwrap()).stdout(Stdio::null());
     let mut process = Running::start("fleet ssh", &mut command);
-    eventually(PATIENCE, "the command runs there", || machine.path("opt/begun").exists().then_some(()));
+    eventually(PATIENCE, "the remote command starts", || machine.path("opt/begun").exists().then_some(()));
     machine.power_off();
     assert_eq!(process.exit_code(PATIENCE), Some(255));
-    let told = std::fs::read_to_string(output).unwrap();
+    let stderr = std::fs::read_to_string(output).unwrap();
     let lost = format!("error: {name}: the connection ended before the command's exit code arrived\n");
-    assert!(told.contains(&lost), "{told}");
-    // A machine that is off gives no exit code either.
+    assert!(stderr.contains(&lost), "{stderr}");
+    // The exit code is also unknown if the machine is off.
     let (code, _, stderr) = user.fleet(&words);
     assert!(code == 255 && stderr.contains(&format!("error: {name}: cannot connect to ")), "{stderr}");
 }
 
-/// Relays one connection to `server`, and cuts it when the server sends more than `replies` times.
+/// Relays one connection to `server`, and closes it after forwarding `replies` chunks from the server.
 fn relay(listener: TcpListener, server: SocketAddr, replies: usize) {
     // A blocking `accept` would hang the test if `fleet` never connected.
     listener.set_nonblocking(true).unwrap();
     let (client, _) = eventually(PATIENCE, "fleet connects to the relay", || listener.accept().ok());
     client.set_nonblocking(false).unwrap();
-    // After a failed key exchange, `fleet` connects again to list the server's algorithms. That must not wait for us.
+    // After a failed key exchange, `fleet` reconnects to list the server's algorithms. Close the listener so
+    // that this attempt does not hang.
     drop(listener);
     let server = TcpStream::connect(server).unwrap();
     std::thread::scope(|scope| {
@@ -160,10 +162,10 @@ fn relay(listener: TcpListener, server: SocketAddr, replies: usize) {
 }
 
 #[test]
-fn a_connection_that_is_cut_at_any_step_gives_exit_code_255() {
+fn connection_lost_at_any_step_exits_with_255() {
     let user = User::new();
-    let machine = Machine::new("host-1").let_in(&user.key()).start();
-    let (address, server) = (nobody(), machine.address);
+    let machine = Machine::new("host-1").authorize(&user.key()).start();
+    let (address, server) = (unused_address(), machine.address);
     let succeeds = |replies| {
         let listener = TcpListener::bind((address, 0)).unwrap();
         let name = listener.local_addr().unwrap().to_string();
@@ -181,28 +183,28 @@ fn a_connection_that_is_cut_at_any_step_gives_exit_code_255() {
 #[test]
 fn a_machine_that_hangs_after_the_login_is_reported() {
     let user = User::new();
-    let machines = [1, 2].map(|number| Machine::new(&format!("{number}-host")).let_in(&user.key()));
-    // Simulate a systemd that no longer answers.
+    let machines = [1, 2].map(|number| Machine::new(&format!("{number}-host")).authorize(&user.key()));
+    // Simulate an unresponsive systemd.
     let units = machines[0].path("lib/corediscover-fleet/units");
     std::fs::create_dir_all(&units).unwrap();
     corediscover::host::files::write_atomic(&units.join("a.service"), b"[Service]\n", 0o644).unwrap();
     machines[0].put("systemctl", "#!/bin/sh\nexec sleep 1000\n", 0o755);
     let machines = machines.map(Machine::start);
-    let list = format!("{},{}", machines[0].spoken(), machines[1].spoken());
+    let list = format!("{},{}", machines[0].target(), machines[1].target());
     let words = ["--accept-new", "--timeout", "10s", "--machines", &list, "list-machines", "--no-legend"];
     let (code, stdout, stderr) = user.fleet(&words);
     assert_eq!((code, stdout.lines().count()), (1, 1), "{stderr}");
-    let said = format!(
-        "error: {}: the login succeeded, but the machine does not answer within 60s\n",
+    let expected = format!(
+        "error: {}: the login succeeded, but the machine did not respond within 60s\n",
         machines[0].address
     );
-    assert!(stderr.contains(&said) && stderr.contains("hint: "), "{stderr}");
+    assert!(stderr.contains(&expected) && stderr.contains("hint: "), "{stderr}");
 }
 
 #[test]
 fn a_vagrant_machine_that_is_off_is_reported() {
     let user = User::new();
-    let machine = Machine::new("host-1").let_in(&user.key()).start();
+    let machine = Machine::new("host-1").authorize(&user.key()).start();
     let (ip, port) = (machine.address.ip(), machine.address.port());
     let vagrant = format!(
         "#!/bin/sh\ncase \"$1 $2\" in\n'status --machine-readable')\n\

@@ -18,11 +18,11 @@ fn unit(user: &User, name: &str) -> String {
 fn a_user_without_sudo_gets_a_hint_and_can_still_list_units() {
     let user = User::new();
     let machine = Machine::new("host-1").with_user(&user.key()).start();
-    user.fine(&[&machine], &["submit", &unit(&user, "hello.service")]);
-    let core = machine.spoken().replace("root@", "core@");
+    user.run_ok(&[&machine], &["submit", &unit(&user, "hello.service")]);
+    let core = machine.target().replace("root@", "core@");
     let (code, _, stderr) = user.fleet(&["--machines", &core, "start", "hello.service"]);
-    let said = "core is not root, and sudo requires a password: sudo: a password is required\n";
-    assert!(code == 1 && stderr.contains(said), "{stderr}");
+    let expected = "core is not root, and sudo requires a password: sudo: a password is required\n";
+    assert!(code == 1 && stderr.contains(expected), "{stderr}");
     let rule = "`printf '%s\\n' 'core ALL=(ALL) NOPASSWD:ALL' >>/etc/sudoers.d/corediscover`";
     assert!(stderr.contains(rule), "{stderr}");
     let (code, stdout, stderr) = user.fleet(&["--machines", &core, "list-unit-files", "--no-legend"]);
@@ -33,8 +33,8 @@ fn a_user_without_sudo_gets_a_hint_and_can_still_list_units() {
 fn unreadable_units_are_an_error_instead_of_an_empty_list() {
     let user = User::new();
     let machine = Machine::new("host-1").with_user(&user.key()).start();
-    user.fine(&[&machine], &["submit", &unit(&user, "hello.service")]);
-    let core = machine.spoken().replace("root@", "core@");
+    user.run_ok(&[&machine], &["submit", &unit(&user, "hello.service")]);
+    let core = machine.target().replace("root@", "core@");
     for (name, mode) in [
         ("lib/corediscover-fleet", 0o700),
         ("lib/corediscover-fleet/units", 0o700),
@@ -45,17 +45,20 @@ fn unreadable_units_are_an_error_instead_of_an_empty_list() {
         fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
         let (code, stdout, stderr) = user.fleet(&["--machines", &core, "list-unit-files", "--no-legend"]);
         assert_eq!((code, stdout.as_str()), (1, ""), "{name}: {stderr}");
-        let said = "this user may not read /var/lib/corediscover-fleet and what is in it\n";
-        assert!(stderr.contains(said) && stderr.contains("hint: make fleet's files readable"), "{stderr}");
+        let expected = "this user may not read /var/lib/corediscover-fleet or its contents\n";
+        assert!(
+            stderr.contains(expected) && stderr.contains("hint: make fleet's files readable"),
+            "{stderr}"
+        );
         fs::set_permissions(&path, before).unwrap();
     }
 }
 
 #[test]
-fn other_files_among_the_units_are_ignored() {
+fn stray_files_in_the_unit_directory_are_ignored() {
     let user = User::new();
-    let machine = Machine::new("host-1").let_in(&user.key()).start();
-    user.fine(&[&machine], &["submit", &unit(&user, "hello.service")]);
+    let machine = Machine::new("host-1").authorize(&user.key()).start();
+    user.run_ok(&[&machine], &["submit", &unit(&user, "hello.service")]);
     let units = machine.path("lib/corediscover-fleet/units");
     fs::create_dir(units.join("folder.service")).unwrap();
     for (name, text) in
@@ -63,14 +66,14 @@ fn other_files_among_the_units_are_ignored() {
     {
         corediscover::host::files::write_atomic(&units.join(name), text, 0o644).unwrap();
     }
-    let list = user.fine(&[&machine], &["list-unit-files", "--no-legend", "--fields", "unit"]);
+    let list = user.run_ok(&[&machine], &["list-unit-files", "--no-legend", "--fields", "unit"]);
     assert_eq!(list, "hello.service\nlatin.service\n");
 }
 
 #[test]
-fn a_failed_write_on_a_full_machine_keeps_the_old_files() {
+fn failed_write_on_a_full_disk_leaves_no_partial_files() {
     let user = User::new();
-    let machine = Machine::new("host-1").let_in(&user.key());
+    let machine = Machine::new("host-1").authorize(&user.key());
     machine.put(
         "more",
         "mount -t tmpfs -o size=1m none /opt\nmount -t tmpfs -o size=4k none /var/lib\n\
@@ -79,7 +82,7 @@ fn a_failed_write_on_a_full_machine_keeps_the_old_files() {
     );
     let machine = machine.start();
     let file = user.home.path().join("machines");
-    let line = format!("{} advertise=10.77.0.1\n", machine.spoken());
+    let line = format!("{} advertise=10.77.0.1\n", machine.target());
     corediscover::host::files::write_atomic(&file, line.as_bytes(), 0o600).unwrap();
     let file = file.display().to_string();
     let (code, stdout, stderr) = user.fleet(&["--accept-new", "--machines", &file, "up"]);
@@ -91,12 +94,12 @@ fn a_failed_write_on_a_full_machine_keeps_the_old_files() {
         "{stderr}"
     );
     let name = machine.address.to_string();
-    assert_eq!(user.fine(&[&machine], &["ssh", &name, "ls", "-A", "/opt/bin"]), "");
+    assert_eq!(user.run_ok(&[&machine], &["ssh", &name, "ls", "-A", "/opt/bin"]), "");
     assert_eq!(machine.read("system/corediscover-agent.service"), "");
     let (code, stdout, stderr) = user.on(&[&machine], &["start", &unit(&user, "hello.service")]);
     assert_eq!((code, stdout.as_str()), (1, ""), "{stderr}");
-    let said = "cannot write /var/lib/corediscover-fleet/units/hello.service\n";
-    assert!(stderr.contains(said) && stderr.contains("No space left on device"), "{stderr}");
+    let expected = "cannot write /var/lib/corediscover-fleet/units/hello.service\n";
+    assert!(stderr.contains(expected) && stderr.contains("No space left on device"), "{stderr}");
     assert_eq!(machine.read("system/hello.service"), "");
 }
 
@@ -107,7 +110,7 @@ fn a_login_shell_that_runs_no_commands_is_reported() {
     let users = machine.read("passwd").replace(":/:/bin/sh\n", ":/:/usr/sbin/nologin\n");
     machine.put("passwd", &users, 0o644);
     let machine = machine.start();
-    let core = machine.spoken().replace("root@", "core@");
+    let core = machine.target().replace("root@", "core@");
     let (code, _, stderr) = user.fleet(&["--accept-new", "--machines", &core, "list-units"]);
     assert!(code == 1 && stderr.contains("This account is currently not available."), "{stderr}");
     assert!(

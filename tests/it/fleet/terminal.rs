@@ -7,7 +7,7 @@ use super::machine::{Machine, User, key};
 use crate::support::bare_command;
 
 /// Beginning of the passphrase prompt.
-const ASKED: &str = "Passphrase of ";
+const PROMPT: &str = "Passphrase of ";
 
 /// Runs a shell command in a new terminal. When `prompt` appears, calls `act` with the output so far and the
 /// keyboard. Returns the exit code and the whole output.
@@ -45,47 +45,47 @@ pub(super) fn at_prompt(
     (script.wait().unwrap().code(), shown)
 }
 
-/// A command line that prints the terminal's modes after `run`, even if Ctrl-C ends `run`.
+/// Builds a command line that prints the terminal's modes after `run`, even if Ctrl-C interrupts `run`.
 fn then_modes(run: &str) -> String {
     format!("trap : INT; {run}; echo code=$?; stty -a")
 }
 
-/// Whether the terminal's modes are the same before and after.
-fn is_as_before(shown: &str) -> bool {
+/// Whether the output of `stty -a` shows that the terminal's normal modes were restored.
+fn modes_are_restored(shown: &str) -> bool {
     let modes = shown.rsplit("code=").next().unwrap();
     let has = |mode: &str| modes.split_whitespace().any(|word| word == mode);
     has("echo") && has("icanon") && has("isig") && modes.contains("susp = ^Z")
 }
 
 #[test]
-fn ending_the_program_at_a_passphrase_prompt_restores_the_terminal() {
+fn interrupting_a_passphrase_prompt_restores_the_terminal() {
     let user = User::without_key();
     key(&user.key(), "ed25519", "a long secret");
-    let machine = Machine::new("host-1").let_in(&user.key()).start();
+    let machine = Machine::new("host-1").authorize(&user.key()).start();
     let program = crate::support::binary().display().to_string();
-    let words = format!("{program} fleet --accept-new --machines {} list-machines", machine.spoken());
+    let words = format!("{program} fleet --accept-new --machines {} list-machines", machine.target());
     let (code, shown) =
-        at_prompt(&user, &then_modes(&words), ASKED, |_, keyboard| keyboard.write_all(b"\x03").unwrap());
-    assert!(code == Some(0) && shown.contains("code=130") && is_as_before(&shown), "{shown}");
+        at_prompt(&user, &then_modes(&words), PROMPT, |_, keyboard| keyboard.write_all(b"\x03").unwrap());
+    assert!(code == Some(0) && shown.contains("code=130") && modes_are_restored(&shown), "{shown}");
     // Without a shell that restores the terminal itself.
-    let (code, shown) = at_prompt(&user, &words, ASKED, |_, keyboard| keyboard.write_all(b"\x03").unwrap());
+    let (code, shown) = at_prompt(&user, &words, PROMPT, |_, keyboard| keyboard.write_all(b"\x03").unwrap());
     assert_eq!(code, Some(130), "{shown}");
     let killed = format!("sh -c 'echo pid=$$; exec {words}'");
-    let (code, shown) = at_prompt(&user, &then_modes(&killed), ASKED, |shown, _| {
+    let (code, shown) = at_prompt(&user, &then_modes(&killed), PROMPT, |shown, _| {
         let pid = shown.split("pid=").nth(1).unwrap().split_whitespace().next().unwrap();
         let pid = nix::unistd::Pid::from_raw(pid.parse().unwrap());
         nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).unwrap();
     });
-    assert!(code == Some(0) && shown.contains("code=143") && is_as_before(&shown), "{shown}");
+    assert!(code == Some(0) && shown.contains("code=143") && modes_are_restored(&shown), "{shown}");
     // End of input is not a passphrase.
-    let (code, shown) = at_prompt(&user, &words, ASKED, |_, keyboard| keyboard.write_all(b"\x04").unwrap());
+    let (code, shown) = at_prompt(&user, &words, PROMPT, |_, keyboard| keyboard.write_all(b"\x04").unwrap());
     assert!(code == Some(1) && shown.contains("no passphrase was typed for "), "{shown}");
 }
 
 #[test]
-fn a_remote_shell_restores_the_terminal_however_it_ends() {
+fn remote_shell_restores_the_terminal_on_exit_and_disconnect() {
     let user = User::new();
-    let machine = Machine::new("host-1").let_in(&user.key()).start();
+    let machine = Machine::new("host-1").authorize(&user.key()).start();
     let name = machine.address.to_string();
     let program = crate::support::binary().display().to_string();
     let words = format!("{program} fleet --user root --accept-new --machines {name} ssh {name}");
@@ -95,11 +95,11 @@ fn a_remote_shell_restores_the_terminal_however_it_ends() {
         keyboard.write_all(typed.as_bytes()).unwrap();
     });
     assert!(code == Some(0) && shown.contains("it-is-host-1"), "{shown}");
-    assert!(shown.contains("code=7") && is_as_before(&shown), "{shown}");
+    assert!(shown.contains("code=7") && modes_are_restored(&shown), "{shown}");
     // The shell's parent is the sshd process of this connection.
     let (_, shown) = at_prompt(&user, &then_modes(&words), "# ", |_, keyboard| {
         keyboard.write_all(b"kill -9 $PPID\r").unwrap();
     });
-    assert!(shown.contains("code=255") && is_as_before(&shown), "{shown}");
+    assert!(shown.contains("code=255") && modes_are_restored(&shown), "{shown}");
     assert!(shown.contains("the connection ended before the command's exit code arrived"), "{shown}");
 }

@@ -7,7 +7,7 @@ use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::{corediscover, eventually, loopback};
 
 #[test]
-fn the_same_units_on_five_machines_make_the_three_that_they_name_servers_and_the_others_clients() {
+fn identical_units_make_listed_machines_servers_and_others_clients() {
     let addresses: Vec<_> = (0..5).map(|_| loopback()).collect();
     let join: Vec<String> = addresses[..3].iter().map(ToString::to_string).collect();
     let folder = tempfile::tempdir().unwrap();
@@ -18,7 +18,7 @@ fn the_same_units_on_five_machines_make_the_three_that_they_name_servers_and_the
     let line =
         unit.split("ExecStart=").nth(1).unwrap().split("\nExecReload").next().unwrap().replace("\\\n", " ");
     let words: Vec<&str> = line.split_whitespace().collect();
-    // Unlike real machines, these share one host, so each needs its own address and folder.
+    // Unlike real machines, these share one host, so each needs its own address and directory.
     let begin = words.iter().position(|word| *word == "agent").unwrap() + 1;
     let end = words.iter().position(|word| *word == "-advertise").unwrap();
     let flags = &words[begin..end];
@@ -37,13 +37,13 @@ fn the_same_units_on_five_machines_make_the_three_that_they_name_servers_and_the
     formed(&all, 5);
     let mut servers: Vec<String> = join.iter().map(|address| format!("{address}:8300")).collect();
     servers.sort();
-    eventually(PATIENCE, "the named machines are the voters, and only they", || {
+    eventually(PATIENCE, "exactly the listed machines are voters", || {
         let peers = machines[4].get("/v1/status/peers")?;
         let mut peers: Vec<String> = serde_json::from_value(peers).ok()?;
         peers.sort();
         (peers == servers).then_some(())
     });
-    // A named machine that returns with an empty disk joins the existing cluster.
+    // Only the listed machines advertise the server role.
     let roles = |machine: &Machine| {
         machine.get("/v1/agent/self")?["Member"]["Tags"]["role"].as_str().map(str::to_owned)
     };

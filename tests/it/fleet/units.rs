@@ -15,10 +15,10 @@ struct Site {
 impl Site {
     fn new() -> Self {
         let user = User::new();
-        let start = |name: &&str| Machine::new(name).let_in(&user.key()).start();
-        // The machine-ids begin with these letters; they decide between machines that are otherwise equal.
+        let start = |name: &&str| Machine::new(name).authorize(&user.key()).start();
+        // The machine-ids are derived from these names, and break ties in unit placement.
         let machines: Vec<Machine> = ["alpha", "bravo", "charlie"].iter().map(start).collect();
-        let lines: Vec<String> = machines.iter().map(Machine::spoken).collect();
+        let lines: Vec<String> = machines.iter().map(Machine::target).collect();
         let text = format!("{} role=web,disk=ssd\n{} role=db\n{}\n", lines[0], lines[1], lines[2]);
         let file = user.home.path().join("machines");
         corediscover::host::files::write_atomic(&file, text.as_bytes(), 0o600).unwrap();
@@ -37,7 +37,7 @@ impl Site {
     }
 
     #[track_caller]
-    fn fine(&self, words: &[&str]) -> String {
+    fn run_ok(&self, words: &[&str]) -> String {
         let (code, stdout, stderr) = self.fleet(words);
         assert_eq!(code, 0, "{words:?}: {stdout}{stderr}");
         stdout
@@ -57,38 +57,41 @@ fn a_unit_can_be_submitted_started_stopped_and_destroyed() {
     let site = Site::new();
     let file = site.unit("hello.service", SLEEPS);
     let first = site.place(0);
-    assert_eq!(site.fine(&["submit", &file]), "Unit hello.service inactive\n");
+    assert_eq!(site.run_ok(&["submit", &file]), "Unit hello.service inactive\n");
     let files = |state: &str| format!("hello.service\t2d432f4\t{state}\n");
-    let list = || site.fine(&["list-unit-files", "--no-legend"]);
+    let list = || site.run_ok(&["list-unit-files", "--no-legend"]);
     assert_eq!(list(), files("inactive\tinactive\t-"));
-    assert_eq!(site.fine(&["list-units"]), "UNIT\tMACHINE\tACTIVE\tSUB\n");
-    assert_eq!(site.fine(&["start", "hello.service"]), format!("Unit hello.service launched on {first}\n"));
+    assert_eq!(site.run_ok(&["list-units"]), "UNIT\tMACHINE\tACTIVE\tSUB\n");
+    assert_eq!(site.run_ok(&["start", "hello.service"]), format!("Unit hello.service launched on {first}\n"));
     assert_eq!(list(), files(&format!("launched\tlaunched\t{first}")));
     let running = format!("hello.service\t{first}\tactive\trunning\n");
-    assert_eq!(site.fine(&["list-units", "--no-legend"]), running);
-    assert_eq!(site.fine(&["cat", "hello.service"]), SLEEPS);
+    assert_eq!(site.run_ok(&["list-units", "--no-legend"]), running);
+    assert_eq!(site.run_ok(&["cat", "hello.service"]), SLEEPS);
     for name in ["hello.service", "hello"] {
-        assert!(site.fine(&["status", name]).contains("* hello.service - active"));
+        assert!(site.run_ok(&["status", name]).contains("* hello.service - active"));
     }
-    let status = site.fine(&["status", "--json", "hello.service"]);
+    let status = site.run_ok(&["status", "--json", "hello.service"]);
     let rows: serde_json::Value = serde_json::from_str(&status).unwrap();
     assert_eq!((&rows[0]["desired"], &rows[0]["active"]), (&"launched".into(), &"active".into()));
-    let journal = site.fine(&["journal", "--lines", "3", "hello"]);
+    let journal = site.run_ok(&["journal", "--lines", "3", "hello"]);
     assert_eq!(journal, "journal: --no-pager --unit hello.service --lines 3\n");
     // It is enabled at boot.
     let wants = site.machines[0].path("system/multi-user.target.wants/hello.service");
     assert!(wants.is_symlink());
-    assert_eq!(site.fine(&["restart", "hello.service"]), format!("Unit hello.service launched on {first}\n"));
-    assert_eq!(site.fine(&["stop", "hello"]), format!("Unit hello.service loaded on {first}\n"));
+    assert_eq!(
+        site.run_ok(&["restart", "hello.service"]),
+        format!("Unit hello.service launched on {first}\n")
+    );
+    assert_eq!(site.run_ok(&["stop", "hello"]), format!("Unit hello.service loaded on {first}\n"));
     assert!(!wants.is_symlink());
     assert_eq!(list(), files(&format!("loaded\tloaded\t{first}")));
-    assert_eq!(site.fine(&["destroy", "hello.service"]), "Destroyed hello.service\n");
+    assert_eq!(site.run_ok(&["destroy", "hello.service"]), "Destroyed hello.service\n");
     assert_eq!(list(), "");
     assert!(!site.machines[0].path("system/hello.service").exists());
     let (code, _, stderr) = site.fleet(&["start", "hello.service"]);
-    assert!(code == 1 && stderr.contains("error: hello.service: no machine knows this unit"), "{stderr}");
+    assert!(code == 1 && stderr.contains("error: hello.service: no machine has this unit"), "{stderr}");
     let (code, _, stderr) = site.fleet(&["stop", "hello.service"]);
-    assert!(code == 1 && stderr.contains("no machine that answered has this unit"), "{stderr}");
+    assert!(code == 1 && stderr.contains("no reachable machine has this unit"), "{stderr}");
 }
 
 #[test]
@@ -99,23 +102,23 @@ fn units_are_placed_by_their_requirements_and_otherwise_distributed() {
     let web = site.unit("web.service", &section("MachineMetadata=role=web"));
     let beside = site.unit("beside.service", &section("MachineOf=web.service"));
     let lone = site.unit("lone@.service", &section("Conflicts=lone@*.service"));
-    let told = site.fine(&["start", &every, &beside, &web]);
+    let stdout = site.run_ok(&["start", &every, &beside, &web]);
     let first = site.place(0);
     for line in [
         "Triggered global unit every.service start".to_owned(),
         format!("Unit beside.service launched on {first}"),
         format!("Unit web.service launched on {first}"),
     ] {
-        assert_eq!(told.matches(&line).count(), 1, "{told}");
+        assert_eq!(stdout.matches(&line).count(), 1, "{stdout}");
     }
-    site.fine(&["submit", &lone]);
-    let (code, told, stderr) =
+    site.run_ok(&["submit", &lone]);
+    let (code, stdout, stderr) =
         site.fleet(&["start", "lone@1.service", "lone@2.service", "lone@3.service", "lone@4.service"]);
-    assert_eq!(code, 1, "{told}{stderr}");
-    assert_eq!(told.lines().count(), 3, "{told}");
-    assert!(stderr.contains("error: lone@4.service: no machine can have it: "), "{stderr}");
+    assert_eq!(code, 1, "{stdout}{stderr}");
+    assert_eq!(stdout.lines().count(), 3, "{stdout}");
+    assert!(stderr.contains("error: lone@4.service: no machine can run it: "), "{stderr}");
     assert!(stderr.contains("the unit conflicts with lone@"), "{stderr}");
-    let units = site.fine(&["list-units", "--no-legend", "--fields", "unit,machine"]);
+    let units = site.run_ok(&["list-units", "--no-legend", "--fields", "unit,machine"]);
     for machine in &site.machines {
         let ip = format!("/{}\n", machine.address.ip());
         let of = |unit: &str| {
@@ -132,13 +135,13 @@ fn units_are_placed_by_their_requirements_and_otherwise_distributed() {
 }
 
 #[test]
-fn a_changed_file_only_replaces_a_unit_with_replace() {
+fn changed_unit_file_is_applied_only_with_the_replace_flag() {
     let site = Site::new();
     let file = site.unit("hello.service", SLEEPS);
-    site.fine(&["start", &file]);
+    site.run_ok(&["start", &file]);
     let installed = site.machines[0].path("system/hello.service");
     let before = std::fs::metadata(&installed).unwrap().ino();
-    site.fine(&["start", &file]);
+    site.run_ok(&["start", &file]);
     // An identical file is not written again.
     assert_eq!(std::fs::metadata(&installed).unwrap().ino(), before);
     let changed = SLEEPS.replace("1000", "2000");
@@ -146,37 +149,37 @@ fn a_changed_file_only_replaces_a_unit_with_replace() {
     let (code, _, stderr) = site.fleet(&["start", &file]);
     let warning = "WARNING: Unit hello.service in registry differs from local unit file hello.service. Add --replace to override.";
     assert!(code == 0 && stderr.contains(warning), "{stderr}");
-    assert_eq!(site.fine(&["cat", "hello.service"]), SLEEPS);
-    site.fine(&["submit", "--replace", &file]);
+    assert_eq!(site.run_ok(&["cat", "hello.service"]), SLEEPS);
+    site.run_ok(&["submit", "--replace", &file]);
     assert_eq!(std::fs::read_to_string(&installed).unwrap(), SLEEPS);
     let log = site.machines[0].read("lib/systemctl.log").len();
-    // The running unit still uses the old text.
-    site.fine(&["start", "hello.service"]);
-    assert_eq!(site.fine(&["cat", "hello.service"]), changed);
+    // The running unit still uses the old unit file.
+    site.run_ok(&["start", "hello.service"]);
+    assert_eq!(site.run_ok(&["cat", "hello.service"]), changed);
     assert_eq!(std::fs::read_to_string(installed).unwrap(), changed);
     let log = site.machines[0].read("lib/systemctl.log")[log..].to_owned();
     assert!(log.contains("restart -- hello.service"), "{log}");
 }
 
 #[test]
-fn who_starts_a_unit_that_replaces_another_is_told_that_both_run() {
+fn replaces_directive_warns_and_leaves_both_units_running() {
     let site = Site::new();
-    site.fine(&["start", &site.unit("old.service", SLEEPS)]);
+    site.run_ok(&["start", &site.unit("old.service", SLEEPS)]);
     let new = site.unit("new.service", &format!("{SLEEPS}[X-Fleet]\nReplaces=old.service\n"));
     let (code, _, stderr) = site.fleet(&["start", &new]);
-    let warning = "WARNING: new.service: Replaces= has no effect, so old.service runs on. \
-                   To end it: `corediscover fleet stop old.service`";
+    let warning = "WARNING: new.service: Replaces= has no effect, so old.service keeps running. \
+                   To stop it, run `corediscover fleet stop old.service`";
     assert!(code == 0 && stderr.contains(warning), "{stderr}");
-    let units = site.fine(&["list-units", "--no-legend", "--fields", "unit,active"]);
+    let units = site.run_ok(&["list-units", "--no-legend", "--fields", "unit,active"]);
     for unit in ["new", "old"] {
         assert!(units.contains(&format!("{unit}.service\tactive\n")), "{units}");
     }
 }
 
 #[test]
-fn a_start_that_broke_off_before_the_restart_is_finished_by_the_next_one() {
+fn next_start_completes_a_start_interrupted_before_the_restart() {
     let site = Site::new();
-    site.fine(&["start", &site.unit("hello.service", SLEEPS)]);
+    site.run_ok(&["start", &site.unit("hello.service", SLEEPS)]);
     let file = site.unit("hello.service", &SLEEPS.replace("1000", "2000"));
     let machine = &site.machines[0];
     machine.put("lib/reload-fails", "", 0o644);
@@ -185,14 +188,14 @@ fn a_start_that_broke_off_before_the_restart_is_finished_by_the_next_one() {
     std::fs::remove_file(machine.path("lib/reload-fails")).unwrap();
     for verb in ["restart", "start"] {
         let before = machine.read("lib/systemctl.log").len();
-        site.fine(&["start", "hello.service"]);
+        site.run_ok(&["start", "hello.service"]);
         let log = machine.read("lib/systemctl.log")[before..].to_owned();
         assert!(log.lines().any(|line| line == format!("{verb} -- hello.service")), "{log}");
     }
 }
 
 #[test]
-fn a_failing_unit_is_reported_with_its_log_and_the_others_start() {
+fn failing_unit_is_reported_with_its_log_and_others_start() {
     let site = Site::new();
     let bad =
         site.unit("bad.service", "[Service]\nExecStart=/bin/false\n[X-Fleet]\nMachineMetadata=role=db\n");
@@ -205,31 +208,31 @@ fn a_failing_unit_is_reported_with_its_log_and_the_others_start() {
 }
 
 #[test]
-fn an_invalid_unit_file_is_refused_and_the_others_are_submitted() {
+fn invalid_unit_file_is_rejected_and_others_are_submitted() {
     let site = Site::new();
     let bad = site.unit("bad.service", "[Service]\nExecStart /bin/true\n");
     let good = site.unit("good.service", SLEEPS);
     let (code, stdout, stderr) = site.fleet(&["submit", &bad, &good]);
     assert_eq!((code, stdout.as_str()), (1, "Unit good.service inactive\n"), "{stderr}");
     assert!(stderr.contains("error: bad.service: line 2: ") && stderr.contains("hint: "), "{stderr}");
-    assert_eq!(site.fine(&["list-unit-files", "--no-legend", "--fields", "unit"]), "good.service\n");
+    assert_eq!(site.run_ok(&["list-unit-files", "--no-legend", "--fields", "unit"]), "good.service\n");
 }
 
 #[test]
 fn a_unit_on_an_unreachable_machine_is_not_started_elsewhere() {
     let mut site = Site::new();
     let file = site.unit("hello.service", SLEEPS);
-    site.fine(&["start", &file]);
+    site.run_ok(&["start", &file]);
     site.machines[0].power_off();
     let (code, stdout, stderr) = site.fleet(&["start", &file]);
     assert_eq!((code, stdout.as_str()), (1, ""), "{stderr}");
     let name = site.machines[0].address;
-    assert!(stderr.contains(&format!("but it may be on {name}: repair them")), "{stderr}");
+    assert!(stderr.contains(&format!("but it may be on {name}: repair those machines")), "{stderr}");
     // Units on the other machines can be managed.
     let (code, stdout, stderr) = site.fleet(&["list-machines", "--no-legend"]);
     assert_eq!((code, stdout.lines().count()), (1, 2), "{stderr}");
     site.machines[0].power_on();
-    assert!(site.fine(&["list-units"]).contains("hello.service"));
+    assert!(site.run_ok(&["list-units"]).contains("hello.service"));
 }
 
 #[test]
@@ -243,19 +246,19 @@ fn units_not_created_by_fleet_are_never_changed() {
     for verb in ["submit", "start"] {
         let (code, stdout, stderr) = site.fleet(&[verb, &file]);
         assert_eq!((code, stdout.as_str()), (1, ""), "{stderr}");
-        let said = "/etc/systemd/system/hello.service exists already and was not created by fleet";
-        assert!(stderr.contains(said) && stderr.contains("hint: give the unit another name"), "{stderr}");
+        let expected = "/etc/systemd/system/hello.service exists already and was not created by fleet";
+        assert!(stderr.contains(expected) && stderr.contains("hint: give the unit another name"), "{stderr}");
     }
-    assert_eq!(site.fine(&["list-unit-files", "--no-legend"]), "");
+    assert_eq!(site.run_ok(&["list-unit-files", "--no-legend"]), "");
     // The file appeared after a unit with the same name was submitted.
     let later = site.unit("later.service", SLEEPS);
-    site.fine(&["submit", &later]);
+    site.run_ok(&["submit", &later]);
     site.machines[0].put("system/later.service", own, 0o644);
-    assert_eq!(site.fine(&["list-units", "--no-legend"]), "");
-    assert_eq!(site.fine(&["stop", "later.service"]), "Unit later.service inactive\n");
+    assert_eq!(site.run_ok(&["list-units", "--no-legend"]), "");
+    assert_eq!(site.run_ok(&["stop", "later.service"]), "Unit later.service inactive\n");
     let (code, _, stderr) = site.fleet(&["restart", "later.service"]);
     assert!(code == 1 && stderr.contains("later.service is submitted but not started"), "{stderr}");
-    site.fine(&["destroy", "later.service"]);
+    site.run_ok(&["destroy", "later.service"]);
     for name in ["hello", "later"] {
         assert_eq!(site.machines[0].read(&format!("system/{name}.service")), own);
     }
@@ -275,10 +278,10 @@ fn a_failing_unit_does_not_stop_others_on_its_machine() {
 }
 
 #[test]
-fn if_one_journal_cannot_be_read_the_others_are_printed() {
+fn unreadable_journal_does_not_hide_the_other_journals() {
     let site = Site::new();
     let every = site.unit("every.service", &format!("{SLEEPS}[X-Fleet]\nGlobal=true\n"));
-    site.fine(&["start", &every]);
+    site.run_ok(&["start", &every]);
     site.machines[0].put("journalctl", "#!/bin/sh\nexit 4\n", 0o755);
     let mut site = site;
     // The file is mounted when the machine starts.
@@ -286,24 +289,24 @@ fn if_one_journal_cannot_be_read_the_others_are_printed() {
     site.machines[0].power_on();
     let (code, stdout, stderr) = site.fleet(&["journal", "every.service"]);
     assert_eq!((code, stdout.matches("journal: ").count()), (1, 2), "{stderr}");
-    let said = format!("error: {}: journalctl ended with code 4\n", site.machines[0].address);
-    assert!(stderr.contains(&said), "{stderr}");
+    let expected = format!("error: {}: journalctl exited with status 4\n", site.machines[0].address);
+    assert!(stderr.contains(&expected), "{stderr}");
 }
 
 #[test]
-fn corediscovers_own_units_are_shown_and_not_changed() {
+fn corediscover_units_are_listed_but_read_only() {
     let site = Site::new();
     let text = "[Service]\nExecStart=/bin/sleep 7\n";
     site.machines[1].put("system/corediscover-registrator.service", text, 0o644);
     let row = format!("corediscover-registrator.service\t{}\tinactive\tdead\n", site.place(1));
-    assert_eq!(site.fine(&["list-units", "--no-legend"]), row);
-    assert_eq!(site.fine(&["list-unit-files", "--no-legend"]), "");
-    assert_eq!(site.fine(&["cat", "corediscover-registrator"]), text);
+    assert_eq!(site.run_ok(&["list-units", "--no-legend"]), row);
+    assert_eq!(site.run_ok(&["list-unit-files", "--no-legend"]), "");
+    assert_eq!(site.run_ok(&["cat", "corediscover-registrator"]), text);
     assert!(
-        site.fine(&["journal", "corediscover-registrator"])
+        site.run_ok(&["journal", "corediscover-registrator"])
             .contains("--unit corediscover-registrator.service")
     );
     let (code, _, stderr) = site.fleet(&["destroy", "corediscover-registrator"]);
-    assert!(code == 1 && stderr.contains("this unit is corediscover's own"), "{stderr}");
+    assert!(code == 1 && stderr.contains("this unit belongs to corediscover"), "{stderr}");
     assert_eq!(site.machines[1].read("system/corediscover-registrator.service"), text);
 }

@@ -1,4 +1,5 @@
-//! `fleet up`: makes a cluster of machines that only have sshd, can be repeated, and adds machines.
+//! Tests `fleet up`: forming a cluster from machines that only have sshd, repeating the command, and adding
+//! machines.
 
 use std::os::unix::fs::MetadataExt as _;
 
@@ -23,7 +24,9 @@ impl Site {
         let user = User::new();
         let machine = |number: usize| {
             let (address, launcher) = (network.address(number), network.launcher(number));
-            Machine::at(&format!("{number}-host"), (address, 22).into(), launcher).let_in(&user.key()).start()
+            Machine::at(&format!("{number}-host"), (address, 22).into(), launcher)
+                .authorize(&user.key())
+                .start()
         };
         let machines = (0..count).map(machine).collect();
         Self { network, user, machines }
@@ -37,7 +40,7 @@ impl Site {
         self.fleet(&[&["up", "--accept-new"], more].concat(), numbers)
     }
 
-    /// Runs `fleet` with these words, and then the names of these machines.
+    /// Runs `fleet` with `words`, followed by the addresses of the machines with these indexes.
     pub(super) fn fleet(&self, words: &[&str], numbers: &[usize]) -> (i32, String, String) {
         let _inside = self.network.enter();
         let names: Vec<String> =
@@ -47,7 +50,7 @@ impl Site {
     }
 
     /// Gives the machines these names in the user's SSH configuration.
-    pub(super) fn call(&self, names: &[&str]) {
+    pub(super) fn set_ssh_aliases(&self, names: &[&str]) {
         let host = |(name, machine): (&&str, &Machine)| {
             format!("Host {name}\n  HostName {}\n", machine.address.ip())
         };
@@ -55,19 +58,19 @@ impl Site {
         self.put(".ssh/config", &format!("{hosts}Host *\n  StrictHostKeyChecking accept-new\n"));
     }
 
-    /// Writes a file in the user's home folder.
+    /// Writes a file in the user's home directory.
     pub(super) fn put(&self, name: &str, text: &str) {
         write_atomic(&self.user.home.path().join(name), text.as_bytes(), MODE_PRIVATE).unwrap();
     }
 
-    /// Types a line of the manual on the user's desk; returns exit code, stdout and stderr.
-    pub(super) fn types(&self, line: &str) -> (i32, String, String) {
+    /// Runs a shell command line locally. Returns the exit code, stdout and stderr.
+    pub(super) fn run_shell(&self, line: &str) -> (i32, String, String) {
         let _inside = self.network.enter();
-        self.user.types(line)
+        self.user.run_shell(line)
     }
 
-    /// The same on a machine.
-    pub(super) fn types_on(&self, number: usize, line: &str) -> (i32, String, String) {
+    /// Runs a shell command line on a machine. Returns the exit code, stdout and stderr.
+    pub(super) fn run_shell_on(&self, number: usize, line: &str) -> (i32, String, String) {
         let name = self.machines[number].address.ip().to_string();
         self.fleet(&["--accept-new", "--machines", &name, "ssh", &name, line], &[])
     }
@@ -90,7 +93,7 @@ impl Site {
 }
 
 /// The message about a member whose agent was down.
-const AGAIN: &str = ": its agent was down and is started again; its units and data stay\n";
+const AGENT_STARTED: &str = ": started its agent, which was down; its units and data were kept\n";
 
 /// Whether a call of systemctl changes something.
 fn is_change(call: &&str) -> bool {
@@ -98,11 +101,11 @@ fn is_change(call: &&str) -> bool {
 }
 
 #[test]
-fn plain_machines_become_a_cluster_and_a_new_one_joins_as_a_client() {
+fn plain_machines_form_a_cluster_and_another_joins_as_client() {
     let site = Site::new(4);
     let (code, stdout, stderr) = site.up(3, &[]);
     assert_eq!(code, 0, "{stdout}{stderr}{}", site.machines[0].read("lib/agent.log"));
-    assert!(stderr.contains("10.77.0.1: brought the binary and 1 unit\n"), "{stderr}");
+    assert!(stderr.contains("10.77.0.1: installed the binary and 1 unit\n"), "{stderr}");
     assert_eq!(stdout.matches("  alive   server  ").count(), 3, "{stdout}");
     let unit = site.machines[1].read("system/corediscover-agent.service");
     let line = "agent \\\n  -server \\\n  -bootstrap-expect 3 \\\n  -join 10.77.0.1 \\\n  -join 10.77.0.2 \\\n  -join 10.77.0.3 \\\n  \
@@ -120,8 +123,8 @@ fn plain_machines_become_a_cluster_and_a_new_one_joins_as_a_client() {
     assert_eq!(stderr.matches(": nothing to change\n").count(), 3, "{stderr}");
     assert!(stdout.contains("3-host  10.77.0.4:8301  alive   client  "), "{stdout}");
     assert_eq!(site.status(3)["voters"].as_array().unwrap().len(), 3);
-    // Without running agents, the cluster is recognised from the disks. All machines keep their roles although the
-    // order differs.
+    // With all agents stopped, the cluster is recognised from the data on disk. The machines keep their roles
+    // although they are listed in a different order.
     let unit = |number: usize| site.machines[number].read("system/corediscover-agent.service");
     let before = [0, 1, 2, 3].map(unit);
     for number in 0..4 {
@@ -129,10 +132,10 @@ fn plain_machines_become_a_cluster_and_a_new_one_joins_as_a_client() {
     }
     let (code, stdout, stderr) = site.up_these(&[3, 2, 1, 0], &[]);
     assert_eq!(code, 0, "{stdout}{stderr}{}", site.machines[3].read("lib/agent.log"));
-    assert_eq!(stderr.matches(AGAIN).count(), 4, "{stderr}");
+    assert_eq!(stderr.matches(AGENT_STARTED).count(), 4, "{stderr}");
     assert_eq!([0, 1, 2, 3].map(unit), before);
     assert!(!unit(3).contains("-server"), "{}", unit(3));
-    // A new machine where an earlier run was interrupted after writing the agent's unit.
+    // Simulate a new machine on which an earlier run was interrupted after writing the agent's unit.
     site.ssh(3, &["systemctl", "stop", "corediscover-agent.service"]);
     site.ssh(3, &["rm", "-r", "/var/lib/private/corediscover"]);
     let log = site.machines[3].read("lib/systemctl.log").len();
@@ -144,14 +147,14 @@ fn plain_machines_become_a_cluster_and_a_new_one_joins_as_a_client() {
     site.ssh(2, &["systemctl", "stop", "corediscover-agent.service"]);
     site.ssh(2, &["rm", "/etc/systemd/system/corediscover-agent.service"]);
     let (code, _, stderr) = site.up(4, &[]);
-    assert!(code == 1 && stderr.contains("10.77.0.3 has data of cluster "), "{stderr}");
+    assert!(code == 1 && stderr.contains("10.77.0.3 has data from cluster "), "{stderr}");
 }
 
-/// The file with the key that `fleet up` has brought.
+/// The file in which `fleet up` installs the cluster's encryption key.
 const KEY_FILE: &str = "etc/corediscover/cluster-key";
 
 #[test]
-fn a_new_cluster_has_a_key_that_new_machines_get_and_a_lone_one_is_brought() {
+fn cluster_key_is_generated_and_copied_to_joining_machines() {
     let site = Site::new(4);
     let (code, stdout, stderr) = site.up(2, &[]);
     assert_eq!(code, 0, "{stdout}{stderr}{}", site.machines[0].read("lib/agent.log"));
@@ -163,7 +166,7 @@ fn a_new_cluster_has_a_key_that_new_machines_get_and_a_lone_one_is_brought() {
         assert_eq!(site.machines[number].read(KEY_FILE), key);
         assert_eq!(site.ssh(number, &["/opt/bin/corediscover", "keyring", "-print"]), key);
     }
-    // A cluster of its own has its own key. The command that moves the machine needs the other one.
+    // A separate cluster has its own key. The command that moves its machine needs the main cluster's key.
     let (code, stdout, stderr) = site.up_these(&[3], &[]);
     assert_eq!(code, 0, "{stdout}{stderr}{}", site.machines[3].read("lib/agent.log"));
     assert_ne!(site.machines[3].read(KEY_FILE), key);
@@ -174,10 +177,10 @@ fn a_new_cluster_has_a_key_that_new_machines_get_and_a_lone_one_is_brought() {
     });
     assert_eq!(site.ssh(3, &["cat", "/run/corediscover-next-key"]), key);
     assert_eq!(site.ssh(3, &["stat", "-c", "%a", "/run/corediscover-next-key"]), "600\n");
-    // A program that does not know this command, as that of release 0.1, is to be upgraded first.
+    // A binary that lacks this command, such as release 0.1, must be upgraded first.
     let upgrade = |stderr: &str| {
-        let (told, _) = stderr.split_once("clusters cannot be merged").unwrap();
-        told.lines().find_map(|line| Some(line.split_once("; first upgrade it: ")?.1.to_owned()))
+        let (before, _) = stderr.split_once("clusters cannot be merged").unwrap();
+        before.lines().find_map(|line| Some(line.split_once("; upgrade it first: ")?.1.to_owned()))
     };
     assert_eq!(upgrade(&site.up(4, &[]).2), None);
     let lone = &site.machines[3];
@@ -185,13 +188,13 @@ fn a_new_cluster_has_a_key_that_new_machines_get_and_a_lone_one_is_brought() {
     let old = "#!/bin/sh\ncase \"$*\" in 'operator reset'*) exit 2 ;; esac\nexec /opt/bin/new \"$@\"\n";
     lone.put("opt/bin/corediscover", old, 0o755);
     let line = upgrade(&site.up(4, &[]).2).unwrap();
-    let (code, _, stderr) = site.types(&line);
-    assert!(code == 0 && stderr.contains("10.77.0.4: brought the binary\n"), "{line}: {stderr}");
+    let (code, _, stderr) = site.run_shell(&line);
+    assert!(code == 0 && stderr.contains("10.77.0.4: installed the binary\n"), "{line}: {stderr}");
     assert_eq!(upgrade(&site.up(4, &[]).2), None);
 }
 
 #[test]
-fn a_cluster_without_a_key_stays_without() {
+fn unencrypted_cluster_stays_unencrypted_when_it_grows() {
     let site = Site::new(2);
     let (code, stdout, stderr) = site.up(1, &["--no-encrypt"]);
     assert_eq!(code, 0, "{stdout}{stderr}{}", site.machines[0].read("lib/agent.log"));
@@ -202,7 +205,7 @@ fn a_cluster_without_a_key_stays_without() {
 }
 
 #[test]
-fn members_keep_their_settings_and_new_machines_get_them() {
+fn members_keep_their_settings_and_new_machines_inherit_them() {
     let site = Site::new(3);
     let (code, stdout, stderr) = site.up(1, &["--datacenter", "east", "--dns-port", "8601"]);
     assert_eq!(code, 0, "{stdout}{stderr}{}", site.machines[0].read("lib/agent.log"));
@@ -212,14 +215,14 @@ fn members_keep_their_settings_and_new_machines_get_them() {
         log.lines().filter(changes).map(str::to_owned).collect::<Vec<_>>()
     };
     let before = log(0);
-    for (flags, said) in [
+    for (flags, expected) in [
         (["--datacenter", "west"], "with --datacenter east instead of west"),
         (["--domain", "corp.example"], "with --domain consul instead of corp.example"),
         (["--servers", "3"], "with --servers 1 instead of 3"),
     ] {
         let (code, stdout, stderr) = site.up(3, &flags);
         assert_eq!((code, stdout.as_str()), (1, ""), "{stderr}");
-        assert!(stderr.contains(&format!("error: 10.77.0.1 is already a member, {said}: ")), "{stderr}");
+        assert!(stderr.contains(&format!("error: 10.77.0.1 is already a member, {expected}: ")), "{stderr}");
         assert!(stderr.contains("Omit the flag") && stderr.contains("hint: nothing was changed"), "{stderr}");
         assert!(!site.machines[1].path("opt/bin").exists());
     }
@@ -233,7 +236,11 @@ fn members_keep_their_settings_and_new_machines_get_them() {
     assert!(stderr.contains(note) && stderr.contains("10.77.0.1: nothing to change\n"), "{stderr}");
     let unit = |number: usize| site.machines[number].read("system/corediscover-agent.service");
     let file = |number: usize| site.machines[number].read("etc/corediscover/corediscover.yaml");
-    assert!(!unit(1).contains("-dns-port"), "settings are in their file: {}", unit(1));
+    assert!(
+        !unit(1).contains("-dns-port"),
+        "settings belong in the settings file, not the unit: {}",
+        unit(1)
+    );
     assert!(file(1).contains("dns_port: \"8602\"\n"), "{}", file(1));
     let (code, stdout, stderr) = site.up_these(&[0, 2], &[]);
     assert_eq!(code, 0, "{stdout}{stderr}{}", site.machines[2].read("lib/agent.log"));
@@ -243,7 +250,7 @@ fn members_keep_their_settings_and_new_machines_get_them() {
 }
 
 #[test]
-fn a_member_gets_units_for_software_installed_later_and_keeps_the_others() {
+fn adds_units_for_software_installed_later_and_keeps_existing_ones() {
     let site = Site::new(2);
     let (code, stdout, stderr) = site.up(2, &["--domain", "corp.example", "--dns-port", "8601"]);
     assert_eq!(code, 0, "{stdout}{stderr}{}", site.machines[0].read("lib/agent.log"));
@@ -262,10 +269,10 @@ fn a_member_gets_units_for_software_installed_later_and_keeps_the_others() {
     let (code, stdout, stderr) = site.up(2, &[]);
     assert_eq!(code, 0, "{stdout}{stderr}");
     assert!(stderr.contains("10.77.0.1: nothing to change\n"), "{stderr}");
-    assert!(stderr.contains("10.77.0.2: brought 3 units\n"), "{stderr}");
+    assert!(stderr.contains("10.77.0.2: installed 3 units\n"), "{stderr}");
     assert!(lacks.iter().all(|lack| !stderr.contains(&format!("10.77.0.2: {lack}"))), "{stderr}");
     assert_eq!(unit("agent"), agent);
-    // Domain and port are in the settings file, which a drop-in names.
+    // The domain and port are in the settings file, which a drop-in refers to.
     assert!(
         unit("resolved").contains("ExecStart=/opt/bin/corediscover resolved apply\n"),
         "{}",
@@ -291,9 +298,9 @@ fn a_member_gets_units_for_software_installed_later_and_keeps_the_others() {
     site.ssh(1, &["rm", &format!("{path}registrator.service")]);
     let (code, _, stderr) = site.up(2, &[]);
     assert_eq!(code, 0, "{stderr}");
-    let said = "10.77.0.2: corediscover-agent.service says `-dns-port ${PORT}`, which `fleet up` cannot read, \
-                so it did not write corediscover-registrator.service; ";
-    assert!(stderr.contains(said) && stderr.contains("10.77.0.2: nothing to change\n"), "{stderr}");
+    let expected = "10.77.0.2: corediscover-agent.service contains `-dns-port ${PORT}`, which `fleet up` cannot parse, \
+                so it skipped corediscover-registrator.service; ";
+    assert!(stderr.contains(expected) && stderr.contains("10.77.0.2: nothing to change\n"), "{stderr}");
     assert_eq!(unit("registrator"), "");
 }
 
@@ -302,10 +309,10 @@ fn a_stopped_agent_is_started_with_its_existing_units_and_data() {
     let site = Site::new(2);
     let (code, stdout, stderr) = site.up(2, &["--datacenter", "east"]);
     assert_eq!(code, 0, "{stdout}{stderr}{}", site.machines[1].read("lib/agent.log"));
-    let risk = "\nWithout 0-host nothing can be written, and only it has the keys: ";
+    let risk = "\n0-host is the only server: without it, writes fail and the KV entries are unavailable. ";
     assert!(stderr.contains(risk) && stderr.contains("operator recover"), "{stderr}");
     let client = &site.machines[1];
-    // Another running unit of ours, as on machines with Docker.
+    // Add a second corediscover unit, as on machines with Docker.
     client.put("system/corediscover-registrator.service", "[Service]\nExecStart=/bin/sleep 1000\n", 0o644);
     site.ssh(1, &["systemctl", "enable", "corediscover-registrator.service"]);
     site.ssh(1, &["systemctl", "stop", "corediscover-agent.service", "corediscover-registrator.service"]);
@@ -319,54 +326,55 @@ fn a_stopped_agent_is_started_with_its_existing_units_and_data() {
     let (before, log) = (files.map(file), client.read("lib/systemctl.log").len());
     let (code, stdout, stderr) = site.up(2, &[]);
     assert_eq!(code, 0, "{stdout}{stderr}{}", client.read("lib/agent.log"));
-    assert!(stderr.contains(&format!("10.77.0.2{AGAIN}")), "{stderr}");
+    assert!(stderr.contains(&format!("10.77.0.2{AGENT_STARTED}")), "{stderr}");
     assert!(stderr.contains("10.77.0.1: nothing to change\n"), "{stderr}");
     assert_eq!(files.map(file), before);
     let log = client.read("lib/systemctl.log")[log..].to_owned();
     let changes: Vec<&str> = log.lines().filter(is_change).collect();
     let start = "--no-block start -- corediscover-agent.service corediscover-registrator.service";
     assert_eq!(changes, [start], "{log}");
-    // Data of another cluster is refused.
+    // A machine with data from another cluster is rejected.
     site.ssh(1, &["systemctl", "stop", "corediscover-agent.service"]);
     let peers = r#"{"data":["10.99.0.1:8301"],"format":1}"#;
     client.put("lib/private/corediscover/peers.json", peers, 0o600);
     let (code, stdout, stderr) = site.up(2, &[]);
     assert_eq!((code, stdout.as_str()), (1, ""), "{stderr}");
-    let said = "10.77.0.2 has data of a cluster with other machines (10.99.0.1), none of which is named here";
-    assert!(stderr.contains(said) && stderr.contains("hint: nothing was changed"), "{stderr}");
+    let expected =
+        "10.77.0.2 has data from a cluster with other machines (10.99.0.1), none of which is in the list";
+    assert!(stderr.contains(expected) && stderr.contains("hint: nothing was changed"), "{stderr}");
 }
 
 #[test]
-fn a_unit_that_does_not_come_up_is_shown_with_its_log_and_by_the_exit_code() {
+fn unit_that_never_starts_fails_the_command_and_shows_its_log() {
     let site = Site::new(1);
     let (code, stdout, stderr) = site.up(1, &[]);
     assert_eq!(code, 0, "{stdout}{stderr}{}", site.machines[0].read("lib/agent.log"));
     let unit = "corediscover-registrator.service";
     site.machines[0].put(&format!("system/{unit}"), "[Service]\nExecStart=/bin/sleep 1000\n", 0o644);
     site.ssh(0, &["systemctl", "enable", unit]);
-    // A folder where its state would be: it is started, and never becomes active.
+    // A directory in place of the mock's state file keeps the unit from ever becoming active.
     site.ssh(0, &["mkdir", &format!("/var/lib/state/{unit}")]);
     let (code, table, stderr) = site.up(1, &[]);
     assert_eq!((code, table), (1, stdout), "{stderr}");
-    assert!(stderr.contains(&format!("10.77.0.1: started {unit}, which did not run\n")), "{stderr}");
-    let error = format!("error: 10.77.0.1: {unit} does not run; it says:\njournal: ");
+    assert!(stderr.contains(&format!("10.77.0.1: started {unit}, which had stopped\n")), "{stderr}");
+    let error = format!("error: 10.77.0.1: {unit} is not running; its log ends with:\njournal: ");
     assert!(stderr.contains(&error) && !stderr.contains("nothing to change"), "{stderr}");
 }
 
 #[test]
-fn a_new_binary_is_installed_everywhere_and_agents_restart_one_by_one() {
+fn new_binary_is_installed_everywhere_and_agents_restart_sequentially() {
     let site = Site::new(3);
     let (code, stdout, stderr) = site.up(3, &[]);
     assert_eq!(code, 0, "{stdout}{stderr}");
     let process = |number: usize| site.machines[number].read("lib/state/corediscover-agent.service.pid");
     let before = [0, 1, 2].map(process);
-    // Appended bytes only change the program's hash.
+    // Appending bytes changes the binary's hash but not its behaviour.
     let other = site.user.home.path().join("other");
     let mut bytes = std::fs::read(crate::support::binary()).unwrap();
     bytes.extend_from_slice(b"other");
     corediscover::host::files::write_atomic(&other, &bytes, 0o755).unwrap();
     let other = other.display().to_string();
-    // A program that does not run on the machines replaces nothing.
+    // A binary that does not run on the machines is not installed.
     let cut = site.user.home.path().join("cut");
     corediscover::host::files::write_atomic(&cut, &bytes[..64], 0o755).unwrap();
     let (code, _, stderr) = site.up(3, &["--binary", &cut.display().to_string()]);
@@ -380,18 +388,18 @@ fn a_new_binary_is_installed_everywhere_and_agents_restart_one_by_one() {
     site.machines[0].put("lib/refuses", "", 0o644);
     let (code, _, stderr) = site.up(3, &["--binary", &other]);
     assert_eq!(code, 1, "{stderr}");
-    assert_eq!(stderr.matches(": brought the binary\n").count(), 3, "{stderr}");
+    assert_eq!(stderr.matches(": installed the binary\n").count(), 3, "{stderr}");
     let left = "the remaining restarts were cancelled; still running the old binary: 10.77.0.2, 10.77.0.3\n";
     assert!(stderr.contains(left) && !stderr.contains(": restarted\n"), "{stderr}");
     assert_eq!([0, 1, 2].map(process), before);
     std::fs::remove_file(site.machines[0].path("lib/refuses")).unwrap();
-    // Two more units of ours run on the first machine; a process stands for each.
+    // Simulate two more running corediscover units on the first machine by giving each a PID file.
     let others = ["corediscover-proxy.service", "corediscover-reboot.service"];
     for unit in others {
         site.machines[0].put(&format!("system/{unit}"), "[Service]\nExecStart=/bin/sleep 1000\n", 0o644);
         site.machines[0].put(&format!("lib/state/{unit}.pid"), "1\n", 0o644);
     }
-    // The next run continues from there.
+    // The next run resumes the interrupted upgrade.
     let (code, again, stderr) = site.up(3, &["--binary", &other]);
     assert_eq!((code, again), (0, stdout), "{stderr}");
     assert_eq!(stderr.matches(": nothing to change\n").count(), 3, "{stderr}");
@@ -400,7 +408,7 @@ fn a_new_binary_is_installed_everywhere_and_agents_restart_one_by_one() {
     let log = site.machines[0].read("lib/systemctl.log");
     let (_, after) = log.rsplit_once("\ntry-restart -- corediscover-agent.service\n").unwrap();
     let line = format!("\n--no-block try-restart -- {}\n", others.join(" "));
-    assert!(after.contains(&line), "all that runs gets the new program, after the agent: {after}");
+    assert!(after.contains(&line), "the other units must restart after the agent: {after}");
     for (number, before) in before.iter().enumerate() {
         assert_ne!(process(number), *before);
         assert_eq!(
@@ -427,5 +435,5 @@ fn if_one_machine_cannot_be_set_up_nothing_is_changed() {
     assert!(code == 1 && stderr.contains("nothing was changed: 10.77.0.2 cannot be set up"), "{stderr}");
     assert!(!changed(&site));
     let (code, _, stderr) = site.up(1, &["--binary", "/etc/hostname"]);
-    assert!(code == 1 && stderr.contains("the binary is not a Linux program"), "{stderr}");
+    assert!(code == 1 && stderr.contains("the binary is not a Linux executable"), "{stderr}");
 }

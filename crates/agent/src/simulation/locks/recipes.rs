@@ -157,7 +157,7 @@ impl User {
 
     /// Tries to acquire the lock or a semaphore slot. Also returns true if the session already holds it.
     async fn take(&mut self, recipe: Recipe, session: &str) -> Option<bool> {
-        let own = format!("{FOLDER}{session}");
+        let own = format!("{PREFIX}{session}");
         let key = if recipe == Recipe::Lock { LOCK } else { own.as_str() };
         let taken = self.write(key, "", Condition::Acquire(session.to_owned())).await?;
         if recipe == Recipe::Lock || !taken {
