@@ -63,7 +63,7 @@ pub(crate) struct Args {
 }
 
 /// Validated settings of a capture.
-struct Capture {
+struct CapturePlan {
     duration: Duration,
     interval: Duration,
     capture: Vec<String>,
@@ -72,7 +72,7 @@ struct Capture {
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
-    let collection = match Capture::new(&args) {
+    let collection = match CapturePlan::new(&args) {
         Ok(collection) => collection,
         Err(error) => {
             output.note(&format!("==> Capture validation failed: {}", causes(&error)));
@@ -102,7 +102,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     Ok(EXIT_FINE)
 }
 
-impl Capture {
+impl CapturePlan {
     fn new(args: &Args) -> anyhow::Result<Self> {
         let duration = duration::parse_positive(&args.duration).context("-duration")?;
         let interval = duration::parse_positive(&args.interval).context("-interval")?;

@@ -242,7 +242,10 @@ fn release_0_1_recovery_promise_holds_until_overridden() {
     );
     let (code, error) = recover(&machine, &[]);
     assert_eq!(code, 1);
-    assert!(error.contains(&format!("m2 has promised that {FOUNDER} may recover the cluster")), "{error}");
+    assert!(
+        error.contains(&format!("m2 has promised that {RECOVERING_SERVER} may recover the cluster")),
+        "{error}"
+    );
     assert_eq!(recover(&machine, &["-force"]), (0, String::new()));
     assert_eq!(machine.read("/v1/kv/config/answer?raw"), (200, b"42".to_vec()));
     machine.stop();

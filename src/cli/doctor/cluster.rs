@@ -58,12 +58,12 @@ impl Agent {
 
 /// Queries the agent. The error distinguishes a rejected request from an agent that does not respond.
 pub(super) async fn ask(client: anyhow::Result<Client>) -> Result<Agent, AgentUnavailable> {
-    let client = client.map_err(|error| Untold::Refused(causes(&error)))?;
+    let client = client.map_err(|error| AgentUnavailable::Refused(causes(&error)))?;
     match tokio::time::timeout(ANSWER_WAIT, read(&client)).await {
         Ok(Ok(agent)) => Ok(agent),
-        Ok(Err(error)) if is_refusal(&error) => Err(Untold::Refused(causes(&error))),
-        Ok(Err(error)) => Err(Untold::Silent(causes(&error))),
-        Err(_) => Err(Untold::Silent(format!("no response within {ANSWER_WAIT:?}"))),
+        Ok(Err(error)) if is_refusal(&error) => Err(AgentUnavailable::Refused(causes(&error))),
+        Ok(Err(error)) => Err(AgentUnavailable::Silent(causes(&error))),
+        Err(_) => Err(AgentUnavailable::Silent(format!("no response within {ANSWER_WAIT:?}"))),
     }
 }
 

@@ -111,7 +111,7 @@ async fn examine(settings: Settings) -> Report {
         names::find_firewall(),
     );
     let files = machine::files(&settings).await;
-    let answers = !matches!(agent, Err(agreement::Untold::Silent(_)));
+    let answers = !matches!(agent, Err(agreement::AgentUnavailable::Silent(_)));
     let units = match units {
         Ok(found) => units::judge(&units::Facts { agent_answers: answers, ..found }),
         Err(why) => Check::not_checked(units::NAME, why),

@@ -108,7 +108,7 @@ impl Cache {
         let (hidden, sight) = (self.responder.dead_nodes.load_full(), self.responder.sight_number());
         let head = query.head(self.responder.recursion);
         let response = self.responder.respond(&question, head, Transport::Udp, None, rand::random());
-        if response.outside != Outside::Nothing {
+        if response.outside != RecursorQuery::Nothing {
             return CacheOutcome::Unusual;
         }
         output.extend_from_slice(&response.bytes);

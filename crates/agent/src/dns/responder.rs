@@ -120,8 +120,8 @@ impl Responder {
             }
             _ => Dependency::Catalog,
         };
-        let outside = std::mem::replace(&mut found.outside, Outside::Nothing);
-        let outside = if self.recursion { outside } else { Outside::Nothing };
+        let outside = std::mem::replace(&mut found.outside, RecursorQuery::Nothing);
+        let outside = if self.recursion { outside } else { RecursorQuery::Nothing };
         if found.rcode == Rcode::Refused {
             head.edns = None;
         }

@@ -147,7 +147,7 @@ impl SlowPath {
         let question = responder.question(&head.name, head.kind);
         let response =
             responder.respond(&question, head, transport, Some(peer.ip().to_canonical()), rand::random());
-        if response.outside == Outside::Nothing {
+        if response.outside == RecursorQuery::Nothing {
             return LocalOutcome::Answer(response.bytes);
         }
         let room = self.may_recurse(peer.ip()).then(|| {
@@ -156,22 +156,22 @@ impl SlowPath {
         });
         let error = |rcode| error_reply(bytes, rcode).map_or(LocalOutcome::NotARequest, LocalOutcome::Answer);
         match (response.outside, room) {
-            (Outside::Question, Some(Some(room))) => LocalOutcome::Recursion(Recursion {
+            (RecursorQuery::Question, Some(Some(room))) => LocalOutcome::Recursion(Recursion {
                 room,
                 part: RecursionTarget::Question(bytes.to_vec()),
                 transport,
             }),
-            (Outside::Name(name), Some(Some(room))) => {
+            (RecursorQuery::Name(name), Some(Some(room))) => {
                 let part = RecursionTarget::Name { answer: response.bytes, name, kind: question.kind, edns };
                 LocalOutcome::Recursion(Recursion { room, part, transport })
             }
-            (Outside::Question, Some(None)) => {
+            (RecursorQuery::Question, Some(None)) => {
                 self.counters.overflow();
                 error(Rcode::ServFail)
             }
-            (Outside::Question, None) => error(Rcode::Refused),
+            (RecursorQuery::Question, None) => error(Rcode::Refused),
             // Our own part of the answer is correct even without the recursor's part.
-            (Outside::Nothing | Outside::Name(_), _) => LocalOutcome::Answer(response.bytes),
+            (RecursorQuery::Nothing | RecursorQuery::Name(_), _) => LocalOutcome::Answer(response.bytes),
         }
     }
 

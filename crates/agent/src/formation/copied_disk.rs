@@ -99,11 +99,11 @@ enum Original {
 async fn find_original(address: SocketAddr, me: ThisAgent<'_>, bound: &BoundGossip) -> Original {
     for _ in 0..PROBE_ATTEMPTS {
         match Gossip::who_is_at(bound, me.name, address, ANSWER_WAIT).await {
-            Some(Found::Agent(_, tags)) => {
+            Some(PeerIdentity::Agent(_, tags)) => {
                 let is_original = tags.as_map().get(TAG_NODE_ID).is_some_and(|id| id == me.node_id);
                 return if is_original { Original::Lives } else { Original::Gone };
             }
-            Some(Found::KeyNeeded) => return Original::Hidden,
+            Some(PeerIdentity::KeyNeeded) => return Original::Hidden,
             None => {}
         }
     }

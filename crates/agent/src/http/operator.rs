@@ -72,7 +72,7 @@ fn server_of(api: &Api, report: &Report, id: &str) -> ServerSelector {
     let catalog = api.agent.replica.load();
     let found =
         report.servers.iter().find(|server| node_id(&catalog, &server.name, &server.incarnation) == id);
-    Which::Id(found.map_or(id, |server| &server.incarnation).to_owned())
+    ServerSelector::Id(found.map_or(id, |server| &server.incarnation).to_owned())
 }
 
 /// Lists the Raft peers. With `?stale`, this agent responds without contacting the leader.
@@ -114,11 +114,12 @@ pub(super) async fn remove_peer(api: &Api, request: &Request) -> Result<ApiRespo
         _ => return Err(HttpError::invalid("Must specify only one of ?id or ?address")),
     }
     let before = report(api).await?;
-    let which = if id.is_empty() { Which::Address(address.to_owned()) } else { server_of(api, &before, id) };
+    let which =
+        if id.is_empty() { ServerSelector::Address(address.to_owned()) } else { server_of(api, &before, id) };
     api.agent.consensus.order(Order::Retire(which.clone())).await?;
     let gone = |server: &ServerReport| match &which {
-        Which::Address(address) => server.address == *address,
-        Which::Id(id) => {
+        ServerSelector::Address(address) => server.address == *address,
+        ServerSelector::Id(id) => {
             server.incarnation == *id || server.name == *id || format!("{:016x}", server.id) == *id
         }
     };

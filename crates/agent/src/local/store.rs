@@ -185,10 +185,14 @@ fn set_aside(path: &Path, error: &serde_json::Error) {
     let aside = path.with_extension("json.corrupt");
     match fs::rename(path, &aside) {
         Ok(()) => {
-            tracing::error!("{} is corrupt and was set aside as {}: {error}", path.display(), aside.display())
+            tracing::error!(
+                "{} is corrupt and was set aside as {}: {error}",
+                path.display(),
+                aside.display()
+            );
         }
         Err(rename) => {
-            tracing::error!("{} is corrupt ({error}) and could not be set aside: {rename}", path.display())
+            tracing::error!("{} is corrupt ({error}) and could not be set aside: {rename}", path.display());
         }
     }
 }

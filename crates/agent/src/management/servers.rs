@@ -397,11 +397,11 @@ fn find<'a>(
     configured: &'a [ConfiguredServer],
 ) -> Result<&'a ConfiguredServer, OrderError> {
     let (found, text) = match which {
-        Which::Address(address) => (
+        ServerSelector::Address(address) => (
             configured.iter().find(|server| server.address == *address),
             format!("address \"{address}\" was not found in the Raft configuration"),
         ),
-        Which::Id(id) => (
+        ServerSelector::Id(id) => (
             configured.iter().find(|server| {
                 server.incarnation == *id || format!("{:016x}", server.id) == *id || server.name == *id
             }),

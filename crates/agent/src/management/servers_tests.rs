@@ -59,7 +59,7 @@ async fn server_commands_are_rejected_until_the_whole_log_is_applied() {
     });
     server.propose(Command::Servers(ServersCommand::Want { servers: 3 })).await.unwrap();
 
-    let refused = Steward::carry_out(&*stewardship, Order::Want(5)).await;
+    let refused = AutopilotHandle::carry_out(&*stewardship, Order::Want(5)).await;
     assert!(
         matches!(&refused, Err(OrderError::Refused(why)) if why.contains("has not applied")),
         "{refused:?}"
@@ -67,7 +67,7 @@ async fn server_commands_are_rejected_until_the_whole_log_is_applied() {
     assert_eq!(current.load().servers().wanted, Some(3));
 
     lagging.replace(current.snapshot());
-    assert_eq!(Steward::carry_out(&*stewardship, Order::Want(5)).await, Ok(OrderReply::Done));
+    assert_eq!(AutopilotHandle::carry_out(&*stewardship, Order::Want(5)).await, Ok(OrderReply::Done));
     assert_eq!(current.load().servers().wanted, Some(5));
     tasks.run_until(async {}).await.unwrap();
 }

@@ -358,7 +358,7 @@ impl Gossip {
             }
             // An agent that rejects this one sends no reason.
             JoinFailure::Stream(StreamFailure::NoReply) => {
-                let Found::Agent(name, tags) = self.ask_who(to).await? else { return None };
+                let PeerIdentity::Agent(name, tags) = self.ask_who(to).await? else { return None };
                 (name, tags)
             }
             _ => return None,

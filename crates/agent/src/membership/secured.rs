@@ -80,13 +80,13 @@ impl GossipSecurity {
                 match converse(network, from, to, &form).await {
                     Ok(answer) => match open(ring.as_deref(), &answer) {
                         Opened::Sealed(_, content) => found = who_answered(&content).map(agent),
-                        Opened::Plain if is_refusal(&answer) => found = Some(Found::KeyNeeded),
+                        Opened::Plain if is_refusal(&answer) => found = Some(PeerIdentity::KeyNeeded),
                         Opened::Plain if !demanded => found = who_answered(&answer).map(agent),
                         Opened::Plain | Opened::Locked => {}
                     },
                     Err(error) => debug!(%to, %error, "no agent responds at this address"),
                 }
-                if matches!(found, Some(Found::Agent(..))) {
+                if matches!(found, Some(PeerIdentity::Agent(..))) {
                     break;
                 }
             }
@@ -99,5 +99,5 @@ impl GossipSecurity {
 }
 
 fn agent((name, tags): (String, Tags)) -> PeerIdentity {
-    Found::Agent(name, tags)
+    PeerIdentity::Agent(name, tags)
 }

@@ -267,7 +267,7 @@ impl Roles {
                 continue;
             }
             let standing = asker.ask(&self.other_servers(), part.raft_id, part.nomination).await;
-            if let Some(standing @ (Standing::Retired | Standing::Unknown)) = standing {
+            if let Some(standing @ (MembershipStatus::Retired | MembershipStatus::Unknown)) = standing {
                 if self.has_room() {
                     return standing;
                 }
@@ -294,7 +294,7 @@ impl Roles {
     /// Turns a server into a client: stops Raft and archives its directory. The replica keeps its content.
     async fn demote(&self, server: &Spawner, standing: MembershipStatus) -> anyhow::Result<RunningClient> {
         let reason = match standing {
-            Standing::Retired => "another machine replaced it, or it was removed",
+            MembershipStatus::Retired => "another machine replaced it, or it was removed",
             _ => "the cluster does not list it as a server",
         };
         tracing::warn!(reason, "audit: this machine is no longer a server and continues as a client");
@@ -439,7 +439,7 @@ impl Roles {
                 continue;
             }
             let standing = asker.ask(&self.other_servers(), self.raft_id(), Some(serial)).await;
-            if matches!(standing, Some(Standing::Retired | Standing::Unknown)) {
+            if matches!(standing, Some(MembershipStatus::Retired | MembershipStatus::Unknown)) {
                 return false;
             }
         }

@@ -230,7 +230,7 @@ impl SecurityPolicy<'_> {
 
     /// The credential that this agent requires of servers.
     pub(super) fn wanted(&self) -> RequiredCredential {
-        if self.keys.ring.is_some() { Needed::Key } else { Needed::Certificate }
+        if self.keys.ring.is_some() { RequiredCredential::Key } else { RequiredCredential::Certificate }
     }
 
     /// Whether this agent falls back to plaintext with servers that cannot encrypt.
@@ -257,8 +257,8 @@ impl SecurityPolicy<'_> {
     pub(super) fn needed(&self) -> Option<RequiredCredential> {
         let verifies = self.certificates.as_ref().is_some_and(|certificates| certificates.verify_incoming);
         match (self.keys.demanded, verifies) {
-            (true, _) => Some(Needed::Key),
-            (false, true) => Some(Needed::Certificate),
+            (true, _) => Some(RequiredCredential::Key),
+            (false, true) => Some(RequiredCredential::Certificate),
             (false, false) => None,
         }
     }

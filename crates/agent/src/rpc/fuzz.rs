@@ -48,7 +48,7 @@ fn parties() -> (KeyRing, Hello, Hello) {
     let key = ClusterKey::new(&[1; 32]).expect("a key may have 32 bytes");
     let hello =
         |version, name: &str| Hello { version, cluster: None, node: 1, name: name.to_owned(), protocol: 2 };
-    let refusal = hello(Needed::Key.version(), &Needed::Key.to_string());
+    let refusal = hello(RequiredCredential::Key.version(), &RequiredCredential::Key.to_string());
     (KeyRing::new(key), hello(PROTOCOL_VERSION, SECRET_NAME), refusal)
 }
 

@@ -77,7 +77,7 @@ impl Session<'_> {
             None if self.is_trusted && RequiredCredential::of_version(theirs.version).is_none() => {
                 Ok((theirs, TrustBasis::Certificate))
             }
-            None => Err(RpcError::unproven(Needed::Key, theirs)),
+            None => Err(RpcError::unproven(RequiredCredential::Key, theirs)),
         }
     }
 
@@ -95,7 +95,7 @@ impl Session<'_> {
         let key = self.key_of(Side::Client, &greeting);
         if key.is_none() && !self.is_trusted {
             send_first(writer, &self.greeting(Side::Server, refusal, std::iter::empty())?).await?;
-            return Err(RpcError::unproven(Needed::Key, theirs));
+            return Err(RpcError::unproven(RequiredCredential::Key, theirs));
         }
         send_first(writer, &self.greeting(Side::Server, ours, key.into_iter())?).await?;
         Ok((theirs, key.map_or(TrustBasis::Certificate, |key| TrustBasis::Key(key.id()))))

@@ -117,7 +117,7 @@ async fn decrypt(
     let (read_half, mut writer) = stream.into_split();
     let mut reader = reader(read_half);
     let session = Session { ring: terms.ring(), binding, is_trusted: terms.trusts_client() };
-    let refusal = identity.refusal(Needed::Key, formed());
+    let refusal = identity.refusal(RequiredCredential::Key, formed());
     let (peer, ground) = session.greet_client(&mut reader, &mut writer, &identity.hello(), &refusal).await?;
     Ok(Established { peer, ground, reader, writer })
 }

@@ -95,7 +95,7 @@ async fn shared_key_encrypts_and_plaintext_works_unless_a_key_is_required() {
         let met = meet(with_keys(client.0, client.1), with_keys(server.0, server.1)).await;
         let is_right = match wanted {
             Some(ground) => met == Ok(ground),
-            None => is_told(&met, Needed::Key),
+            None => is_told(&met, RequiredCredential::Key),
         };
         assert!(is_right, "{client:?} {server:?}: {met:?}");
     }
@@ -126,7 +126,10 @@ async fn simulated_network_follows_the_same_rules() {
 async fn rejection_reveals_the_server_and_cluster_ids() {
     let refused = meet(with_keys(&[], false), with_keys(&[1], true)).await.unwrap_err();
     assert!(refused.to_string().starts_with("key needed"), "{refused}");
-    assert_eq!(refused, RpcError::Unproven { needed: Needed::Key, node: SERVER, cluster: Some(cluster()) });
+    assert_eq!(
+        refused,
+        RpcError::Unproven { needed: RequiredCredential::Key, node: SERVER, cluster: Some(cluster()) }
+    );
     assert!(refused.nothing_done() && refused.is_about_trust());
 }
 
@@ -192,8 +195,8 @@ async fn agents_connect_if_the_same_ca_signed_both_certificates() {
     let nobody = || with_keys(&[], false);
     let strict = |signer: &Signer| with_certificate(signer, true, Some("server.dc1.consul"));
     assert_eq!(meet(strict(&ours), strict(&ours)).await, Ok(TrustBasis::Certificate));
-    assert!(is_told(&meet(nobody(), strict(&ours)).await, Needed::Certificate));
-    assert!(is_told(&meet(strict(&ours), nobody()).await, Needed::Certificate));
+    assert!(is_told(&meet(nobody(), strict(&ours)).await, RequiredCredential::Certificate));
+    assert!(is_told(&meet(strict(&ours), nobody()).await, RequiredCredential::Certificate));
     for (client, server) in [
         (strict(&other), strict(&ours)),
         (with_certificate(&other, false, None), strict(&ours)),

@@ -218,7 +218,7 @@ fn bootstrap_and_recovery_keep_the_format_of_the_first_release() {
 fn operator_commands_and_reports_keep_the_format_of_the_first_release() {
     assert_value("rpc/order.report", &Order::Report);
     assert_value("rpc/order.standing", &Order::Standing { id: M5, nomination: None });
-    assert_value("rpc/order.transfer", &Order::Transfer(Some(Which::Id("nobody".to_owned()))));
+    assert_value("rpc/order.transfer", &Order::Transfer(Some(ServerSelector::Id("nobody".to_owned()))));
     assert_value("rpc/order.answer.done", &OrderAnswer::Ok(OrderReply::Done));
     let unknown = "id \"nobody\" was not found in the Raft configuration".to_owned();
     assert_value("rpc/order.answer.refused", &OrderAnswer::Err(OrderError::Refused(unknown)));

@@ -271,7 +271,7 @@ impl World {
                     delay_max: Duration::from_millis(max_delay_ms.into()),
                     lost: loss_percent.into(),
                     doubled: duplicate_percent.into(),
-                })
+                });
             }
             Step::SlowDisk { machine, max_delay_ms } => {
                 let slowest = Duration::from_millis(max_delay_ms.into());

@@ -40,7 +40,7 @@ impl World {
     }
 
     pub(super) async fn order_transfer(&mut self, at: usize, to: usize) -> Option<String> {
-        let order = Order::Transfer(Some(Which::Id(self.machines[to].name.clone())));
+        let order = Order::Transfer(Some(ServerSelector::Id(self.machines[to].name.clone())));
         self.tell(at, |consensus| async move { consensus.order(order).await }).await
     }
 
@@ -50,7 +50,7 @@ impl World {
     }
 
     pub(super) async fn order_retirement(&mut self, at: usize, server: usize) -> Option<String> {
-        let order = Order::Retire(Which::Id(self.machines[server].name.clone()));
+        let order = Order::Retire(ServerSelector::Id(self.machines[server].name.clone()));
         self.tell(at, |consensus| async move { consensus.order(order).await }).await
     }
 

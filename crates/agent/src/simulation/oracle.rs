@@ -51,8 +51,8 @@ impl Oracle {
     pub(super) fn absorb(&mut self) {
         for seen in running::take_seen() {
             match seen {
-                Seen::Applied(applied) => self.apply(applied),
-                Seen::Founded(founded) => self.found(*founded),
+                RecordedEvent::Applied(applied) => self.apply(applied),
+                RecordedEvent::Founded(founded) => self.found(*founded),
             }
         }
     }

@@ -200,7 +200,7 @@ pub fn fuzz_event(status: u16, body: &[u8]) {
     match read(status, body) {
         Ok(ParsedResponse::Done(event)) => drop(event.is_news()),
         Ok(ParsedResponse::Refused(fault)) => {
-            assert!(!corediscover_host::hint::report(&fault.error("/p")).is_empty())
+            assert!(!corediscover_host::hint::report(&fault.error("/p")).is_empty());
         }
         Ok(ParsedResponse::Empty | ParsedResponse::Foreign) | Err(_) => {}
     }

@@ -189,7 +189,7 @@ pub struct Facts {
 pub fn judge(facts: &Facts) -> Check {
     let told = match &facts.told {
         Ok(told) => told,
-        Err(Untold::Refused(why)) => {
+        Err(AgentUnavailable::Refused(why)) => {
             let text = format!(
                 "cannot access the agent at {}: {why}; -token-file takes a file with a token that has `agent`, \
                  `node` and `operator` read; for HTTPS, pass -ca-file, -client-cert and -client-key",
@@ -197,7 +197,7 @@ pub fn judge(facts: &Facts) -> Check {
             );
             return Check::not_checked(NAME, text);
         }
-        Err(Untold::Silent(why)) if facts.should_answer => {
+        Err(AgentUnavailable::Silent(why)) if facts.should_answer => {
             let finding = Finding::error(
                 format!("the agent does not respond at {}: {why}", facts.agent),
                 "its unit is running, so the agent is still waiting for other machines (see `systemctl status`) or is hung",
@@ -205,7 +205,7 @@ pub fn judge(facts: &Facts) -> Check {
             );
             return Check::of(NAME, vec![finding]);
         }
-        Err(Untold::Silent(why)) => {
+        Err(AgentUnavailable::Silent(why)) => {
             return Check::not_checked(NAME, format!("no agent responds at {}: {why}", facts.agent));
         }
     };
@@ -475,7 +475,7 @@ mod tests {
     #[test]
     fn unresponsive_agent_is_an_error_only_if_its_unit_is_running() {
         let facts = told("", &[], Vec::new());
-        let silent = Facts { told: Err(Untold::Silent("refused".to_owned())), ..facts };
+        let silent = Facts { told: Err(AgentUnavailable::Silent("refused".to_owned())), ..facts };
         assert!(judge(&silent).findings[0].symptom.contains("does not respond"));
         assert!(judge(&Facts { should_answer: false, ..silent }).findings.is_empty());
     }
@@ -483,7 +483,8 @@ mod tests {
     #[test]
     fn permission_denied_suggests_a_token_instead_of_a_restart() {
         let facts = told("", &[], Vec::new());
-        let check = judge(&Facts { told: Err(Untold::Refused("Permission denied".to_owned())), ..facts });
+        let check =
+            judge(&Facts { told: Err(AgentUnavailable::Refused("Permission denied".to_owned())), ..facts });
         assert!(check.findings.is_empty(), "{check:?}");
         assert!(check.not_checked[0].contains("Permission denied; -token-file"), "{check:?}");
         let mut facts = told("10.0.0.1:8300", &["10.0.0.1:8300"], peers());

@@ -147,13 +147,13 @@ pub fn applied(
     with(|running| {
         (process, index, term).hash(&mut running.hash);
         let applied = Applied { process, index, term, cluster, machine, command, voters };
-        running.seen.push(Seen::Applied(applied));
+        running.seen.push(RecordedEvent::Applied(applied));
     });
 }
 
 /// Records the initial data of a successor.
 pub fn founded(founded: Founded) {
-    with(|running| running.seen.push(Seen::Founded(Box::new(founded))));
+    with(|running| running.seen.push(RecordedEvent::Founded(Box::new(founded))));
 }
 
 /// A unique number for a state machine.

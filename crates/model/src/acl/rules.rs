@@ -152,8 +152,7 @@ fn values_of(text: &str) -> Result<(Value, Lines), RulesError> {
 /// Parses a rule's block into its `policy` and `intentions` access levels.
 fn block_of(kind: Kind, block: Item<'_>) -> Result<(Access, Option<Access>), (usize, String)> {
     let (mut policy, mut intentions) = (None, None);
-    let fields =
-        block.members().map_err(|_| (block.line(), "`{ policy = \"…\" }` is expected".to_owned()))?;
+    let fields = block.members().map_err(|_| (block.line(), "expected `{ policy = \"…\" }`".to_owned()))?;
     for (field, item) in fields {
         let wrong = |problem| (item.line(), format!("{field}: {problem}"));
         match field.to_ascii_lowercase().as_str() {
@@ -176,7 +175,7 @@ fn access_of(item: Item<'_>, may_list: bool) -> Result<Access, String> {
         "write" => Ok(Access::Write),
         other => {
             let list = if may_list { "\"list\", " } else { "" };
-            Err(format!("\"read\", {list}\"write\" or \"deny\" is expected, not {}", quoted(other)))
+            Err(format!("expected \"read\", {list}\"write\" or \"deny\", got {}", quoted(other)))
         }
     }
 }
@@ -245,19 +244,19 @@ mod tests {
             ("nope", "line 1, column"),
             (
                 "\nkey \"a\" {\n policy = \"zz\" }",
-                "line 3: key \"a\": policy: \"read\", \"list\", \"write\" or \"deny\" is expected, not \"zz\"",
+                "line 3: key \"a\": policy: expected \"read\", \"list\", \"write\" or \"deny\", got \"zz\"",
             ),
             ("key \"a\" {}", "line 1: key \"a\": the `policy` field is missing"),
-            ("key { policy = \"read\" }", "line 1: key \"policy\": `{ policy = \"…\" }` is expected"),
+            ("key { policy = \"read\" }", "line 1: key \"policy\": expected `{ policy = \"…\" }`"),
             ("key = \"read\"", "line 1: key: a name is missing, as in `key \"NAME\" { policy = \"read\" }`"),
             ("acl = \"read\"\nkeyprefix \"a\" { policy = \"deny\" }", "line 2: keyprefix: unknown keyword"),
-            ("service \"a\" { policy = \"list\" }", "not \"list\""),
+            ("service \"a\" { policy = \"list\" }", "got \"list\""),
             ("node \"a\" { policy = \"read\" intentions = \"read\" }", "intentions: unknown keyword"),
             (
                 "key \"a\" { policy = \"read\" sentinel { code = \"x\" } }",
                 "sentinel: only supported by Consul Enterprise",
             ),
-            ("operator { policy = \"read\" }", "line 1: operator: a string is expected"),
+            ("operator { policy = \"read\" }", "line 1: operator: expected a string"),
             ("{\"key\":", "EOF"),
         ] {
             let error = parse(text).unwrap_err().to_string();

@@ -135,7 +135,7 @@ impl Answer {
             answers: Vec::new(),
             authority: Vec::new(),
             additional: Vec::new(),
-            outside: Outside::Nothing,
+            outside: RecursorQuery::Nothing,
         }
     }
 }
@@ -173,7 +173,7 @@ pub(super) fn answer_at_depth(view: &View<'_>, question: &Question, depth: usize
 }
 
 fn not_ours() -> Answer {
-    Answer { authoritative: false, outside: Outside::Question, ..Answer::empty(Rcode::Refused) }
+    Answer { authoritative: false, outside: RecursorQuery::Question, ..Answer::empty(Rcode::Refused) }
 }
 
 /// Builds a negative answer: NODATA if `exists` (the name or a name below it exists), otherwise NXDOMAIN. The
@@ -242,7 +242,7 @@ fn reverse(view: &View<'_>, question: &Question, network: Option<Network>) -> An
         }
         None if !is_pointer => not_ours(),
         // Reverse zones are not exclusively ours, so a recursor may have the answer.
-        _ => Answer { outside: Outside::Question, ..nothing(view, question, found.is_some()) },
+        _ => Answer { outside: RecursorQuery::Question, ..nothing(view, question, found.is_some()) },
     }
 }
 
@@ -366,7 +366,7 @@ fn service_addresses(
         Some(host) if records.is_empty() => {
             host_records(view, &question.name, ttl, host, question.kind, depth)
         }
-        _ => Resolved { records, outside: Outside::Nothing },
+        _ => Resolved { records, outside: RecursorQuery::Nothing },
     }
 }
 

@@ -83,14 +83,14 @@ pub(super) fn host_records(
     if let Ok(address) = address.parse::<IpAddr>() {
         let record = address_record(owner, ttl, address);
         let records = if answers(kind, record.data.kind()) { vec![record] } else { Vec::new() };
-        return Resolved { records, outside: Outside::Nothing };
+        return Resolved { records, outside: RecursorQuery::Nothing };
     }
     let Ok(target) = address.parse::<Name>() else {
-        return Resolved { records: Vec::new(), outside: Outside::Nothing };
+        return Resolved { records: Vec::new(), outside: RecursorQuery::Nothing };
     };
     let alias = Record { name: owner.clone(), ttl, data: RecordData::Cname(target.clone()) };
     if kind == RecordType::CNAME {
-        return Resolved { records: vec![alias], outside: Outside::Nothing };
+        return Resolved { records: vec![alias], outside: RecursorQuery::Nothing };
     }
     let mut found = follow(view, &target, kind, depth);
     found.records.insert(0, alias);
@@ -101,15 +101,15 @@ pub(super) fn host_records(
 pub(super) fn follow(view: &View<'_>, target: &Name, kind: RecordType, depth: usize) -> Resolved {
     let nothing = |outside| Resolved { records: Vec::new(), outside };
     if depth >= NAMES_FOLLOWED_MAX {
-        return nothing(Outside::Nothing);
+        return nothing(RecursorQuery::Nothing);
     }
     if view.zones.of(target).is_none() {
-        return nothing(Outside::Name(target.clone()));
+        return nothing(RecursorQuery::Name(target.clone()));
     }
     let question = Question::parse(target, kind, view.zones);
     let answer = answer_at_depth(view, &question, depth + 1);
     if answer.rcode != Rcode::NoError {
-        return nothing(Outside::Nothing);
+        return nothing(RecursorQuery::Nothing);
     }
     let records = answer.answers.into_iter().filter(|record| record.data.is_address_like()).collect();
     Resolved { records, outside: answer.outside }

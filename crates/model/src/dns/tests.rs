@@ -192,9 +192,9 @@ impl World {
         let flags: String = flags.iter().filter(|(set, _)| *set).map(|(_, text)| *text).collect();
         let mut text = format!("{}{flags}\n", found.rcode);
         match &found.outside {
-            Outside::Nothing => {}
-            Outside::Question => text.push_str("ask a recursor\n"),
-            Outside::Name(name) => writeln!(text, "ask a recursor for {name}").unwrap(),
+            RecursorQuery::Nothing => {}
+            RecursorQuery::Question => text.push_str("ask a recursor\n"),
+            RecursorQuery::Name(name) => writeln!(text, "ask a recursor for {name}").unwrap(),
         }
         if only_count {
             writeln!(text, "{} answers in {} bytes", found.answers.len(), bytes.len()).unwrap();

@@ -113,10 +113,10 @@ impl Certificate {
     /// list.
     pub fn can_be_closed(&self) -> Result<(), TransitionError> {
         if self.formed {
-            return Err(Impossible::Formed);
+            return Err(TransitionError::Formed);
         }
         if self.bound.len() >= self.majority() {
-            return Err(Impossible::MayCommit { bound: self.bound.len(), members: self.initial.len() });
+            return Err(TransitionError::MayCommit { bound: self.bound.len(), members: self.initial.len() });
         }
         Ok(())
     }
@@ -165,10 +165,10 @@ pub fn freeze(claims: &[Claim], expect: usize, fresh: ClusterId) -> Result<Certi
 /// When the machine is not on the list, or when the cluster has formed, after which Raft must not be initialised.
 pub fn bind(certificate: &Certificate, incarnation: &Incarnation) -> Result<Certificate, TransitionError> {
     if certificate.formed {
-        return Err(Impossible::Formed);
+        return Err(TransitionError::Formed);
     }
     if certificate.member(incarnation).is_none() {
-        return Err(Impossible::NotInitial);
+        return Err(TransitionError::NotInitial);
     }
     let mut certificate = certificate.clone();
     certificate.bound.insert(incarnation.clone());
@@ -194,7 +194,7 @@ pub fn replace(
 ) -> Result<Certificate, TransitionError> {
     certificate.can_be_closed()?;
     if certificate.epoch >= EPOCHS_MAX {
-        return Err(Impossible::TooManyEpochs);
+        return Err(TransitionError::TooManyEpochs);
     }
     // If the cluster has an encryption key, exclude machines that do not support keys in certificates.
     let claims = claims.iter().filter(|claim| certificate.key_ring.is_none() || claim.knows_keys());
@@ -271,7 +271,7 @@ fn first<'a>(
     let mut claims: Vec<&Claim> = claims.collect();
     claims.sort_by(|one, other| (one.created, &one.machine_id).cmp(&(other.created, &other.machine_id)));
     if claims.len() < expect || expect == 0 {
-        return Err(Impossible::TooFewClaims { have: claims.len(), expect });
+        return Err(TransitionError::TooFewClaims { have: claims.len(), expect });
     }
     Ok(claims.into_iter().take(expect).map(InitialMember::of).collect())
 }

@@ -20,10 +20,6 @@ pub struct SuspicionTimeouts {
     pub alone: Duration,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::SuspicionTimeouts as Patience;
-
 /// Tunable parameters. With the defaults, every member detects a machine that lost power within 3 s: at most
 /// 0.5 s until its neighbour probes it (1 s in a large cluster), 0.5 s for that probe, 1 s of suspicion, and
 /// 0.3 s of gossip.

@@ -186,7 +186,7 @@ async fn damage_before_the_last_frame_is_reported_with_file_and_offset() {
         let hit = frames.iter().position(|(start, end)| (*start..*end).contains(&at));
         match (hit, at < HEADER_BYTES) {
             (Some(4), _) => {
-                assert_eq!(entries(&opened.unwrap()).await.len(), 4, "the last frame may be torn")
+                assert_eq!(entries(&opened.unwrap()).await.len(), 4, "the last frame may be torn");
             }
             (None, false) => assert_eq!(entries(&opened.unwrap()).await.len(), 5, "padding is ignored"),
             (hit, _) => {

@@ -178,7 +178,7 @@ impl Consensus for FakeConsensus {
         if let Some(why) = self.refusal.lock().clone() {
             return Err(OrderError::Refused(why));
         }
-        if let Order::Retire(Which::Id(id) | Which::Address(id)) = &order {
+        if let Order::Retire(ServerSelector::Id(id) | ServerSelector::Address(id)) = &order {
             let stays =
                 |server: &ServerReport| ![&server.incarnation, &server.name, &server.address].contains(&id);
             self.report.lock().servers.retain(stays);

@@ -76,7 +76,7 @@ async fn raft_configuration_comes_from_the_leader_unless_stale() {
     assert_eq!((&state["Servers"][id]["Name"], &state["Voters"][1]), (&json!("n2"), &json!(id)));
     let path = format!("/v1/operator/raft/transfer-leader?id={id}");
     subject.expect_of("PUT", &path, 200, r#"{"Success":true}"#).await;
-    let order = Order::Transfer(Some(Which::Id("i2".to_owned())));
+    let order = Order::Transfer(Some(ServerSelector::Id("i2".to_owned())));
     assert_eq!(subject.consensus.orders.lock().pop(), Some(order));
     // Without a leader, only the agent's local view is available.
     subject.consensus.has_leader.store(false, Ordering::Relaxed);
@@ -102,8 +102,8 @@ async fn remove_peer_responds_after_the_removal() {
     assert_eq!(
         *subject.consensus.orders.lock(),
         [
-            Order::Retire(Which::Id("i2".to_owned())),
-            Order::Retire(Which::Address("10.0.0.3:8300".to_owned()))
+            Order::Retire(ServerSelector::Id("i2".to_owned())),
+            Order::Retire(ServerSelector::Address("10.0.0.3:8300".to_owned()))
         ]
     );
     assert_eq!(subject.consensus.report.lock().servers, [server(1)]);
@@ -118,7 +118,7 @@ async fn leadership_is_transferred_to_the_named_server_or_to_any() {
     for (method, query) in [("POST", ""), ("PUT", "?id="), ("PUT", "?id=n3")] {
         subject.expect_of(method, &format!("{path}{query}"), 200, r#"{"Success":true}"#).await;
     }
-    let named = Order::Transfer(Some(Which::Id("n3".to_owned())));
+    let named = Order::Transfer(Some(ServerSelector::Id("n3".to_owned())));
     assert_eq!(*subject.consensus.orders.lock(), [Order::Transfer(None), Order::Transfer(None), named]);
     *subject.consensus.refusal.lock() = Some("n9 is not a voter".to_owned());
     subject.expect_of("PUT", &format!("{path}?id=n9"), 500, "n9 is not a voter").await;

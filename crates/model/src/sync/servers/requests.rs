@@ -138,14 +138,14 @@ impl AutopilotState {
     pub fn standing(&self, view: &View<'_>, id: u64, nomination: Option<u64>) -> MembershipStatus {
         let table = view.catalog.servers();
         if view.configured.iter().any(|server| server.id == id) {
-            return Standing::Configured;
+            return MembershipStatus::Configured;
         }
         #[cfg(any(test, feature = "testing"))]
         if histories::mutants::is(histories::mutants::Mutant::RetiredTakenIn) {
-            return Standing::Expected;
+            return MembershipStatus::Expected;
         }
         if table.retired.contains(&id) {
-            return Standing::Retired;
+            return MembershipStatus::Retired;
         }
         match nomination {
             None => {
@@ -153,12 +153,12 @@ impl AutopilotState {
                     view.members.iter().filter_map(ServerMember::of).find(|server| server.id == id);
                 let unwanted =
                     newcomer.is_some_and(|server| !has_place(&server, view.configured, view.members, table));
-                if unwanted { Standing::Unknown } else { Standing::Expected }
+                if unwanted { MembershipStatus::Unknown } else { MembershipStatus::Expected }
             }
             Some(serial) if table.nomination.as_ref().is_some_and(|known| known.serial == serial) => {
-                Standing::Expected
+                MembershipStatus::Expected
             }
-            Some(_) => Standing::Unknown,
+            Some(_) => MembershipStatus::Unknown,
         }
     }
 }
