@@ -1,4 +1,5 @@
-//! The provisioning commands: flags and spec file are equivalent, and the committed files match the output.
+//! Tests for the provisioning commands: flags and spec files are equivalent, and the committed files match
+//! the generated output.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +11,7 @@ use corediscover::model::provision::units::packaged_unit_files;
 use super::{expect_file, repository, succeeded};
 use crate::support::corediscover;
 
-/// Commands that print one text, with their committed files.
+/// Commands that print to stdout, each with the committed copy of its output.
 const PRINTED: [(&[&str], &str); 7] = [
     (&["cloud-config"], "cloud-config/coreos.yaml"),
     (&["cloud-init"], "cloud-config/cloud-init.yaml"),
@@ -20,21 +21,21 @@ const PRINTED: [(&[&str], &str); 7] = [
     (&["cloud-init", "--print-spec"], "cloud-config/corediscover.yaml"),
     (&["compose"], "units/compose/compose.yaml"),
 ];
-/// Commands that write files, with their committed folders.
+/// Commands that write files, each with the directory that holds the committed copies.
 const WRITTEN: [(&[&str], &str); 4] = [
     (&["units", "--systemd"], "units/systemd"),
     (&["units", "--fleet"], "units/fleet"),
     (&["sysext", "--no-binary"], "units/sysext"),
     (&["vagrant"], "vagrant"),
 ];
-/// Hand-written files in the committed folders.
-const BY_HAND: [&str; 1] = ["README.md"];
+/// Files in those directories that are not generated.
+const NOT_GENERATED: [&str; 1] = ["README.md"];
 /// All commands that use a spec.
 const COMMANDS: [&str; 8] =
     ["cloud-config", "cloud-init", "ignition", "butane", "units", "compose", "sysext", "vagrant"];
 
-/// The paths of the files below `folder`, relative to it.
-fn below(folder: &Path) -> BTreeSet<PathBuf> {
+/// Lists the files under `folder` recursively, as relative paths.
+fn list_files(folder: &Path) -> BTreeSet<PathBuf> {
     let mut found = BTreeSet::new();
     let mut folders = vec![folder.to_owned()];
     while let Some(next) = folders.pop() {
@@ -51,7 +52,7 @@ fn below(folder: &Path) -> BTreeSet<PathBuf> {
 }
 
 #[test]
-fn the_committed_files_equal_the_commands_output() {
+fn committed_files_match_generated_output() {
     for (command, file) in PRINTED {
         let text = succeeded(corediscover().args(command).output().unwrap());
         expect_file(&repository().join(file), &text);
@@ -68,15 +69,15 @@ fn the_committed_files_equal_the_commands_output() {
             assert_eq!(mode & 0o777, 0o644, "{}", name.display());
             written.insert(name.to_owned());
         }
-        assert_eq!(below(&out), written, "nothing else is left in the folder");
-        let mut there = below(&repository().join(committed));
-        there.retain(|path| !BY_HAND.iter().any(|name| path == Path::new(name)));
+        assert_eq!(list_files(&out), written, "the directory contains only the listed files");
+        let mut there = list_files(&repository().join(committed));
+        there.retain(|path| !NOT_GENERATED.iter().any(|name| path == Path::new(name)));
         assert_eq!(written, there, "{committed}");
     }
 }
 
 #[test]
-fn the_units_of_the_debian_package_are_made_like_all_others() {
+fn committed_debian_units_match_generated_output() {
     for unit in packaged_unit_files().unwrap() {
         expect_file(&repository().join("units/debian/systemd").join(unit.name), &unit.text);
     }
@@ -100,16 +101,16 @@ fn a_single_unit_can_be_written_without_changing_the_others() {
     assert_eq!(output.status.code(), Some(2), "{errors}");
     assert!(errors.contains("these settings produce no unit `registrator`; nothing was written"), "{errors}");
     assert!(errors.contains(&format!("hint: the units are {agent}, {registrator}, ")), "{errors}");
-    assert_eq!(below(folder.path()).len(), 1);
+    assert_eq!(list_files(folder.path()).len(), 1);
     let printed = succeeded(units(&["--only", registrator]));
     assert_eq!(printed, format!("{}\n", folder.path().join(registrator).display()));
-    assert_eq!(below(folder.path()).len(), 2);
+    assert_eq!(list_files(folder.path()).len(), 2);
     assert_eq!(fs::read_to_string(folder.path().join(agent)).unwrap(), "mine\n");
     let unit = fs::read_to_string(folder.path().join(registrator)).unwrap();
     assert!(unit.contains("ExecStart=/usr/bin/corediscover registrator "), "{unit}");
 }
 
-/// A command's printed text or written files, as one text.
+/// Runs a command and returns its stdout, or the files that it wrote, as a single string.
 fn output_of(command: &str, arguments: &[&str]) -> String {
     let folder = tempfile::tempdir().unwrap();
     let mut call = corediscover();
@@ -122,7 +123,7 @@ fn output_of(command: &str, arguments: &[&str]) -> String {
         }
     };
     succeeded(call.output().unwrap());
-    let files = below(folder.path());
+    let files = list_files(folder.path());
     assert!(files.len() >= 3);
     files
         .iter()
@@ -130,7 +131,7 @@ fn output_of(command: &str, arguments: &[&str]) -> String {
         .collect()
 }
 
-/// Flags for every setting that has one.
+/// One flag for each setting that can be set on the command line.
 const FLAGS: [&str; 16] = [
     "--servers",
     "1",
@@ -175,7 +176,7 @@ fn a_spec_file_and_flags_give_the_same_output() {
 }
 
 #[test]
-fn bootstrap_accepts_the_generated_units_flags() {
+fn bootstrap_accepts_flags_from_generated_unit() {
     let files =
         ["--etcd-ca", "/etc/etcd/ca.pem", "--etcd-cert", "/etc/etcd/c.pem", "--etcd-key", "/etc/etcd/k.pem"];
     let folder = tempfile::tempdir().unwrap();
@@ -195,7 +196,7 @@ fn bootstrap_accepts_the_generated_units_flags() {
         let command = command.replace("/run/corediscover-etcd", &path("etcd"));
         let output = corediscover().args(command.split_whitespace()).output().unwrap();
         let errors = String::from_utf8(output.stderr).unwrap();
-        // It only fails because files are missing on this machine.
+        // The flags are accepted. The command fails only because the TLS files do not exist.
         assert!(errors.contains(&format!("cannot read {}", path("etcd/ca.pem"))), "{command}: {errors}");
         assert_eq!(output.status.code(), Some(1), "{errors}");
     }
@@ -203,7 +204,7 @@ fn bootstrap_accepts_the_generated_units_flags() {
     let errors = String::from_utf8(output.stderr).unwrap();
     assert!(
         errors.contains("needs the CA certificate")
-            && errors.contains("hint: give its PEM file with --etcd-ca"),
+            && errors.contains("hint: pass the CA's PEM file to --etcd-ca"),
         "{errors}"
     );
 }
@@ -216,7 +217,8 @@ fn explain_only_adds_comments() {
             let errors = String::from_utf8(output.stderr).unwrap();
             assert_eq!(output.status.code(), Some(2), "{errors}");
             assert!(
-                output.stdout.is_empty() && errors.contains("hint: `corediscover butane --explain`"),
+                output.stdout.is_empty()
+                    && errors.contains("hint: omit --explain, or use `corediscover butane --explain`"),
                 "{errors}"
             );
             continue;
@@ -259,12 +261,12 @@ fn diff_compares_settings_or_output_of_two_spec_files() {
 }
 
 #[test]
-fn errors_in_a_spec_file_name_line_and_column() {
+fn spec_file_errors_report_line_and_column() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("corediscover.yaml");
     for (text, code, part) in [
         ("servers: 3\nserver: 5\n", 1, "line 2, column 1: unknown setting `server`"),
-        ("servers: 2\n", 1, "line 1, column 10: 2 servers are not possible"),
+        ("servers: 2\n", 1, "line 1, column 10: cannot use 2 servers"),
         ("join: 10.0.0.1\netcd: http://10.0.0.1:2379\n", 2, "use only one of them"),
     ] {
         write_atomic(&path, text.as_bytes(), MODE_PUBLIC).unwrap();
@@ -278,7 +280,7 @@ fn errors_in_a_spec_file_name_line_and_column() {
 }
 
 #[test]
-fn the_containers_of_compose_have_no_proxy_whoever_asks_for_it() {
+fn compose_rejects_proxy_from_flag_or_spec_file() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("corediscover.yaml");
     write_atomic(&path, b"proxy: true\n", MODE_PUBLIC).unwrap();
@@ -289,7 +291,7 @@ fn the_containers_of_compose_have_no_proxy_whoever_asks_for_it() {
         String::from_utf8(output.stderr).unwrap()
     };
     let errors = refused(&["--proxy"]);
-    assert!(errors.contains("the image of these containers has no HAProxy"), "{errors}");
+    assert!(errors.contains("the container image does not include HAProxy"), "{errors}");
     assert_eq!(refused(&["--spec-file", file]), errors);
 }
 

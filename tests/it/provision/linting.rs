@@ -1,4 +1,4 @@
-//! `corediscover lint`: its findings in other people's files, and its exit codes.
+//! Tests for the findings and exit codes of `corediscover lint`.
 
 use std::fs;
 use std::io::Write as _;
@@ -12,7 +12,7 @@ use super::parsers::{PYTHON, put, run};
 use super::{repository, scenarios};
 use crate::support::corediscover;
 
-/// Exit code, stdout and stderr of `lint` for a file with this name.
+/// Writes `text` to a file called `name` and lints it. Returns the exit code, stdout and stderr.
 fn lint(name: &str, text: &str, arguments: &[&str]) -> (Option<i32>, String, String) {
     let folder = tempfile::tempdir().unwrap();
     write_atomic(&folder.path().join(name), text.as_bytes(), MODE_PUBLIC).unwrap();
@@ -36,16 +36,16 @@ fn lint_output_matches_the_scenarios() {
         let (text, _) = rest.split_once("\n----").unwrap();
         let words: Vec<&str> = head.split(' ').collect();
         let (name, arguments) = words.split_last().unwrap();
-        let (code, told, errors) = lint(name, &format!("{text}\n"), &arguments[1..]);
+        let (code, report, errors) = lint(name, &format!("{text}\n"), &arguments[1..]);
         let code = code.unwrap();
         let code = code.to_string();
-        written.extend([head, "\n", text, "\n----\n", &told, &errors, "exit ", &code, "\n====\n"]);
+        written.extend([head, "\n", text, "\n----\n", &report, &errors, "exit ", &code, "\n====\n"]);
     }
     super::expect_file(&path, &written);
 }
 
 #[test]
-fn in_our_own_files_lint_only_reports_discontinued_software() {
+fn generated_files_have_only_deprecation_warnings() {
     let mut files = vec![repository().join("units/compose/compose.yaml")];
     let extension = "units/sysext/usr/lib/systemd/system";
     for folder in [
@@ -62,11 +62,11 @@ fn in_our_own_files_lint_only_reports_discontinued_software() {
     files.retain(|file| file.is_file() && !file.ends_with("README.md"));
     for file in files {
         let output = corediscover().arg("lint").arg(&file).output().unwrap();
-        let told = String::from_utf8(output.stdout).unwrap();
-        let unavoidable = told.lines().filter(|line| line.contains(": warning: deprecated key ")).count();
-        assert_eq!(output.status.code(), Some(0), "{told}");
-        assert_eq!(told.lines().count(), 2 * unavoidable, "{told}");
-        assert_eq!(unavoidable, if file.ends_with(Path::new("coreos.yaml")) { 2 } else { 0 }, "{told}");
+        let report = String::from_utf8(output.stdout).unwrap();
+        let unavoidable = report.lines().filter(|line| line.contains(": warning: deprecated key ")).count();
+        assert_eq!(output.status.code(), Some(0), "{report}");
+        assert_eq!(report.lines().count(), 2 * unavoidable, "{report}");
+        assert_eq!(unavoidable, if file.ends_with(Path::new("coreos.yaml")) { 2 } else { 0 }, "{report}");
     }
 }
 
@@ -87,7 +87,7 @@ fn lint_prints_json_and_reads_standard_input() {
 }
 
 #[test]
-fn lint_refuses_what_it_cannot_read_with_a_hint() {
+fn lint_rejects_unreadable_input_with_a_hint() {
     for (name, bytes) in [("packed", &b"\x1f\x8b\x08\xff"[..]), ("large", &vec![b'#'; (256 << 10) + 1])] {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(name);
@@ -141,8 +141,8 @@ fn lint_and_ignition_validate_agree_on_errors() {
     for text in versions.iter().chain(&parts) {
         let path = put(folder.path(), "a.ign", text);
         let fine = run(Command::new("ignition-validate").arg(path), "ignition").status.success();
-        let (code, told, _) = lint("a.ign", text, &[]);
-        assert_eq!(code, Some(i32::from(!fine)), "{text}{told}");
+        let (code, report, _) = lint("a.ign", text, &[]);
+        assert_eq!(code, Some(i32::from(!fine)), "{text}{report}");
         refused += i32::from(!fine);
     }
     assert!(refused > 12, "{refused}");
@@ -180,7 +180,7 @@ const CLOUD_INIT_BODIES: [&str; 28] = [
     "a: [",
 ];
 
-/// Prints for each file whether cloud-init's schema accepts it.
+/// Python script that prints, for each file, whether cloud-init's schema accepts it.
 const CLOUD_INIT_VERDICTS: &str = "import sys
 from cloudinit.config.schema import SchemaValidationError, get_schema, validate_cloudconfig_file
 schema = get_schema()
@@ -193,7 +193,7 @@ for path in sys.argv[1:]:
 ";
 
 #[test]
-fn what_cloud_inits_schema_accepts_has_no_errors_and_what_it_refuses_has_a_finding() {
+fn lint_agrees_with_cloud_init_schema() {
     let folder = tempfile::tempdir().unwrap();
     let texts = CLOUD_INIT_BODIES.map(|body| format!("#cloud-config\n{body}\n"));
     let paths: Vec<_> =
@@ -203,17 +203,17 @@ fn what_cloud_inits_schema_accepts_has_no_errors_and_what_it_refuses_has_a_findi
     let verdicts: Vec<&str> = verdicts.lines().filter(|line| ["fine", "refused"].contains(line)).collect();
     assert_eq!(verdicts.len(), texts.len(), "{}", String::from_utf8_lossy(&output.stderr));
     for (text, verdict) in texts.iter().zip(verdicts) {
-        let (code, told, errors) = lint("user-data", text, &[]);
+        let (code, report, errors) = lint("user-data", text, &[]);
         assert!(errors.contains("read as cloud-init"), "{text}{errors}");
         if verdict == "fine" {
-            assert_eq!(code, Some(0), "{text}{told}");
+            assert_eq!(code, Some(0), "{text}{report}");
         } else {
-            assert_ne!(told, "", "{text}");
+            assert_ne!(report, "", "{text}");
         }
     }
 }
 
-/// Units, each with whether systemd reads every line of it.
+/// Unit files, each with whether systemd accepts all of its lines.
 const UNITS: [(&str, bool); 11] = [
     ("[Service]\nExecStart=/bin/true\n", true),
     ("\u{feff}[Service]\nExecStart=/bin/true\n", true),
@@ -234,10 +234,10 @@ fn lint_and_systemd_agree_on_errors_in_units() {
     for (text, is_read) in UNITS {
         let path = put(folder.path(), "a.service", text);
         let output = run(Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&path), "systemd");
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(!told.contains("a.service"), is_read, "{text}{told}");
-        let (code, told, _) = lint("a.service", text, &[]);
-        assert_eq!(code, Some(i32::from(!is_read)), "{text}{told}");
-        assert!(!is_read || !told.contains(": warning: "), "{text}{told}");
+        let report = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(!report.contains("a.service"), is_read, "{text}{report}");
+        let (code, report, _) = lint("a.service", text, &[]);
+        assert_eq!(code, Some(i32::from(!is_read)), "{text}{report}");
+        assert!(!is_read || !report.contains(": warning: "), "{text}{report}");
     }
 }

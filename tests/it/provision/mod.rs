@@ -1,4 +1,5 @@
-//! Provisioning: the output is compared with committed files, linted, and checked with the real systemd and shells.
+//! Provisioning tests. The generated output is compared with committed files, linted, and checked with real
+//! systemd tools and shells.
 
 mod commands;
 mod linting;
@@ -95,7 +96,7 @@ fn specs() -> Vec<Spec> {
     specs
 }
 
-/// Compares `text` with a committed file; with `UPDATE_EXPECT=1` the file is written instead.
+/// Compares `text` with a committed file. With `UPDATE_EXPECT=1`, updates the file instead.
 #[track_caller]
 fn expect_file(path: &Path, text: &str) {
     if std::env::var_os("UPDATE_EXPECT").is_some() {
@@ -103,10 +104,11 @@ fn expect_file(path: &Path, text: &str) {
         write_atomic(path, text.as_bytes(), MODE_PUBLIC).unwrap();
     }
     let committed = fs::read_to_string(path).unwrap_or_default();
-    assert_eq!(committed, text, "{} is old: make regenerate", path.display());
+    assert_eq!(committed, text, "{} is out of date: run `make regenerate`", path.display());
 }
 
-/// The findings that our own output must not have. It may only use features of old CoreOS that new systems lack.
+/// Drops deprecation findings. These are the only findings allowed in generated output, which may use legacy
+/// CoreOS features.
 fn serious(findings: Vec<Finding>) -> Vec<Finding> {
     findings.into_iter().filter(|finding| finding.rule != Rule::Deprecated).collect()
 }
@@ -142,7 +144,7 @@ fn every_output_passes_lint_and_is_deterministic() {
 #[test]
 fn cloud_config_contains_the_same_units_as_the_units_command() {
     for spec in specs() {
-        // coreos-cloudinit does the same before it parses the YAML.
+        // coreos-cloudinit substitutes these variables before it parses the YAML.
         let text = cloud_config(&spec).unwrap();
         let text = text.replace("$private_ipv4", "10.0.0.1").replace("$public_ipv4", "192.0.2.1");
         let read: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
@@ -176,13 +178,13 @@ fn systemd_accepts_every_unit_without_warnings() {
             write_atomic(&path, text.as_bytes(), MODE_PUBLIC).unwrap();
             verify.arg(path);
         }
-        let output = verify.output().expect("systemd-analyze, of Debian's package systemd, is there");
+        let output = verify.output().expect("cannot run systemd-analyze (Debian package systemd)");
         assert_eq!(String::from_utf8_lossy(&output.stderr), "", "{spec:?}");
         assert!(output.status.success(), "{spec:?}");
     }
 }
 
-/// The commands of `key` in a unit, as systemd would pass them to `/bin/sh -c`.
+/// Extracts the shell commands of the directive `key` from a unit, as systemd would pass them to `/bin/sh -c`.
 pub(crate) fn shell_commands(unit: &str, key: &str) -> Vec<String> {
     unit.replace("\\\n", " ")
         .lines()
@@ -240,7 +242,7 @@ fn the_etcd_unit_fails_without_an_address() {
 }
 
 #[test]
-fn a_download_needs_the_right_digest_and_happens_only_once() {
+fn download_is_verified_and_skipped_once_installed() {
     let sums = succeeded(Command::new("sh").args(["-c", "printf binary | sha512sum"]).output().unwrap());
     let digest = sums.split(' ').next().unwrap();
     let url = "https://a.example/corediscover%20v1";
@@ -252,14 +254,14 @@ fn a_download_needs_the_right_digest_and_happens_only_once() {
 
     let settings = [("FAKE_DOWNLOAD", "a page of somebody on the way"), ("FAKE_LATER", "binary")];
     assert!(run_commands(&commands, folder, "/opt/bin", &settings));
-    assert_eq!(take_log(folder), [url, url], "what is wrong is asked for again");
-    assert_eq!(fs::read_dir(folder).unwrap().count(), 1, "the wrong file is gone");
+    assert_eq!(take_log(folder), [url, url], "a download with the wrong digest is retried");
+    assert_eq!(fs::read_dir(folder).unwrap().count(), 1, "the bad download was removed");
     assert_eq!(fs::read_to_string(&binary).unwrap(), "binary");
     let mode = std::os::unix::fs::PermissionsExt::mode(&fs::metadata(&binary).unwrap().permissions());
     assert_eq!(mode & 0o777, 0o755);
 
     assert!(run_commands(&commands, folder, "/opt/bin", &[("FAKE_DOWNLOAD", "evil")]));
-    assert_eq!(take_log(folder), [""; 0], "it is there already");
+    assert_eq!(take_log(folder), [""; 0], "an installed binary is not downloaded again");
 }
 
 #[test]
@@ -285,7 +287,7 @@ fn cmd_run_output_matches_the_scenarios() {
 }
 
 #[test]
-fn cmd_run_refuses_unsupported_arguments_with_a_reason() {
+fn cmd_run_rejects_unsupported_arguments_with_a_reason() {
     for (words, reason) in [
         (&[][..], "Usage: corediscover cmd:run"),
         (&["fd00::1"], "write IPv6 in brackets, as in [fd00::1]::[fd00::2]"),
@@ -303,7 +305,7 @@ fn cmd_run_refuses_unsupported_arguments_with_a_reason() {
 }
 
 #[test]
-fn cmd_run_publishes_dns_on_the_engines_bridge_address() {
+fn cmd_run_publishes_dns_on_docker_bridge_address() {
     let bridge = docker_bridge::address().unwrap().unwrap();
     let printed = succeeded(corediscover().args(["cmd:run", "10.0.0.1"]).output().unwrap());
     assert!(printed.contains(&format!(" \t-p {bridge}:53:53 \t-p {bridge}:53:53/udp ")), "{printed}");
@@ -317,7 +319,7 @@ fn cmd_run_publishes_dns_on_the_engines_bridge_address() {
 }
 
 #[test]
-fn options_that_do_not_fit_together_are_usage_errors() {
+fn invalid_or_conflicting_options_are_usage_errors() {
     for words in [
         &["cloud-config", "--servers", "2"][..],
         &["cloud-config", "--etcd", "10.0.0.1"],
@@ -369,7 +371,7 @@ fn the_printed_command_works_as_an_unquoted_command_substitution() {
     }
 }
 
-/// The arguments that docker gets when `shell` evaluates `line` as `$(…)`.
+/// Returns the arguments that `docker` receives when `shell` evaluates `line` as `$(…)`.
 fn evaluate(shell: &str, line: &str, folder: &Path) -> Vec<String> {
     write_atomic(&folder.join("line"), line.as_bytes(), MODE_PUBLIC).unwrap();
     let output = Command::new(shell)
@@ -419,7 +421,7 @@ proptest! {
     }
 
     #[test]
-    fn any_argument_passes_the_shell_unchanged_or_is_refused(arguments in prop::collection::vec(argument(), 0..6)) {
+    fn any_argument_survives_the_shell_or_is_rejected(arguments in prop::collection::vec(argument(), 0..6)) {
         let run = DockerRun {
             spec: "[fd00::1]::[fd00::2]".parse().unwrap(),
             bridge: "172.17.0.1".parse().unwrap(),
@@ -440,7 +442,7 @@ proptest! {
         };
         prop_assert_eq!(line.matches('\n').count(), 1);
         let folder = tempfile::tempdir().unwrap();
-        // File names that match possible shell patterns.
+        // Create files that an unquoted glob pattern would match.
         for name in ["a", "'a'", "0", "f:8300:8300", "aA"] {
             write_atomic(&folder.path().join(name), b"", MODE_PUBLIC).unwrap();
         }

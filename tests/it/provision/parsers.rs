@@ -1,4 +1,4 @@
-//! Every variant of every output format is checked by the program that reads it on real machines.
+//! Validates every variant of every output format with the tool that consumes it on real machines.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -26,7 +26,7 @@ use crate::support::ignition::apply;
 
 /// Only Debian's own Python can import the modules of Debian's cloud-init.
 pub(super) const PYTHON: &str = "/usr/bin/python3";
-/// Does the same as `cloud-init schema`, for many files in one process. Warnings count as failures.
+/// Equivalent of `cloud-init schema` that validates many files in one process. Warnings count as failures.
 const CLOUD_INIT_SCHEMA: &str = "import sys
 from cloudinit.config.schema import get_schema, validate_cloudconfig_file
 schema = get_schema()
@@ -38,12 +38,12 @@ for path in sys.argv[1:]:
 #[track_caller]
 pub(super) fn run(command: &mut Command, package: &str) -> Output {
     let name = command.get_program().to_string_lossy().into_owned();
-    command.output().unwrap_or_else(|error| panic!("{name}, of Debian's package {package}: {error}"))
+    command.output().unwrap_or_else(|error| panic!("cannot run {name} (Debian package {package}): {error}"))
 }
 
 /// Checks that the program succeeded without output on stderr.
 #[track_caller]
-fn quiet(output: Output, about: &str) {
+fn assert_quiet_success(output: Output, about: &str) {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && stderr.is_empty(), "{about}: {:?}\n{stderr}", output.status);
 }
@@ -56,7 +56,7 @@ pub(super) fn put(folder: &Path, name: &str, text: &str) -> std::path::PathBuf {
 }
 
 #[test]
-fn cloud_inits_schema_accepts_every_variant() {
+fn cloud_init_schema_accepts_every_variant() {
     let folder = tempfile::tempdir().unwrap();
     let mut paths = Vec::new();
     for (number, spec) in specs().iter().enumerate() {
@@ -64,15 +64,18 @@ fn cloud_inits_schema_accepts_every_variant() {
         paths.push(put(folder.path(), &format!("{number}.yaml"), &text));
         paths.push(put(folder.path(), &format!("{number}-explained.yaml"), &explain(&text)));
     }
-    quiet(run(Command::new(PYTHON).args(["-c", CLOUD_INIT_SCHEMA]).args(&paths), "cloud-init"), "schema");
+    assert_quiet_success(
+        run(Command::new(PYTHON).args(["-c", CLOUD_INIT_SCHEMA]).args(&paths), "cloud-init"),
+        "schema",
+    );
 
     let check = |path: &Path| {
         run(Command::new("cloud-init").args(["schema", "--config-file"]).arg(path), "cloud-init")
     };
-    quiet(check(&paths[0]), "the command itself");
+    assert_quiet_success(check(&paths[0]), "cloud-init schema");
     let wrong =
         put(folder.path(), "wrong", "#cloud-config\nwrite_files:\n  - path: 7\n    permissions: 0744\n");
-    assert!(!check(&wrong).status.success(), "the schema refuses what is wrong");
+    assert!(!check(&wrong).status.success(), "the schema rejects an invalid file");
 }
 
 #[test]
@@ -90,13 +93,17 @@ fn package_installation_is_retried_until_it_succeeds() {
     );
     let folder = tempfile::tempdir().unwrap();
     let path = put(folder.path(), "corediscover-packages.service", unit);
-    quiet(run(Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(path), "systemd"), unit);
+    assert_quiet_success(
+        run(Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(path), "systemd"),
+        unit,
+    );
 
-    // A mock of apt whose first call fails, as without a network or while another process holds its lock.
+    // Mock apt so that its first call fails, as it would without a network or while another process holds its
+    // lock.
     for program in ["sleep", "mkdir", "sed", "grep"] {
         symlink(format!("/usr/bin/{program}"), folder.path().join(program)).unwrap();
     }
-    // The machine's DNS servers, from a file that Debian's resolver package replaces.
+    // The machine's DNS servers are in resolv.conf, which Debian's systemd-resolved package replaces.
     let servers =
         "# by DHCP\nsearch corp.example\nnameserver 127.0.0.1\nnameserver 10.0.2.3\nnameserver\t10.0.2.4\n";
     let resolv = put(folder.path(), "resolv.conf", servers);
@@ -105,7 +112,7 @@ fn package_installation_is_retried_until_it_succeeds() {
                for program in dockerd resolvectl; do : >\"${0%/*}/$program\"; /usr/bin/chmod 755 \"${0%/*}/$program\"; done; elif ! test -e \"$0.ready\"; then : >\"$0.ready\"; exit 100; fi\n";
     let program = put(folder.path(), "apt-get", apt);
     fs::set_permissions(program, fs::Permissions::from_mode(0o755)).unwrap();
-    // A systemctl that fails must not stop the installation.
+    // A failure of systemctl must not abort the installation.
     let systemctl = "#!/bin/sh\necho \"systemctl $*\" >>\"${0%/*}/log\"\nexit 1\n";
     let program = put(folder.path(), "systemctl", systemctl);
     fs::set_permissions(program, fs::Permissions::from_mode(0o755)).unwrap();
@@ -121,13 +128,18 @@ fn package_installation_is_retried_until_it_succeeds() {
         }
         let log = fs::read_to_string(folder.path().join("log")).unwrap();
         let installed = "install -y docker.io systemd-resolved libnss-resolve";
-        let told = "systemctl --no-block restart corediscover-resolved.service";
+        let restarted = "systemctl --no-block restart corediscover-resolved.service";
         assert_kept(&kept, "[Resolve]\nDomains=corp.example\nDNS=10.0.2.3\nDNS=10.0.2.4\n");
-        assert_eq!(log, format!("update\nupdate\n{installed}\n{told}\n"), "and only until then");
+        assert_eq!(
+            log,
+            format!("update\nupdate\n{installed}\n{restarted}\n"),
+            "apt is not called again after it succeeds"
+        );
     }
 }
 
-/// systemd-resolved reads this file with the old DNS servers, and does not run as root.
+/// Checks the drop-in that preserves the original DNS servers. It must be world-readable, because
+/// systemd-resolved does not run as root.
 #[track_caller]
 fn assert_kept(folder: &Path, text: &str) {
     use std::os::unix::fs::PermissionsExt as _;
@@ -170,11 +182,11 @@ fn existing_dns_servers_are_kept_in_every_shell() {
 
 #[track_caller]
 fn ignition_accepts(folder: &Path, text: &str) {
-    // Debian's Ignition only knows version 3.4 under its experimental name.
+    // Debian's Ignition accepts version 3.4 only under its experimental name.
     let text = text.replace("\"version\": \"3.4.0\"", "\"version\": \"3.4.0-experimental\"");
     let output = run(Command::new("ignition-validate").arg(put(folder, "a.ign", &text)), "ignition");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "", "{text}");
-    quiet(output, &text);
+    assert_quiet_success(output, &text);
 }
 
 #[test]
@@ -193,7 +205,7 @@ fn ignition_validate_accepts_every_variant_without_warnings() {
     assert!(!run(Command::new("ignition-validate").arg(wrong), "ignition").status.success());
 }
 
-/// Serves `content` until the test process ends.
+/// Serves `content` over HTTP until the test process exits.
 fn serve(content: &'static [u8]) -> std::net::SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -232,11 +244,15 @@ fn ignition_installs_binary_units_and_presets() {
     }
 }
 
-/// Translates our Butane configs as Butane does: only keys of its specification are allowed.
+/// Translates a generated Butane config to Ignition as Butane would. Panics on keys outside the Butane
+/// specification.
 fn translate(config: &Value) -> Value {
     let keys = |value: &Value, known: &[&str]| {
         let keys: Vec<&String> = value.as_object().unwrap().keys().collect();
-        assert!(keys.iter().all(|key| known.contains(&key.as_str())), "{keys:?} of {known:?}");
+        assert!(
+            keys.iter().all(|key| known.contains(&key.as_str())),
+            "{keys:?} is not a subset of {known:?}"
+        );
     };
     keys(config, &["variant", "version", "storage", "systemd"]);
     let version = match (config["variant"].as_str().unwrap(), config["version"].as_str().unwrap()) {
@@ -280,8 +296,8 @@ fn every_butane_variant_translates_to_our_ignition_config() {
 }
 
 #[test]
-fn systemd_rates_the_services_exposure_as_low() {
-    // In tenths, as `systemd-analyze security` expects.
+fn systemd_rates_service_exposure_as_low() {
+    // Maximum exposure scores in tenths, the unit that `systemd-analyze security` expects.
     let limits = [("corediscover-agent.service", 20), ("corediscover-registrator.service", 20)];
     let folder = tempfile::tempdir().unwrap();
     for spec in specs() {
@@ -298,8 +314,8 @@ fn systemd_rates_the_services_exposure_as_low() {
                 .args(["security", "--no-pager", "--offline=true", &format!("--threshold={limit}")])
                 .arg(path);
             let output = run(&mut command, "systemd");
-            let told = String::from_utf8_lossy(&output.stdout);
-            assert!(output.status.success(), "{name}: {}", told.lines().last().unwrap_or_default());
+            let stdout = String::from_utf8_lossy(&output.stdout);
+            assert!(output.status.success(), "{name}: {}", stdout.lines().last().unwrap_or_default());
         }
     }
 }
@@ -311,7 +327,7 @@ fn compose_accepts_every_variant() {
     let mut seen = Vec::new();
     for spec in specs() {
         let text = explain(&compose(&spec).unwrap());
-        // Most variants of the binary's source give the same image here.
+        // Most binary sources produce the same image, so skip duplicates.
         if seen.contains(&text) {
             continue;
         }
@@ -329,11 +345,11 @@ fn compose_accepts_every_variant() {
             }
             run(&mut command, "docker-compose")
         };
-        quiet(command(true), &text);
+        assert_quiet_success(command(true), &text);
         if text.contains("${") && seen.len() < 4 {
             assert!(
                 !command(false).status.success(),
-                "a machine that does not know its address starts nothing"
+                "Compose must fail if the machine's variables are unset"
             );
         }
         seen.push(text);
@@ -341,7 +357,8 @@ fn compose_accepts_every_variant() {
     assert!(seen.len() > 8, "{}", seen.len());
 }
 
-/// Installs the extension in a test root; returns what systemd-sysext merges into its `/usr`.
+/// Installs the extension in a temporary root, merges it with systemd-sysext, and lists the files in that
+/// root's `/usr`.
 fn merged(spec: &Spec, host: &Host, os_release: &str) -> String {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();
@@ -350,7 +367,8 @@ fn merged(spec: &Spec, host: &Host, os_release: &str) -> String {
     for file in sysext(spec, host).unwrap() {
         put(&root.join("var/lib/extensions/corediscover"), &file.path, &file.text);
     }
-    // A mount namespace protects this machine. The tool also needs its own /run and mount propagation.
+    // A mount namespace isolates the merge from the host. systemd-sysext also needs its own /run and shared
+    // mount propagation.
     let script =
         "mount -t tmpfs none /run && mount --make-rshared / && systemd-sysext --root=\"$0\" merge >&2
         find \"$0/usr\" -type f -printf '%P\\n' | sort";
@@ -376,7 +394,7 @@ fn systemd_merges_the_extension_only_on_its_target_system() {
 }
 
 #[test]
-fn systemd_accepts_the_extensions_units_without_warnings() {
+fn systemd_accepts_extension_units_without_warnings() {
     let folder = tempfile::tempdir().unwrap();
     for spec in specs() {
         let mut verify = Command::new("systemd-analyze");
@@ -389,7 +407,7 @@ fn systemd_accepts_the_extensions_units_without_warnings() {
                 verify.arg(path);
             }
         }
-        quiet(run(&mut verify, "systemd"), &format!("{spec:?}"));
+        assert_quiet_success(run(&mut verify, "systemd"), &format!("{spec:?}"));
     }
 }
 
@@ -415,7 +433,7 @@ fn ruby_and_vagrant_accept_every_variant() {
             for path in [path, explained] {
                 let output = run(Command::new("ruby").args(["-w", "-c"]).arg(path), "ruby");
                 assert_eq!(String::from_utf8_lossy(&output.stdout), "Syntax OK\n");
-                quiet(output, text);
+                assert_quiet_success(output, text);
             }
             seen.push(text.clone());
         }
@@ -427,8 +445,8 @@ fn ruby_and_vagrant_accept_every_variant() {
         command.env("VAGRANT_HOME", folder.path().join("home")).env("VAGRANT_DEFAULT_PROVIDER", provider);
         command.env("VAGRANT_CHECKPOINT_DISABLE", "1");
         let output = run(&mut command, "vagrant");
-        let told = String::from_utf8_lossy(&output.stdout);
-        assert!(told.contains("validated successfully"), "{told}");
-        assert!(output.status.success(), "{told}{}", String::from_utf8_lossy(&output.stderr));
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        assert!(stdout.contains("validated successfully"), "{stdout}");
+        assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
     }
 }

@@ -1,4 +1,5 @@
-//! Installing the binary from a download or an image: runs the commands of the real unit with `sh` in a test folder.
+//! Tests for installing the binary from a URL or an image. They run the generated unit's commands with `sh`
+//! in a temporary directory.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -12,7 +13,7 @@ use super::{DEADLINE, Server, bytes, sha512};
 use crate::provision::shell_commands;
 use crate::support::{Running, bare_command, corediscover, eventually};
 
-/// A machine's /opt/bin, in which a unit's commands are run.
+/// A temporary directory that stands in for a machine's `/opt/bin`.
 struct Machine(tempfile::TempDir);
 
 impl Machine {
@@ -36,54 +37,54 @@ impl Machine {
         commands.iter().map(make).collect()
     }
 
-    /// Runs the unit's commands in order until one fails, as systemd does. Returns their output.
+    /// Runs the unit's commands in order until one fails, as systemd does. Returns their stderr.
     fn install(&self, unit: &str) -> Result<String, String> {
-        let mut said = String::new();
+        let mut stderr = String::new();
         for mut script in self.scripts(unit) {
             let output = script.output().unwrap();
-            said.push_str(&String::from_utf8_lossy(&output.stderr));
+            stderr.push_str(&String::from_utf8_lossy(&output.stderr));
             if !output.status.success() {
-                return Err(said);
+                return Err(stderr);
             }
         }
-        Ok(said)
+        Ok(stderr)
     }
 
-    fn has(&self, content: &[u8]) {
+    fn assert_installed(&self, content: &[u8]) {
         use std::os::unix::fs::PermissionsExt as _;
-        assert!(fs::read(self.program()).unwrap() == content, "another binary is there");
+        assert!(fs::read(self.program()).unwrap() == content, "the installed binary has unexpected content");
         let mode = fs::metadata(self.program()).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o755);
-        assert_eq!(fs::read_dir(self.0.path()).unwrap().count(), 1, "nothing is left beside it");
+        assert_eq!(fs::read_dir(self.0.path()).unwrap().count(), 1, "no temporary files remain");
     }
 }
 
 #[test]
-fn a_missing_binary_is_installed_and_a_new_digest_updates_it() {
+fn installs_missing_binary_and_updates_it_when_digest_changes() {
     let (first, second) = (bytes(4, 200_000), bytes(5, 200_000));
     let server = Server::start(&first, &[]);
     let machine = Machine::new();
     let unit = server.install_unit();
     assert_eq!(machine.install(&unit).unwrap(), "");
-    machine.has(&first);
+    machine.assert_installed(&first);
     let downloads = || server.log().lines().filter(|line| line.contains("path=\"/corediscover/")).count();
     assert_eq!(downloads(), 1);
     assert_eq!(machine.install(&unit).unwrap(), "");
     assert_eq!(downloads(), 1, "an existing binary is not downloaded again");
 
     server.replace(&second);
-    let said = machine.install(&unit).unwrap();
-    assert_eq!(said, "", "the binary for the old user-data is already installed");
-    machine.has(&first);
+    let stderr = machine.install(&unit).unwrap();
+    assert_eq!(stderr, "", "the binary for the old user-data is already installed");
+    machine.assert_installed(&first);
     machine.install(&server.install_unit()).unwrap();
-    machine.has(&second);
+    machine.assert_installed(&second);
     assert_eq!(downloads(), 2);
 
-    // After a power failure during a write, the digest is wrong and the binary is downloaded again.
+    // Simulate a power failure during a write. The digest does not match, so the binary is downloaded again.
     write_atomic(&machine.program(), &second[..1000], MODE_PUBLIC).unwrap();
     write_atomic(&machine.0.path().join(".corediscover.new"), b"half", MODE_PUBLIC).unwrap();
     machine.install(&server.install_unit()).unwrap();
-    machine.has(&second);
+    machine.assert_installed(&second);
 }
 
 #[test]
@@ -91,40 +92,40 @@ fn a_binary_without_execute_permission_is_made_executable() {
     use std::os::unix::fs::PermissionsExt as _;
     let content = bytes(8, 10_000);
     let machine = Machine::new();
-    // No server is available.
+    // Nothing listens at this URL.
     let unit = unit_for("http://127.0.0.1:9/corediscover", &content);
     write_atomic(&machine.program(), &content, MODE_PUBLIC).unwrap();
     fs::set_permissions(machine.program(), fs::Permissions::from_mode(0o644)).unwrap();
     assert_eq!(machine.install(&unit).unwrap(), "");
-    machine.has(&content);
+    machine.assert_installed(&content);
 }
 
 #[test]
-fn a_wrong_binary_never_replaces_a_good_one() {
+fn download_with_wrong_digest_never_replaces_installed_binary() {
     let (good, other) = (bytes(6, 50_000), bytes(7, 50_000));
     let server = Server::start(&good, &[]);
     let machine = Machine::new();
     let unit = server.install_unit();
     machine.install(&unit).unwrap();
-    // A unit with a digest that no binary has: a user's mistake or a manipulated download.
+    // The unit expects a digest that the download does not have, as after a user error or tampering.
     let wrong = unit.replace(&format!("{}  ", sha512(&good)), &format!("{}  ", sha512(b"something else")));
-    let said = machine.install(&wrong).expect("the machine keeps its binary");
+    let stderr = machine.install(&wrong).expect("the machine keeps its binary");
     assert!(
-        said.contains("does not have the expected sha512") && said.contains("that is there stays"),
-        "{said}"
+        stderr.contains("does not have the expected sha512") && stderr.contains("keeping the existing one"),
+        "{stderr}"
     );
-    machine.has(&good);
+    machine.assert_installed(&good);
 
     // A machine without a binary keeps trying until it gets the right one.
     let blank = Machine::new();
-    let url = front(&[b"<html>please log in</html>", &other, &good]);
-    let said = blank.install(&unit_for(&url, &good)).unwrap();
-    assert_eq!(said.matches("does not have the expected sha512: it is removed").count(), 2, "{said}");
-    blank.has(&good);
+    let url = serve_in_sequence(&[b"<html>please log in</html>", &other, &good]);
+    let stderr = blank.install(&unit_for(&url, &good)).unwrap();
+    assert_eq!(stderr.matches("does not have the expected sha512: removing it").count(), 2, "{stderr}");
+    blank.assert_installed(&good);
 }
 
-/// A server that returns the contents one after the other, and then the last one repeatedly.
-fn front(contents: &[&[u8]]) -> String {
+/// Starts a server that responds with each of `contents` in turn and then repeats the last. Returns its URL.
+fn serve_in_sequence(contents: &[&[u8]]) -> String {
     let contents: Vec<Vec<u8>> = contents.iter().map(|content| content.to_vec()).collect();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/corediscover", listener.local_addr().unwrap());
@@ -151,16 +152,17 @@ fn a_machine_with_old_user_data_gets_the_previous_binary() {
     assert!(server.get("/corediscover.sha512").starts_with(&sha512(&second)));
     let machine = Machine::new();
     assert_eq!(machine.install(&unit).unwrap(), "");
-    machine.has(&first);
+    machine.assert_installed(&first);
     server.replace(&third);
     assert!(server.get("/corediscover.sha512").starts_with(&sha512(&third)));
     let gone = server.curl(&format!("/corediscover/{}", sha512(&first)), &[]);
-    let said = String::from_utf8_lossy(&gone.stdout).into_owned();
-    assert!(said.contains("only the current and the previous one are served"), "{said}");
+    let stderr = String::from_utf8_lossy(&gone.stdout).into_owned();
+    assert!(stderr.contains("only the current and previous binaries are served"), "{stderr}");
 }
 
-/// A server with range support that closes the connection after a third of the content.
-fn slow_line(content: Vec<u8>) -> String {
+/// Starts a server that supports range requests but closes each connection after a third of the content.
+/// Returns its URL.
+fn serve_in_thirds(content: Vec<u8>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/corediscover[1-9]", listener.local_addr().unwrap());
     std::thread::spawn(move || {
@@ -185,18 +187,21 @@ fn slow_line(content: Vec<u8>) -> String {
 }
 
 #[test]
-fn interrupted_downloads_are_continued() {
+fn interrupted_download_is_resumed() {
     let content = bytes(16, 90_000);
     let machine = Machine::new();
     // The URL contains characters that curl would expand by default.
-    let url = slow_line(content.clone());
-    let said = machine.install(&unit_for(&url, &content)).unwrap();
-    assert!(said.contains("no new binary (try 2): again in 2 s") && !said.contains("(try 3)"), "{said}");
-    machine.has(&content);
+    let url = serve_in_thirds(content.clone());
+    let stderr = machine.install(&unit_for(&url, &content)).unwrap();
+    assert!(
+        stderr.contains("cannot fetch the binary (try 2): retrying in 2 s") && !stderr.contains("(try 3)"),
+        "{stderr}"
+    );
+    machine.assert_installed(&content);
 }
 
-/// A server that cuts off its first answer and then sends everything.
-fn faulty(content: Vec<u8>) -> String {
+/// Starts a server that truncates its first response and sends later ones in full. Returns its URL.
+fn serve_truncated_once(content: Vec<u8>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/corediscover", listener.local_addr().unwrap());
     std::thread::spawn(move || {
@@ -229,24 +234,24 @@ fn unit_for(url: &str, content: &[u8]) -> String {
 fn an_interrupted_download_is_retried() {
     let content = bytes(8, 80_000);
     let machine = Machine::new();
-    let said = machine.install(&unit_for(&faulty(content.clone()), &content)).unwrap();
-    assert!(said.contains("no new binary (try 1): again in 1 s"), "{said}");
-    machine.has(&content);
+    let stderr = machine.install(&unit_for(&serve_truncated_once(content.clone()), &content)).unwrap();
+    assert!(stderr.contains("cannot fetch the binary (try 1): retrying in 1 s"), "{stderr}");
+    machine.assert_installed(&content);
 }
 
 #[test]
 fn downloads_are_retried_until_the_server_starts() {
     let content = bytes(9, 10_000);
-    // A free port, on which the server starts later.
+    // Pick a free port. The server starts on it later.
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let machine = Machine::new();
     let mut script =
         machine.scripts(&unit_for(&format!("http://{address}/corediscover"), &content)).remove(0);
-    let log = machine.0.path().join("said");
+    let log = machine.0.path().join("stderr");
     let mut waiting = Running::start("the unit", script.stderr(fs::File::create(&log).unwrap()));
-    eventually(DEADLINE, "the third try is told", || {
-        let said = fs::read_to_string(&log).unwrap();
-        said.contains("no new binary (try 3): again in 4 s").then_some(())
+    eventually(DEADLINE, "the unit logs its third attempt", || {
+        let stderr = fs::read_to_string(&log).unwrap();
+        stderr.contains("cannot fetch the binary (try 3): retrying in 4 s").then_some(())
     });
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("program");
@@ -254,18 +259,18 @@ fn downloads_are_retried_until_the_server_starts() {
     let _server = Server::start_with(folder, &address, &["--program", file.to_str().unwrap()]);
     assert_eq!(waiting.exit_code(DEADLINE), Some(0));
     fs::remove_file(log).unwrap();
-    machine.has(&content);
+    machine.assert_installed(&content);
 
-    // A machine that already has a binary, even an old one, continues with it after a few attempts.
+    // A machine that already has a binary, even an outdated one, gives up after a few attempts and keeps it.
     let old = Machine::new();
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     install_by_hand(&old, b"#!/bin/sh\n");
-    let said = old.install(&unit_for(&format!("http://{free}/corediscover"), &content)).unwrap();
-    assert!(said.contains("no new binary after 5 tries: the binary that is there stays"), "{said}");
-    old.has(b"#!/bin/sh\n");
+    let stderr = old.install(&unit_for(&format!("http://{free}/corediscover"), &content)).unwrap();
+    assert!(stderr.contains("cannot fetch the binary after 5 tries: keeping the existing one"), "{stderr}");
+    old.assert_installed(b"#!/bin/sh\n");
 }
 
-/// An image with this content as its binary and a unique name; removed when the test ends.
+/// A Docker image with a unique name, removed on drop.
 struct Image(String);
 
 impl Image {
@@ -301,7 +306,7 @@ fn install_image(machine: &Machine, image: &str) -> Result<String, String> {
     install_image_with(machine, image, None)
 }
 
-/// The same with a mock of docker in `programs`.
+/// Like [`install_image`], but prepends `programs`, a directory with a mock `docker`, to `PATH`.
 fn install_image_with(machine: &Machine, image: &str, programs: Option<&Path>) -> Result<String, String> {
     let mut path = std::env::var("PATH").unwrap();
     if let Some(programs) = programs {
@@ -317,41 +322,41 @@ fn install_image_with(machine: &Machine, image: &str, programs: Option<&Path>) -
     let unit = fs::read_to_string(folder.path().join("corediscover-install.service")).unwrap();
     let container = format!("cdtest-serve-{}", std::process::id());
     let bin = machine.0.path().to_str().unwrap();
-    let mut said = String::new();
+    let mut stderr = String::new();
     let mut result = Ok(());
     let steps = [("ExecStartPre", false), ("ExecStart", true), ("ExecStopPost", false)];
     for (key, counts) in steps {
         for script in shell_commands(&unit, key) {
             let script = script.replace("corediscover-install", &container).replace("/opt/bin", bin);
             let output = bare_command("sh").args(["-c", &script]).env("PATH", &path).output().unwrap();
-            said.push_str(&String::from_utf8_lossy(&output.stderr));
+            stderr.push_str(&String::from_utf8_lossy(&output.stderr));
             if counts && !output.status.success() {
                 result = Err(());
                 break;
             }
         }
     }
-    result.map(|()| said.clone()).map_err(|()| said)
+    result.map(|()| stderr.clone()).map_err(|()| stderr)
 }
 
 #[test]
-fn a_binary_from_an_image_is_updated_and_stays_when_the_image_is_gone() {
+fn binary_from_image_is_updated_and_kept_if_image_is_unavailable() {
     let machine = Machine::new();
     let image = Image::new();
     let (first, second) = (bytes(11, 30_000), bytes(12, 30_000));
     for content in [&first, &second] {
         image.put(content);
         install_image(&machine, &image.0).unwrap();
-        machine.has(content);
+        machine.assert_installed(content);
     }
     // Neither the registry nor the image exists.
-    let said = install_image(&machine, "127.0.0.1:1/none:1").unwrap();
-    assert!(said.contains("no new binary (try 1): again in 1 s"), "{said}");
-    assert!(said.contains("no new binary after 5 tries: the binary that is there stays"), "{said}");
-    machine.has(&second);
+    let stderr = install_image(&machine, "127.0.0.1:1/none:1").unwrap();
+    assert!(stderr.contains("cannot fetch the binary (try 1): retrying in 1 s"), "{stderr}");
+    assert!(stderr.contains("cannot fetch the binary after 5 tries: keeping the existing one"), "{stderr}");
+    machine.assert_installed(&second);
 }
 
-/// A mock of docker that copies only half of the binary and fails, the first `fails` times.
+/// Creates a mock `docker` whose first `fails` copies write half of the binary and then fail.
 fn docker_that_fails(fails: u32) -> tempfile::TempDir {
     use std::os::unix::fs::PermissionsExt as _;
     let folder = tempfile::tempdir().unwrap();
@@ -370,24 +375,24 @@ fn docker_that_fails(fails: u32) -> tempfile::TempDir {
 fn a_failed_copy_keeps_the_existing_binary() {
     let machine = Machine::new();
     install_by_hand(&machine, b"good");
-    // The remains of a copy that a power failure interrupted.
+    // A partial copy left behind by a power failure.
     write_atomic(&machine.0.path().join(".corediscover.new"), b"half", MODE_PUBLIC).unwrap();
     let none = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink("/bin/false", none.path().join("docker")).unwrap();
-    let said = install_image_with(&machine, "corediscover:1", Some(none.path())).unwrap();
-    assert!(said.contains("no new binary after 5 tries: the binary that is there stays"), "{said}");
-    machine.has(b"good");
+    let stderr = install_image_with(&machine, "corediscover:1", Some(none.path())).unwrap();
+    assert!(stderr.contains("cannot fetch the binary after 5 tries: keeping the existing one"), "{stderr}");
+    machine.assert_installed(b"good");
 
     let always = docker_that_fails(u32::MAX);
-    let said = install_image_with(&machine, "corediscover:1", Some(always.path())).unwrap();
-    assert!(said.contains("the binary that is there stays"), "{said}");
-    machine.has(b"good");
+    let stderr = install_image_with(&machine, "corediscover:1", Some(always.path())).unwrap();
+    assert!(stderr.contains("keeping the existing one"), "{stderr}");
+    machine.assert_installed(b"good");
 
     let blank = Machine::new();
     let twice = docker_that_fails(2);
-    let said = install_image_with(&blank, "corediscover:1", Some(twice.path())).unwrap();
-    assert!(said.contains("no new binary (try 2): again in 2 s"), "{said}");
-    blank.has(b"whole");
+    let stderr = install_image_with(&blank, "corediscover:1", Some(twice.path())).unwrap();
+    assert!(stderr.contains("cannot fetch the binary (try 2): retrying in 2 s"), "{stderr}");
+    blank.assert_installed(b"whole");
 }
 
 fn install_by_hand(machine: &Machine, content: &[u8]) {

@@ -1,5 +1,5 @@
-//! Machines get the binary and their user-data from `serve-provision`, and install them. Uses the real curl, the real
-//! parsers, and the commands of the real unit in a test folder.
+//! Tests for `serve-provision`, which serves the binary and user-data to machines. They use the real curl and
+//! the real parsers, and run the generated unit's commands in a temporary directory.
 
 mod installing;
 
@@ -14,9 +14,10 @@ use corediscover::host::files::{MODE_PUBLIC, write_atomic};
 
 use crate::support::{Running, bare_command, binary, corediscover, eventually};
 
-/// Timeout on a busy machine.
+/// A timeout long enough for a heavily loaded machine.
 const DEADLINE: Duration = Duration::from_mins(2);
-/// Fetches the data as cloud-init does for `ds=nocloud;s=URL`, and checks it with cloud-init's schema.
+/// Python script that fetches user-data as cloud-init does for `ds=nocloud;s=URL`, and validates it against
+/// cloud-init's schema.
 const NOCLOUD: &str = "import sys
 from cloudinit import util
 read = util.read_seeded(sys.argv[1], timeout=120, retries=0)
@@ -27,16 +28,16 @@ from cloudinit.config.schema import get_schema, validate_cloudconfig_file
 validate_cloudconfig_file(sys.argv[2], get_schema())
 ";
 
-/// A running server with its log.
+/// A running `serve-provision` process and its log.
 struct Server {
     process: Running,
-    /// The printed URL, with a slash at the end.
+    /// The URL that the server printed, with a trailing slash.
     url: String,
     folder: tempfile::TempDir,
 }
 
 impl Server {
-    /// Starts a server for the content `program` on its own address.
+    /// Starts a server on a free port that serves `program` as the binary.
     fn start(program: &[u8], more: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("program");
@@ -65,12 +66,12 @@ impl Server {
         write_atomic(&self.folder.path().join("program"), program, MODE_PUBLIC).unwrap();
     }
 
-    /// Calls curl with the URL of `path`; the body is in stdout.
+    /// Requests `path` with curl, which writes the response body to stdout.
     fn curl(&self, path: &str, more: &[&str]) -> Output {
         let url = format!("{}{}", self.url, path.trim_start_matches('/'));
         let mut curl = bare_command("curl");
         let output = curl.args(["-sS", "--max-time", "60"]).args(more).arg(url).output();
-        output.expect("curl, of Debian's package curl, is there")
+        output.expect("cannot run curl (Debian package curl)")
     }
 
     #[track_caller]
@@ -80,13 +81,13 @@ impl Server {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Status and headers of an answer, with names in lower case.
+    /// Returns the status line and headers of the response, in lower case.
     fn head(&self, path: &str, more: &[&str]) -> String {
         let output = self.curl(path, &[&["-D", "-", "-o", "/dev/null"], more].concat());
         String::from_utf8(output.stdout).unwrap().to_lowercase()
     }
 
-    /// The unit that installs the binary on a machine with cloud-init.
+    /// Fetches the unit that installs the binary on a machine with cloud-init.
     fn install_unit(&self) -> String {
         self.get("/units/corediscover-install.service")
     }
@@ -124,7 +125,7 @@ fn every_listed_path_serves_valid_content() {
     let digest = sha512(&program);
     assert_eq!(server.get("/corediscover.sha512"), format!("{digest}  corediscover\n"));
 
-    // The command for the binary on the index page works unchanged.
+    // The download command on the index page works as printed.
     let machine = tempfile::tempdir().unwrap();
     let line = index.lines().find(|line| line.contains("sha512sum -c")).unwrap();
     let output = bare_command("sh").args(["-c", line]).current_dir(machine.path()).output().unwrap();
@@ -144,7 +145,7 @@ fn every_listed_path_serves_valid_content() {
     let config = machine.path().join("config.ign");
     write_atomic(&config, server.get("/ignition").as_bytes(), MODE_PUBLIC).unwrap();
     let output = bare_command("ignition-validate").arg(&config).output();
-    let output = output.expect("ignition-validate, of Debian's package ignition, is there");
+    let output = output.expect("cannot run ignition-validate (Debian package ignition)");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     assert!(server.get("/cloud-config").starts_with("#cloud-config\n"));
     assert!(server.get("/butane").contains(&format!("sha512-{digest}")));
@@ -175,7 +176,7 @@ fn the_binary_supports_range_requests() {
     assert!(unchanged.starts_with("http/1.1 304") && !unchanged.contains("content-length"), "{unchanged}");
     assert!(server.head("/corediscover", &["-H", "If-None-Match: \"x\""]).starts_with("http/1.1 200"));
 
-    // An interrupted download continues, or starts again if the file has changed.
+    // An interrupted download resumes, or restarts if the file has changed.
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("part");
     write_atomic(&file, &program[..40_000], MODE_PUBLIC).unwrap();
@@ -186,12 +187,12 @@ fn the_binary_supports_range_requests() {
     server.replace(&newer);
     let if_range = format!("If-Range: {tag}");
     let whole = server.curl("/corediscover", &["-r", "40000-", "-H", &if_range]).stdout;
-    assert_eq!(whole, newer, "a part of one and a part of the other is never sent");
+    assert_eq!(whole, newer, "a stale If-Range returns the whole new binary");
     assert!(server.get("/corediscover.sha512").starts_with(&sha512(&newer)));
 }
 
 #[test]
-fn writes_are_refused_and_the_host_header_is_ignored() {
+fn rejects_write_methods_and_ignores_host_header() {
     let server = Server::start(b"program", &[]);
     for method in ["POST", "PUT", "DELETE"] {
         let head = server.head("/corediscover", &["-X", method]);
@@ -226,7 +227,7 @@ fn user_data_contains_the_address_that_the_machine_connected_to() {
         let text = String::from_utf8(output.stdout).unwrap();
         assert!(text.contains(&format!("\"http://{address}:{port}/corediscover/")), "{text}");
     }
-    // Without --program, the running program is served.
+    // Without --program, the server serves its own binary.
     let served =
         bare_command("curl").args(["-fsS", &format!("http://127.0.0.1:{port}/corediscover.sha512")]).output();
     let expected = sha512(&fs::read(binary()).unwrap());
@@ -234,7 +235,7 @@ fn user_data_contains_the_address_that_the_machine_connected_to() {
 }
 
 #[test]
-fn silent_clients_are_disconnected_and_downloads_finish_before_a_stop() {
+fn disconnects_stalled_clients_and_finishes_downloads_on_shutdown() {
     let program = bytes(10, 30 << 20);
     let mut server = Server::start(&program, &[]);
     let address = server.url.trim_start_matches("http://").trim_end_matches('/').to_owned();
@@ -242,7 +243,7 @@ fn silent_clients_are_disconnected_and_downloads_finish_before_a_stop() {
     slow.write_all(b"GET / HTTP/1.1\r\nHost").unwrap();
     slow.set_read_timeout(Some(DEADLINE)).unwrap();
     let mut rest = Vec::new();
-    // A reset also ends the connection.
+    // A connection reset also counts as a disconnect.
     drop(slow.read_to_end(&mut rest));
     assert!(!rest.starts_with(b"HTTP/1.1 200"));
 
@@ -259,7 +260,7 @@ fn silent_clients_are_disconnected_and_downloads_finish_before_a_stop() {
 }
 
 #[test]
-fn unusable_settings_are_refused_at_the_start() {
+fn rejects_invalid_settings_at_startup() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = taken.local_addr().unwrap().to_string();
     let none = Path::new("/no/such/program").to_str().unwrap();
@@ -269,7 +270,7 @@ fn unusable_settings_are_refused_at_the_start() {
         (&["serve-provision", "--listen", &taken], 1, "choose another address or port with --listen"),
         (&["serve-provision", "--listen", "127.0.0.1:0", "--program", none], 1, "--program"),
         (&["serve-provision", "--listen", "127.0.0.1:0", "--print-spec"], 2, "--print-spec"),
-        (&["serve-provision", "--listen", "127.0.0.1:0", "--servers", "2"], 2, "2 servers are not possible"),
+        (&["serve-provision", "--listen", "127.0.0.1:0", "--servers", "2"], 2, "cannot use 2 servers"),
     ] {
         let output = corediscover().args(words).output().unwrap();
         let stderr = String::from_utf8(output.stderr).unwrap();

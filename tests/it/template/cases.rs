@@ -1,20 +1,21 @@
-//! Templates with what the real consul-template 0.42.1 made of them, byte for byte. `seed.sh` writes the catalog that they read.
+//! Compares rendered templates byte for byte with output recorded from consul-template 0.42.1. `seed.sh`
+//! populates the catalog that the templates read.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::Desk;
+use super::Fixture;
 use crate::support::machine::{Machine, formed};
 use crate::support::{Running, bare_command, said};
 
 const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/templates");
-/// Where the agent of the recorded outputs was.
+/// Address of the agent when the outputs were recorded.
 const RECORDED_AT: &str = "127.0.0.1";
 /// Files that templates read.
 const FILES: [(&str, &str); 2] =
     [("data.txt", "text of a file\nwith two lines\n"), ("data.json", "{\"hosts\": [\"a\", \"b\"]}\n")];
-/// Variables that templates read.
+/// Environment variables that templates read.
 const VARIABLES: [(&str, &str); 5] = [
     ("HOME", "/nonexistent"),
     ("TZ", "UTC"),
@@ -23,20 +24,20 @@ const VARIABLES: [(&str, &str); 5] = [
     ("ORACLE_ODD", "a=b \"c\" $d"),
 ];
 
-/// The command for one template in a folder of its own.
-fn command(desk: &Desk, case: &Path) -> (PathBuf, Command) {
+/// Sets up a directory for one test case. Returns the destination path and the command that renders it.
+fn command(fixture: &Fixture, case: &Path) -> (PathBuf, Command) {
     let name = case.file_stem().unwrap().to_str().unwrap();
-    let folder = desk.path(name);
+    let folder = fixture.path(name);
     fs::create_dir(&folder).unwrap();
     for (file, text) in FILES {
-        desk.write(&format!("{name}/{file}"), text);
+        fixture.write(&format!("{name}/{file}"), text);
     }
     fs::copy(case, folder.join("in.ctmpl")).unwrap();
-    let mut command = desk.command(&["-once"]);
+    let mut command = fixture.command(&["-once"]);
     match fs::read_to_string(case.with_extension("hcl")) {
         Ok(more) => {
             let block = format!("template {{\nsource = \"in.ctmpl\"\ndestination = \"out\"\n{more}}}\n");
-            desk.write(&format!("{name}/config.hcl"), &block);
+            fixture.write(&format!("{name}/config.hcl"), &block);
             command.args(["-config", "config.hcl"]);
         }
         Err(_) => _ = command.args(["-template", "in.ctmpl:out"]),
@@ -46,13 +47,13 @@ fn command(desk: &Desk, case: &Path) -> (PathBuf, Command) {
 }
 
 #[test]
-fn templates_give_what_they_give_with_consul_template() {
+fn output_matches_consul_template() {
     let machine = Machine::agent("ct-oracle", &["-dev"]).started();
     formed(&[&machine], 1);
-    let desk = Desk::at(machine);
-    let address = desk.machine.address.to_string();
+    let fixture = Fixture::at(machine);
+    let address = fixture.machine.address.to_string();
     let mut seed = bare_command("sh");
-    seed.arg(format!("{CASES}/seed.sh")).arg(format!("http://{}", desk.machine.socket(8500)));
+    seed.arg(format!("{CASES}/seed.sh")).arg(format!("http://{}", fixture.machine.socket(8500)));
     let (code, _, errors) = said(&seed.output().unwrap());
     assert_eq!(code, 0, "{errors}");
 
@@ -64,7 +65,7 @@ fn templates_give_what_they_give_with_consul_template() {
     for case in &cases {
         let name = case.file_stem().unwrap().to_str().unwrap();
         let failure = fs::read_to_string(case.with_extension("err")).unwrap_or_default();
-        let (out, mut command) = command(&desk, case);
+        let (out, mut command) = command(&fixture, case);
         if failure.starts_with("waits") {
             let log = fs::File::create(out.with_file_name("log")).unwrap();
             waiting.push((name, out, Running::start(name, command.stderr(log))));
@@ -83,16 +84,19 @@ fn templates_give_what_they_give_with_consul_template() {
         }
     }
     for (name, out, mut running) in waiting {
-        // After a while it says for what.
-        desk.has(&format!("{name}/log"), if name.contains("datacenter") { "web@dc9" } else { " waits for " });
+        // After a delay, the process logs which query it is waiting for.
+        fixture.wait_for_substring(
+            &format!("{name}/log"),
+            if name.contains("datacenter") { "web@dc9" } else { " is waiting for " },
+        );
         if !running.is_alive() || out.exists() {
-            different.push(format!("{name}: it does not wait"));
+            different.push(format!("{name}: expected the template to keep waiting"));
         }
     }
     assert!(different.is_empty(), "{} of {} differ:\n{}", different.len(), cases.len(), different.join("\n"));
 }
 
-/// The same bytes with another text in place of each `old`.
+/// Replaces every occurrence of `old` in `bytes` with `new`.
 fn replaced(bytes: &[u8], old: &str, new: &str) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes.len());
     let mut rest = bytes;

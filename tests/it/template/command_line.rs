@@ -1,15 +1,15 @@
-//! How consul-template's command line ends, as it was recorded with 0.42.1.
+//! Tests for command-line handling. The expected exit codes were recorded from consul-template 0.42.1.
 
 use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 
-use super::Desk;
+use super::Fixture;
 use crate::support::{binary, loopback, said};
 
-/// Arguments, the exit code, and a part of what is said.
-type Ends = &'static [(&'static [&'static str], i32, &'static str)];
+/// Test cases: arguments, expected exit code, and an expected substring of stderr.
+type Cases = &'static [(&'static [&'static str], i32, &'static str)];
 
-const WITHOUT_AGENT: Ends = &[
+const WITHOUT_AGENT: Cases = &[
     (&["-once"], 0, ""),
     (&["-once", "-nonsense"], 13, "--nonsense"),
     (&["-once", "foo"], 13, "foo"),
@@ -18,12 +18,12 @@ const WITHOUT_AGENT: Ends = &[
     (&["-wait", "5s:1s"], 13, "invalid value \"5s:1s\" for flag -wait"),
     (&["-once=maybe"], 13, "invalid value \"maybe\" for flag -once"),
     (&["-config", "none.hcl"], 15, "none.hcl"),
-    (&["-config", "broken.hcl"], 15, "broken.hcl is not understood"),
+    (&["-config", "broken.hcl"], 15, "cannot parse broken.hcl"),
     (&["-config", "unknown.hcl"], 15, "unknown.hcl: line 2: invalid config key bogus"),
-    (&["-log-level", "loud"], 15, "`loud` is no log level"),
+    (&["-log-level", "loud"], 15, "`loud` is not a log level"),
     (&["-once", "-template", "none.ctmpl:out"], 14, "cannot read the template none.ctmpl"),
     (&["-once", "-template", "good.ctmpl"], 14, "missing destination"),
-    (&["-once", "-config", "both.hcl"], 14, "has `source` and `contents`"),
+    (&["-once", "-config", "both.hcl"], 14, "has both `source` and `contents`"),
     (&["-once", "-config", "neither.hcl"], 14, "neither `source` nor `contents`"),
     (&["-once", "-template", "bad.ctmpl:out"], 14, "bad.ctmpl:1:"),
     (&["-parse-only", "-template", "good.ctmpl:out"], 0, ""),
@@ -37,13 +37,13 @@ const WITHOUT_AGENT: Ends = &[
     (
         &["-once", "-consul-retry-attempts=2", "-consul-retry-backoff=10ms", "-template", "key.ctmpl:out"],
         14,
-        "the next attempt is in 20ms",
+        "retrying in 20ms",
     ),
 ];
 
-const WITH_AGENT: Ends = &[
+const WITH_AGENT: Cases = &[
     (&["-once", "-template", "key.ctmpl:out"], 0, ""),
-    // The names that flags had before 0.19.
+    // Flag names from before consul-template 0.19.
     (&["-once", "-ssl=false", "-retry", "1s", "-template", "key.ctmpl:out"], 0, ""),
     (&["-once", "-template", "fails.ctmpl:out"], 14, "fails.ctmpl:1:"),
     (
@@ -52,10 +52,10 @@ const WITH_AGENT: Ends = &[
         "good.ctmpl => other: the command `exit 3` failed",
     ),
     (&["-once", "-template", "good.ctmpl:another:no-such-program"], 14, "exit status 127"),
-    (&["-once", "-config", "slow.hcl"], 14, "it took longer than 100ms"),
+    (&["-once", "-config", "slow.hcl"], 14, "the process ran longer than 100ms"),
 ];
 
-fn desk_files(desk: &Desk) {
+fn write_test_files(fixture: &Fixture) {
     for (name, text) in [
         ("good.ctmpl", "good\n"),
         ("bad.ctmpl", "{{ if }}\n"),
@@ -71,35 +71,38 @@ fn desk_files(desk: &Desk) {
             "template {\n contents = \"x\"\n destination = \"slow\"\n command = \"sleep 30\"\n command_timeout = \"100ms\"\n}\n",
         ),
     ] {
-        desk.write(name, text);
+        fixture.write(name, text);
     }
 }
 
 #[track_caller]
-fn check(desk: &Desk, address: &str, ends: Ends) {
-    for (arguments, code, told) in ends {
-        let output = desk.command(arguments).env("CONSUL_HTTP_ADDR", address).output().unwrap();
+fn check(fixture: &Fixture, address: &str, cases: Cases) {
+    for (arguments, code, expected) in cases {
+        let output = fixture.command(arguments).env("CONSUL_HTTP_ADDR", address).output().unwrap();
         let (found, printed, errors) = said(&output);
         assert_eq!((found, printed.as_str()), (*code, ""), "{arguments:?}: {errors}");
-        assert!(errors.contains(told) && errors.is_empty() == told.is_empty(), "{arguments:?}: {errors}");
+        assert!(
+            errors.contains(expected) && errors.is_empty() == expected.is_empty(),
+            "{arguments:?}: {errors}"
+        );
     }
 }
 
 #[test]
-fn it_ends_with_the_codes_of_consul_template_and_says_why() {
-    let desk = Desk::new();
-    desk_files(&desk);
-    check(&desk, &format!("{}:8500", loopback()), WITHOUT_AGENT);
-    assert_eq!(desk.read("out"), None);
-    desk.put("app/name", "shop");
-    check(&desk, &desk.machine.socket(8500).to_string(), WITH_AGENT);
-    assert_eq!(desk.read("out").as_deref(), Some("shop\n"));
-    // A command that fails leaves its file.
-    assert_eq!(desk.read("other").as_deref(), Some("good\n"));
+fn exits_with_consul_template_codes_and_reports_the_cause() {
+    let fixture = Fixture::new();
+    write_test_files(&fixture);
+    check(&fixture, &format!("{}:8500", loopback()), WITHOUT_AGENT);
+    assert_eq!(fixture.read("out"), None);
+    fixture.put("app/name", "shop");
+    check(&fixture, &fixture.machine.socket(8500).to_string(), WITH_AGENT);
+    assert_eq!(fixture.read("out").as_deref(), Some("shop\n"));
+    // The rendered file is kept even though its command failed.
+    assert_eq!(fixture.read("other").as_deref(), Some("good\n"));
 }
 
 #[test]
-fn under_its_name_it_is_consul_template() {
+fn acts_as_consul_template_when_invoked_by_that_name() {
     let folder = tempfile::tempdir().unwrap();
     let program = folder.path().join("consul-template");
     symlink(binary(), &program).unwrap();

@@ -1,4 +1,5 @@
-//! Templates that run for long: they follow services, survive the loss of the leader, and tell the program beside them.
+//! Tests for long-running `template` processes: tracking services, reloading, surviving the loss of the
+//! leader, and supervising a child process.
 
 use std::fs::{self, File};
 use std::process::Stdio;
@@ -6,12 +7,12 @@ use std::time::Instant;
 
 use nix::sys::signal::Signal;
 
-use super::Desk;
+use super::Fixture;
 use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::{Running, eventually};
 
 const INSTANCES: &str = "{{ range service \"web\" }}{{ .Port }}\n{{ end }}";
-/// A program that tells what it hears, and ends with 7 when it is asked to.
+/// A child process that logs its start and each signal to the file `told`. It exits with status 7 on SIGTERM.
 const PROGRAM: &str = "trap 'echo hup >> told' HUP; trap 'echo term >> told; exit 7' TERM; \
                        trap 'echo int >> told; exit 0' INT; echo begin $(cat out) >> told; \
                        while true; do sleep 0.05; done";
@@ -22,197 +23,200 @@ fn register(machine: &Machine, port: u16) {
 }
 
 #[test]
-fn a_file_follows_a_service_and_its_command_runs_after_each_change() {
-    let desk = Desk::new();
-    desk.write("in.ctmpl", INSTANCES);
-    register(&desk.machine, 8001);
-    let mut running = desk.start(&["-template", "in.ctmpl:out:cat out >> seen; exit 1", "-pid-file", "pid"]);
-    desk.becomes("out", "8001\n");
-    assert_eq!(desk.read("pid").unwrap().trim(), running.id().to_string());
-    register(&desk.machine, 8002);
-    desk.becomes("out", "8001\n8002\n");
-    // A command that fails ends nothing.
-    desk.becomes("seen", "8001\n8001\n8002\n");
-    assert!(desk.machine.put("/v1/agent/service/deregister/web-8001", ""));
-    desk.becomes("out", "8002\n");
+fn rerenders_and_runs_command_on_each_service_change() {
+    let fixture = Fixture::new();
+    fixture.write("in.ctmpl", INSTANCES);
+    register(&fixture.machine, 8001);
+    let mut running =
+        fixture.start(&["-template", "in.ctmpl:out:cat out >> seen; exit 1", "-pid-file", "pid"]);
+    fixture.wait_for_content("out", "8001\n");
+    assert_eq!(fixture.read("pid").unwrap().trim(), running.id().to_string());
+    register(&fixture.machine, 8002);
+    fixture.wait_for_content("out", "8001\n8002\n");
+    // A failing command does not stop the process.
+    fixture.wait_for_content("seen", "8001\n8001\n8002\n");
+    assert!(fixture.machine.put("/v1/agent/service/deregister/web-8001", ""));
+    fixture.wait_for_content("out", "8002\n");
 
-    // New templates are read when it is asked to, and a mistake in one changes nothing.
-    desk.write("in.ctmpl", "{{ if }}");
+    // SIGHUP reloads the templates. If one is invalid, the current configuration is kept.
+    fixture.write("in.ctmpl", "{{ if }}");
     running.signal(Signal::SIGHUP);
-    desk.has("log", "everything stays as it is");
-    desk.write("in.ctmpl", "new {{ range service \"web\" }}{{ .Port }}{{ end }}");
+    fixture.wait_for_substring("log", "keeping the current configuration");
+    fixture.write("in.ctmpl", "new {{ range service \"web\" }}{{ .Port }}{{ end }}");
     running.signal(Signal::SIGHUP);
-    desk.becomes("out", "new 8002");
+    fixture.wait_for_content("out", "new 8002");
     running.signal(Signal::SIGINT);
     assert_eq!(running.exit_code(PATIENCE), Some(12));
-    assert_eq!(desk.read("pid"), None);
+    assert_eq!(fixture.read("pid"), None);
 }
 
 #[test]
-fn a_reload_that_is_refused_leaves_the_log_level() {
-    let desk = Desk::new();
+fn rejected_reload_keeps_the_log_level() {
+    let fixture = Fixture::new();
     let configure = |level: &str, contents: &str| {
         let template = format!("template {{\n contents = \"{contents}\"\n destination = \"out\"\n}}\n");
-        desk.write("config.hcl", &format!("log_level = \"{level}\"\n{template}"));
+        fixture.write("config.hcl", &format!("log_level = \"{level}\"\n{template}"));
     };
     configure("info", "text");
-    let log = File::create(desk.path("log")).unwrap();
-    let mut command = desk.command(&["-config", "config.hcl"]);
+    let log = File::create(fixture.path("log")).unwrap();
+    let mut command = fixture.command(&["-config", "config.hcl"]);
     let running = Running::start("template", command.stdout(Stdio::null()).stderr(log));
-    desk.becomes("out", "text");
+    fixture.wait_for_content("out", "text");
     configure("err", "{{ if }}");
     for round in 1..=2 {
         running.signal(Signal::SIGHUP);
-        eventually(PATIENCE, "the reload is refused", || {
-            (desk.read("log")?.matches("everything stays as it is").count() == round).then_some(())
+        eventually(PATIENCE, "the reload is rejected", || {
+            (fixture.read("log")?.matches("keeping the current configuration").count() == round).then_some(())
         });
     }
-    let log = desk.read("log").unwrap();
-    assert_eq!(log.matches("reading the configuration again").count(), 2, "{log}");
+    let log = fixture.read("log").unwrap();
+    assert_eq!(log.matches("reloading the configuration").count(), 2, "{log}");
 }
 
 #[test]
-fn a_reload_can_choose_another_signal_to_stop() {
-    let desk = Desk::new();
+fn reload_can_change_the_kill_signal() {
+    let fixture = Fixture::new();
     let configure = |signal: &str, contents: &str| {
         let template = format!("template {{\n contents = \"{contents}\"\n destination = \"out\"\n}}\n");
-        desk.write("config.hcl", &format!("kill_signal = \"{signal}\"\n{template}"));
+        fixture.write("config.hcl", &format!("kill_signal = \"{signal}\"\n{template}"));
     };
     configure("SIGINT", "one");
-    let mut running = desk.start(&["-config", "config.hcl"]);
-    desk.becomes("out", "one");
-    // Nobody can catch this one.
+    let mut running = fixture.start(&["-config", "config.hcl"]);
+    fixture.wait_for_content("out", "one");
+    // SIGKILL cannot be caught, so this reload is rejected.
     configure("SIGKILL", "two");
     running.signal(Signal::SIGHUP);
-    desk.has("log", "everything stays as it is");
+    fixture.wait_for_substring("log", "keeping the current configuration");
     configure("SIGPWR", "three");
     running.signal(Signal::SIGHUP);
-    desk.becomes("out", "three");
+    fixture.wait_for_content("out", "three");
     running.signal(Signal::SIGPWR);
     assert_eq!(running.exit_code(PATIENCE), Some(12));
 }
 
 #[test]
-fn a_reload_lets_running_commands_come_to_their_end() {
-    let desk = Desk::new();
-    desk.write("in.ctmpl", "text");
+fn reload_lets_running_commands_finish() {
+    let fixture = Fixture::new();
+    fixture.write("in.ctmpl", "text");
     let template = "in.ctmpl:out:echo begin >> seen; until test -e go; do sleep 0.05; done; echo end >> seen";
-    let running = desk.start(&["-template", template]);
-    desk.becomes("seen", "begin\n");
+    let running = fixture.start(&["-template", template]);
+    fixture.wait_for_content("seen", "begin\n");
     running.signal(Signal::SIGHUP);
-    desk.has("log", "reading the configuration again");
-    desk.write("go", "");
-    desk.becomes("seen", "begin\nend\n");
+    fixture.wait_for_substring("log", "reloading the configuration");
+    fixture.write("go", "");
+    fixture.wait_for_content("seen", "begin\nend\n");
 }
 
 #[test]
-fn a_mistake_that_is_not_fatal_keeps_no_other_template_back() {
-    let desk = Desk::new();
-    desk.write("bad.ctmpl", "{{ if }}");
-    desk.write("number.ctmpl", "{{ key \"number\" | parseInt }}");
-    desk.write("good.ctmpl", "{{ key \"number\" }}");
-    desk.put("number", "x");
+fn non_fatal_error_does_not_block_other_templates() {
+    let fixture = Fixture::new();
+    fixture.write("bad.ctmpl", "{{ if }}");
+    fixture.write("number.ctmpl", "{{ key \"number\" | parseInt }}");
+    fixture.write("good.ctmpl", "{{ key \"number\" }}");
+    fixture.put("number", "x");
     let templates = ["-template", "bad.ctmpl:a", "-template", "number.ctmpl:b", "-template", "good.ctmpl:c"];
-    let mut running = desk.start(&[&["-template-error-fatal=false"][..], &templates].concat());
-    desk.becomes("c", "x");
-    desk.has("log", "bad.ctmpl:1:");
-    desk.has("log", "error calling parseInt");
-    desk.put("number", "7");
-    desk.becomes("b", "7");
+    let mut running = fixture.start(&[&["-template-error-fatal=false"][..], &templates].concat());
+    fixture.wait_for_content("c", "x");
+    fixture.wait_for_substring("log", "bad.ctmpl:1:");
+    fixture.wait_for_substring("log", "error calling parseInt");
+    fixture.put("number", "7");
+    fixture.wait_for_content("b", "7");
     assert!(running.is_alive());
-    desk.write("bad.ctmpl", "good now");
+    fixture.write("bad.ctmpl", "good now");
     running.signal(Signal::SIGHUP);
-    desk.becomes("a", "good now");
+    fixture.wait_for_content("a", "good now");
 }
 
 #[test]
-fn a_version_that_is_refused_for_a_while_is_written_later() {
-    let desk = Desk::new();
+fn rejected_file_is_written_once_its_check_passes() {
+    let fixture = Fixture::new();
     let block = "template {\n contents = \"text\"\n destination = \"out\"\n check_command = \"test -e ready && test -e %s\"\n}\n";
-    desk.write("config.hcl", block);
-    let _running = desk.start(&["-config", "config.hcl"]);
-    desk.has("log", "refuses the new version");
-    assert_eq!(desk.read("out"), None);
-    desk.write("ready", "");
-    desk.becomes("out", "text");
+    fixture.write("config.hcl", block);
+    let _running = fixture.start(&["-config", "config.hcl"]);
+    fixture.wait_for_substring("log", "rejected the new version");
+    assert_eq!(fixture.read("out"), None);
+    fixture.write("ready", "");
+    fixture.wait_for_content("out", "text");
 }
 
 #[test]
-fn changes_are_collected_before_a_file_is_written() {
-    let desk = Desk::new();
-    desk.write("in.ctmpl", "{{ key \"number\" }}");
-    desk.put("number", "0");
+fn wait_batches_changes_before_writing() {
+    let fixture = Fixture::new();
+    fixture.write("in.ctmpl", "{{ key \"number\" }}");
+    fixture.put("number", "0");
     let _running =
-        desk.start(&["-wait", "1s:20s", "-template", "in.ctmpl:out:cat out >> seen; echo >> seen"]);
-    desk.becomes("seen", "0\n");
+        fixture.start(&["-wait", "1s:20s", "-template", "in.ctmpl:out:cat out >> seen; echo >> seen"]);
+    fixture.wait_for_content("seen", "0\n");
     let began = Instant::now();
     for number in 1..=5 {
-        desk.put("number", &number.to_string());
+        fixture.put("number", &number.to_string());
     }
-    desk.becomes("out", "5");
-    desk.has("seen", "5\n");
+    fixture.wait_for_content("out", "5");
+    fixture.wait_for_substring("seen", "5\n");
     // Each write follows a full second without changes. That allows one write, unless the test itself was slow.
     let seconds = usize::try_from(began.elapsed().as_secs()).unwrap();
-    let seen = desk.read("seen").unwrap();
+    let seen = fixture.read("seen").unwrap();
     assert!(seen.lines().skip(1).count() <= seconds, "too many writes in {seconds} s: {seen:?}");
 }
 
 #[test]
-fn the_last_file_stays_while_there_is_no_leader() {
+fn keeps_last_rendered_file_while_there_is_no_leader() {
     let mut server = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     let client = Machine::agent("m2", &["-retry-join", &server.address.to_string()]).started();
     formed(&[&server, &client], 2);
     register(&client, 8001);
-    let mut desk = Desk::at(client);
-    desk.write("in.ctmpl", INSTANCES);
-    let mut running = desk.start(&["-consul-retry-max-backoff", "100ms", "-template", "in.ctmpl:out"]);
-    desk.becomes("out", "8001\n");
+    let mut fixture = Fixture::at(client);
+    fixture.write("in.ctmpl", INSTANCES);
+    let mut running = fixture.start(&["-consul-retry-max-backoff", "100ms", "-template", "in.ctmpl:out"]);
+    fixture.wait_for_content("out", "8001\n");
 
-    // Its own agent is gone too, and comes back without a leader.
+    // Kill the local agent as well, and restart it while there is no leader.
     server.kill();
-    desk.machine.kill();
-    desk.has("log", "cannot reach the agent");
-    desk.machine.start();
-    eventually(PATIENCE, "the agent answers again", || desk.machine.get("/v1/agent/self"));
+    fixture.machine.kill();
+    fixture.wait_for_substring("log", "cannot reach the agent");
+    fixture.machine.start();
+    eventually(PATIENCE, "the agent responds again", || fixture.machine.get("/v1/agent/self"));
     assert!(running.is_alive());
-    assert_eq!(desk.read("out").as_deref(), Some("8001\n"));
+    assert_eq!(fixture.read("out").as_deref(), Some("8001\n"));
 
     server.start();
-    formed(&[&server, &desk.machine], 2);
-    register(&desk.machine, 8002);
-    desk.becomes("out", "8001\n8002\n");
+    formed(&[&server, &fixture.machine], 2);
+    register(&fixture.machine, 8002);
+    fixture.wait_for_content("out", "8001\n8002\n");
 }
 
-/// Starts the program beside a template of one key.
-fn supervised(desk: &Desk, more: &[&str]) -> Running {
-    desk.write("in.ctmpl", "{{ key \"mode\" }}");
-    desk.put("mode", "one");
+/// Starts `template` with [`PROGRAM`] as its child process and a template that reads one KV entry.
+fn supervised(fixture: &Fixture, more: &[&str]) -> Running {
+    fixture.write("in.ctmpl", "{{ key \"mode\" }}");
+    fixture.put("mode", "one");
     let arguments = [&["-template", "in.ctmpl:out", "-exec", PROGRAM][..], more].concat();
-    let running = desk.start(&arguments);
-    desk.becomes("told", "begin one\n");
+    let running = fixture.start(&arguments);
+    fixture.wait_for_content("told", "begin one\n");
     running
 }
 
 #[test]
-fn the_program_beside_it_is_started_anew_or_hears_a_signal() {
-    let desk = Desk::new();
-    let mut running = supervised(&desk, &[]);
-    desk.put("mode", "two");
-    desk.becomes("told", "begin one\nint\nbegin two\n");
+fn child_is_restarted_or_signalled_on_change() {
+    let fixture = Fixture::new();
+    let mut running = supervised(&fixture, &[]);
+    fixture.put("mode", "two");
+    fixture.wait_for_content("told", "begin one\nint\nbegin two\n");
     running.signal(Signal::SIGTERM);
-    assert_eq!(running.exit_code(PATIENCE), Some(7), "its exit code is that of the program");
-    desk.has("log", "child process exited with code 7");
+    assert_eq!(running.exit_code(PATIENCE), Some(7), "the child's exit code is propagated");
+    fixture.wait_for_substring("log", "child process exited with code 7");
 
-    fs::remove_file(desk.path("told")).unwrap();
-    let mut running = supervised(&desk, &["-exec-reload-signal", "SIGHUP", "-exec-kill-signal", "SIGTERM"]);
-    desk.put("mode", "three");
-    desk.becomes("told", "begin one\nhup\n");
+    fs::remove_file(fixture.path("told")).unwrap();
+    let mut running =
+        supervised(&fixture, &["-exec-reload-signal", "SIGHUP", "-exec-kill-signal", "SIGTERM"]);
+    fixture.put("mode", "three");
+    fixture.wait_for_content("told", "begin one\nhup\n");
     running.signal(Signal::SIGINT);
     assert_eq!(running.exit_code(PATIENCE), Some(12));
-    assert_eq!(desk.read("told").as_deref(), Some("begin one\nhup\nterm\n"));
+    assert_eq!(fixture.read("told").as_deref(), Some("begin one\nhup\nterm\n"));
 }
 
-/// Waits until the process has handled the signals sent so far: none is pending, and all of its threads sleep again.
+/// Waits until the process has handled all signals sent so far: none is pending, and all of its threads are
+/// sleeping.
 #[track_caller]
 fn until_signals_are_handled(running: &Running) {
     eventually(PATIENCE, "the process has handled its signals", || {
@@ -225,71 +229,76 @@ fn until_signals_are_handled(running: &Running) {
 }
 
 #[test]
-fn a_signal_to_stop_counts_while_the_program_is_started_anew() {
-    let desk = Desk::new();
-    desk.write("in.ctmpl", "{{ key \"mode\" }}");
-    // After SIGINT, the program does not exit until the file `go` exists.
+fn stop_signal_is_honoured_during_child_restart() {
+    let fixture = Fixture::new();
+    fixture.write("in.ctmpl", "{{ key \"mode\" }}");
+    // After SIGINT, the child does not exit until the file `go` exists.
     let program = "trap 'echo asked >> told; until test -e go; do sleep 0.05; done; exit 0' INT; \
                    echo begin >> told; while true; do sleep 0.05; done";
     for (signal, code) in [(Signal::SIGINT, 12), (Signal::SIGTERM, 0)] {
-        desk.write("told", "");
-        desk.put("mode", "one");
-        let mut running = desk.start(&["-template", "in.ctmpl:out", "-exec", program]);
-        desk.becomes("told", "begin\n");
-        desk.put("mode", "two");
-        desk.becomes("told", "begin\nasked\n");
+        fixture.write("told", "");
+        fixture.put("mode", "one");
+        let mut running = fixture.start(&["-template", "in.ctmpl:out", "-exec", program]);
+        fixture.wait_for_content("told", "begin\n");
+        fixture.put("mode", "two");
+        fixture.wait_for_content("told", "begin\nasked\n");
         running.signal(signal);
         until_signals_are_handled(&running);
-        desk.write("go", "");
+        fixture.write("go", "");
         assert_eq!(running.exit_code(PATIENCE), Some(code), "{signal}");
-        assert_eq!(desk.read("told").as_deref(), Some("begin\nasked\n"), "{signal}: it does not begin again");
-        fs::remove_file(desk.path("go")).unwrap();
+        assert_eq!(
+            fixture.read("told").as_deref(),
+            Some("begin\nasked\n"),
+            "{signal}: the child is not restarted"
+        );
+        fs::remove_file(fixture.path("go")).unwrap();
     }
 }
 
 #[test]
-fn after_a_reload_the_program_waits_for_all_files_again() {
-    let desk = Desk::new();
+fn after_reload_child_restarts_only_once_all_files_are_rendered() {
+    let fixture = Fixture::new();
     let program = "trap 'echo int >> told; exit 0' INT; echo begin $(cat late) >> told; while true; do sleep 0.05; done";
     let template = |contents: &str, destination: &str| {
         format!("template {{\n contents = \"{contents}\"\n destination = \"{destination}\"\n}}\n")
     };
     let configure = |templates: &str| {
-        desk.write("config.hcl", &format!("exec {{\n command = \"{program}\"\n}}\n{templates}"));
+        fixture.write("config.hcl", &format!("exec {{\n command = \"{program}\"\n}}\n{templates}"));
     };
     configure(&template("one", "out"));
-    let mut running = desk.start(&["-config", "config.hcl"]);
-    desk.becomes("told", "begin\n");
+    let mut running = fixture.start(&["-config", "config.hcl"]);
+    fixture.wait_for_content("told", "begin\n");
     configure(&(template("two", "out") + &template("{{ key \\\"late\\\" }}", "late")));
     running.signal(Signal::SIGHUP);
-    desk.becomes("out", "two");
-    desk.put("late", "there");
-    desk.becomes("told", "begin\nint\nbegin there\n");
-    // Killing `template` would leave the program running.
+    fixture.wait_for_content("out", "two");
+    fixture.put("late", "there");
+    fixture.wait_for_content("told", "begin\nint\nbegin there\n");
+    // Stop gracefully, because killing `template` would leave the child running.
     running.signal(Signal::SIGINT);
     assert_eq!(running.exit_code(PATIENCE), Some(12));
 }
 
 #[test]
-fn with_once_each_command_runs_once_however_long_other_files_take() {
-    let desk = Desk::new();
-    desk.put("number", "1");
-    desk.write("number.ctmpl", "{{ key \"number\" }}");
-    desk.write("late.ctmpl", "{{ key \"late\" }}");
+fn once_mode_runs_each_command_once_while_other_templates_wait() {
+    let fixture = Fixture::new();
+    fixture.put("number", "1");
+    fixture.write("number.ctmpl", "{{ key \"number\" }}");
+    fixture.write("late.ctmpl", "{{ key \"late\" }}");
     let number = "number.ctmpl:number:cat number >> seen; echo >> seen";
-    let mut running = desk.start(&["-once", "-template", number, "-template", "late.ctmpl:late"]);
-    desk.becomes("seen", "1\n");
-    desk.put("number", "2");
-    desk.put("late", "there");
+    let mut running = fixture.start(&["-once", "-template", number, "-template", "late.ctmpl:late"]);
+    fixture.wait_for_content("seen", "1\n");
+    fixture.put("number", "2");
+    fixture.put("late", "there");
     assert_eq!(running.exit_code(PATIENCE), Some(0));
-    assert_eq!(desk.read("seen").as_deref(), Some("1\n"));
+    assert_eq!(fixture.read("seen").as_deref(), Some("1\n"));
 }
 
 #[test]
-fn with_once_the_program_runs_to_its_end() {
-    let desk = Desk::new();
-    desk.put("mode", "one");
-    desk.write("in.ctmpl", "{{ key \"mode\" }}");
-    let (code, text, errors) = desk.run(&["-once", "-template", "in.ctmpl:out", "-exec", "cat out; exit 3"]);
+fn once_mode_waits_for_child_to_exit() {
+    let fixture = Fixture::new();
+    fixture.put("mode", "one");
+    fixture.write("in.ctmpl", "{{ key \"mode\" }}");
+    let (code, text, errors) =
+        fixture.run(&["-once", "-template", "in.ctmpl:out", "-exec", "cat out; exit 3"]);
     assert_eq!((code, text.as_str()), (3, "one"), "{errors}");
 }

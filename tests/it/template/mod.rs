@@ -1,4 +1,4 @@
-//! `corediscover template`, which is also called `consul-template`, with a real agent.
+//! Tests `corediscover template`, also available as `consul-template`, against a real agent.
 
 mod cases;
 mod command_line;
@@ -13,13 +13,13 @@ use std::process::{Command, Stdio};
 use crate::support::machine::{Machine, PATIENCE, formed};
 use crate::support::{Running, corediscover, eventually, said};
 
-/// A folder with templates, and the agent that they read.
-struct Desk {
+/// A temporary directory for templates, and the agent that they query.
+struct Fixture {
     machine: Machine,
     folder: tempfile::TempDir,
 }
 
-impl Desk {
+impl Fixture {
     fn new() -> Self {
         let machine = Machine::agent("m1", &["-server", "-bootstrap"]).started();
         formed(&[&machine], 1);
@@ -38,7 +38,7 @@ impl Desk {
         corediscover::host::files::write_atomic(&self.path(name), text.as_bytes(), 0o644).unwrap();
     }
 
-    /// The text of a file; nothing if it is not there.
+    /// Reads a file. Returns `None` if it cannot be read.
     fn read(&self, name: &str) -> Option<String> {
         fs::read_to_string(self.path(name)).ok()
     }
@@ -47,7 +47,7 @@ impl Desk {
         assert!(self.machine.put(&format!("/v1/kv/{key}"), value));
     }
 
-    /// The command in this folder, not started yet.
+    /// Builds a `template` command that runs in this directory.
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = corediscover();
         command.arg("template").args(arguments).current_dir(self.folder.path());
@@ -55,12 +55,12 @@ impl Desk {
         command
     }
 
-    /// Runs the command to its end: exit code, stdout and stderr.
+    /// Runs the command to completion. Returns the exit code, stdout and stderr.
     fn run(&self, arguments: &[&str]) -> (i32, String, String) {
         said(&self.command(arguments).output().unwrap())
     }
 
-    /// Starts the command; its log is in the file `log`.
+    /// Starts the command in the background, logging to the file `log`.
     fn start(&self, arguments: &[&str]) -> Running {
         let log = File::options().append(true).create(true).open(self.path("log")).unwrap();
         let mut command = self.command(arguments);
@@ -68,18 +68,18 @@ impl Desk {
         Running::start("template", &mut command)
     }
 
-    /// Waits until a file has this text.
+    /// Waits until the content of the file equals `text`.
     #[track_caller]
-    fn becomes(&self, name: &str, text: &str) {
-        eventually(PATIENCE, &format!("{name} has {text:?}"), || {
+    fn wait_for_content(&self, name: &str, text: &str) {
+        eventually(PATIENCE, &format!("{name} equals {text:?}"), || {
             (self.read(name).as_deref() == Some(text)).then_some(())
         });
     }
 
-    /// Waits until a file has this text somewhere.
+    /// Waits until the file contains `part`.
     #[track_caller]
-    fn has(&self, name: &str, part: &str) {
-        eventually(PATIENCE, &format!("{name} tells {part:?}"), || {
+    fn wait_for_substring(&self, name: &str, part: &str) {
+        eventually(PATIENCE, &format!("{name} contains {part:?}"), || {
             self.read(name).is_some_and(|text| text.contains(part)).then_some(())
         });
     }
