@@ -39,8 +39,8 @@ pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
         goal,
     };
     Ok(vec![
-        row("last claim of 7 machines → leader known to all", figure("", after_claim), Some(1000.0)),
-        row("start of 7 processes → leader known to all", figure("", after_start), None),
+        row("last claim of 7 machines → all agree on a leader", figure("", after_claim), Some(1000.0)),
+        row("start of 7 processes → all agree on a leader", figure("", after_start), None),
     ])
 }
 

@@ -31,7 +31,7 @@ pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     for (title, from, to, goal) in [
         ("register → DNS, same machine (client)", client, client, 2.0),
         ("register → DNS, server → client", follower, client, 5.0),
-        ("register → DNS, client → server that follows", client, follower, 5.0),
+        ("register → DNS, client → follower", client, follower, 5.0),
     ] {
         let (from, to) = (cluster.agents[from].address, cluster.agents[to].address);
         let mut registered = Connection::open((from, 8500).into()).await?;

@@ -48,7 +48,7 @@ pub(crate) async fn measure(place: &Sandbox, time: Duration) -> Result<Vec<Row>>
     };
     let mut rows = vec![
         row("idle CPU, leader of 3 servers", "% of a core", idle[0], "etcd leader", idle[3], Some(0.3)),
-        row("idle CPU, server that follows", "% of a core", idle[1], "etcd follower", idle[4], Some(0.3)),
+        row("idle CPU, follower", "% of a core", idle[1], "etcd follower", idle[4], Some(0.3)),
         row("idle CPU, client agent", "% of a core", idle[2], "etcd follower", idle[4], None),
         row("memory (RSS), idle server", "MiB", resident(leader)?, "etcd", resident(peer)?, Some(25.0)),
         row("memory (RSS), idle client agent", "MiB", resident(client)?, "etcd", resident(peer)?, Some(16.0)),
@@ -134,7 +134,7 @@ async fn reads_of_many(place: &Sandbox, cluster: &Cluster, time: Duration) -> Re
     }
     let one = format!("{}.service.consul A\n", name(0));
     let mut figures = Vec::new();
-    for (title, text) in [("", all), ("one name of them", one)] {
+    for (title, text) in [("", all), ("a single name", one)] {
         let queries = place.file("queries", text.as_bytes())?;
         figures
             .push(ask(title, &target, queries.to_str().context("the path is not valid UTF-8")?, time).await?);

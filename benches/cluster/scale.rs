@@ -109,11 +109,11 @@ async fn cluster(place: &Sandbox, size: u32) -> Result<Vec<Row>> {
     };
     let start_goal = Some(START_GOAL * f64::from(size) / 1000.0);
     Ok(vec![
-        row("start → all pass", "s", pass, start_goal),
-        row("start → all know all", "s", met, start_goal),
-        row("idle CPU of one", "% of a core", calm / f64::from(size), Some(CALM_GOAL)),
-        row("memory (PSS) of one", "MiB", memory / f64::from(size), None),
-        row("register → known to all: median", "ms", known.as_secs_f64() * 1e3, Some(KNOWN_GOAL)),
+        row("start → all nodes passing", "s", pass, start_goal),
+        row("start → all member lists complete", "s", met, start_goal),
+        row("idle CPU per agent", "% of a core", calm / f64::from(size), Some(CALM_GOAL)),
+        row("memory (PSS) per agent", "MiB", memory / f64::from(size), None),
+        row("register → visible on all agents: median", "ms", known.as_secs_f64() * 1e3, Some(KNOWN_GOAL)),
     ])
 }
 

@@ -109,7 +109,7 @@ pub(crate) fn print(rows: &[Row], place: &Sandbox) -> Result<()> {
         version("haproxy", "-v")?.split(" - ").next().unwrap_or_default(),
         version("unbound", "-V")?,
     );
-    text.push_str("| what | unit | corediscover | peer | ratio | goal | of the goal |\n");
+    text.push_str("| measurement | unit | corediscover | peer | ratio | goal | ratio to goal |\n");
     text.push_str("|---|---|---|---|---|---|---|\n");
     for row in rows {
         text.push_str(&row.line());

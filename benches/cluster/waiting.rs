@@ -60,8 +60,8 @@ pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     };
     let note = format!("{cpu_before:.2} without queries");
     Ok(vec![
-        row("CPU for them", "% of a core", Figure::noted("", (cpu - cpu_before).max(0.0), note), 1.0),
-        row("memory (RSS) of one", "KiB", Figure::new("", memory), 10.0),
+        row("extra CPU", "% of a core", Figure::noted("", (cpu - cpu_before).max(0.0), note), 1.0),
+        row("memory (RSS) per query", "KiB", Figure::new("", memory), 10.0),
     ])
 }
 
