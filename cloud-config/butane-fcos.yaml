@@ -1,5 +1,5 @@
-# Written by `corediscover butane`; `butane --strict` makes Ignition of it, or merge it with what you have. Give the result,
-# unchanged, to every machine: the first 3 become servers, and a machine that is replaced gets the same again.
+# Written by `corediscover butane`. Translate it to Ignition with `butane --strict`, or merge it into your own config. Use the
+# result unchanged on every machine, including replacements. The first 3 machines become servers.
 variant: "fcos"
 version: "1.5.0"
 systemd:
@@ -7,9 +7,9 @@ systemd:
     - name: "corediscover-agent.service"
       enabled: true
       contents: |
-        # Written by corediscover, for systemd 239 and later. The same text serves every machine of the cluster.
+        # Written by corediscover, for systemd 239 and later. This file is identical on every machine in the cluster.
         [Unit]
-        Description=corediscover agent: finds its role, keeps the catalog, answers HTTP and DNS
+        Description=corediscover agent: cluster membership, service catalog, HTTP API and DNS
         Wants=network-online.target corediscover-resolved.service
         After=network-online.target coreos-metadata.service afterburn.service docker.service etcd2.service etcd.service etcd-member.service
         AssertFileIsExecutable=/usr/local/bin/corediscover
@@ -63,9 +63,9 @@ systemd:
     - name: "corediscover-registrator.service"
       enabled: true
       contents: |
-        # Written by corediscover, for systemd 239 and later. The same text serves every machine of the cluster.
+        # Written by corediscover, for systemd 239 and later. This file is identical on every machine in the cluster.
         [Unit]
-        Description=corediscover registrator: registers what Docker runs
+        Description=corediscover registrator: registers Docker containers as services
         Wants=docker.service corediscover-agent.service
         After=docker.service corediscover-agent.service
         AssertFileIsExecutable=/usr/local/bin/corediscover
@@ -107,9 +107,9 @@ systemd:
     - name: "corediscover-containers.service"
       enabled: true
       contents: |
-        # Written by corediscover, for systemd 239 and later. The same text serves every machine of the cluster.
+        # Written by corediscover, for systemd 239 and later. This file is identical on every machine in the cluster.
         [Unit]
-        Description=corediscover: DNS for containers is ready before Docker starts them
+        Description=corediscover: sets up DNS for containers before Docker starts
         After=systemd-resolved.service systemd-networkd.service
         Before=docker.service
         ConditionPathIsDirectory=/run/systemd/resolve
@@ -150,9 +150,9 @@ systemd:
     - name: "corediscover-resolved.service"
       enabled: true
       contents: |
-        # Written by corediscover, for systemd 239 and later. The same text serves every machine of the cluster.
+        # Written by corediscover, for systemd 239 and later. This file is identical on every machine in the cluster.
         [Unit]
-        Description=corediscover: this machine resolves names through its agent
+        Description=corediscover: configures systemd-resolved to use the local agent
         Wants=corediscover-agent.service
         After=systemd-resolved.service docker.service corediscover-containers.service
         PartOf=corediscover-agent.service

@@ -1,12 +1,11 @@
 #cloud-config
-# Written by `corediscover cloud-init`, for Debian, Ubuntu and what else has cloud-init, systemd 239 or later, and apt.
-# Give this file, unchanged, to every machine: the first 3 become servers, and a machine that is replaced gets the same
-# file again.
+# Written by `corediscover cloud-init`, for Debian, Ubuntu and other systems with cloud-init, systemd 239 or later, and apt.
+# Use this file unchanged on every machine, including replacements. The first 3 machines become servers.
 write_files:
   - path: "/etc/systemd/system/corediscover-packages.service"
     permissions: "0644"
     content: |
-      # Written by corediscover. The same text serves every machine of the cluster.
+      # Written by corediscover. This file is identical on every machine in the cluster.
       [Unit]
       Description=corediscover: installs missing programs: dockerd, resolvectl
       Wants=network-online.target
@@ -23,7 +22,7 @@ write_files:
           command -v resolvectl >/dev/null || { ( umask 022; if grep -s "^nameserver" /etc/resolv.conf | grep -q -v "[[:space:]]127[.]"; then mkdir -p /etc/systemd/resolved.conf.d && { echo "[Resolve]"; sed -n -e "/^nameserver[[:space:]]*127[.]/d" -e "s/^nameserver[[:space:]]*/DNS=/p" -e "s/^search[[:space:]]*/Domains=/p" /etc/resolv.conf; } >/etc/systemd/resolved.conf.d/50-kept.conf; fi ); missing="$$missing systemd-resolved libnss-resolve"; }; \
           test -z "$$missing"; do \
           apt-get update && apt-get install -y $$missing && installed=1 && continue; \
-          echo "not installed yet: again in $$pause s" >&2; \
+          echo "cannot install packages: retrying in $$pause s" >&2; \
           sleep $$pause; \
           pause=$$((pause * 2)); \
           test $$pause -le 60 || pause=60; \
@@ -35,9 +34,9 @@ write_files:
   - path: "/etc/systemd/system/corediscover-agent.service"
     permissions: "0644"
     content: |
-      # Written by corediscover, for systemd 239 and later. The same text serves every machine of the cluster.
+      # Written by corediscover, for systemd 239 and later. This file is identical on every machine in the cluster.
       [Unit]
-      Description=corediscover agent: finds its role, keeps the catalog, answers HTTP and DNS
+      Description=corediscover agent: cluster membership, service catalog, HTTP API and DNS
       Wants=network-online.target corediscover-resolved.service
       After=network-online.target coreos-metadata.service afterburn.service docker.service etcd2.service etcd.service etcd-member.service
       AssertFileIsExecutable=/opt/bin/corediscover
@@ -91,9 +90,9 @@ write_files:
   - path: "/etc/systemd/system/corediscover-registrator.service"
     permissions: "0644"
     content: |
-      # Written by corediscover, for systemd 239 and later. The same text serves every machine of the cluster.
+      # Written by corediscover, for systemd 239 and later. This file is identical on every machine in the cluster.
       [Unit]
-      Description=corediscover registrator: registers what Docker runs
+      Description=corediscover registrator: registers Docker containers as services
       Wants=docker.service corediscover-agent.service
       After=docker.service corediscover-agent.service
       AssertFileIsExecutable=/opt/bin/corediscover
@@ -135,9 +134,9 @@ write_files:
   - path: "/etc/systemd/system/corediscover-containers.service"
     permissions: "0644"
     content: |
-      # Written by corediscover, for systemd 239 and later. The same text serves every machine of the cluster.
+      # Written by corediscover, for systemd 239 and later. This file is identical on every machine in the cluster.
       [Unit]
-      Description=corediscover: DNS for containers is ready before Docker starts them
+      Description=corediscover: sets up DNS for containers before Docker starts
       After=systemd-resolved.service systemd-networkd.service
       Before=docker.service
       ConditionPathIsDirectory=/run/systemd/resolve
@@ -178,9 +177,9 @@ write_files:
   - path: "/etc/systemd/system/corediscover-resolved.service"
     permissions: "0644"
     content: |
-      # Written by corediscover, for systemd 239 and later. The same text serves every machine of the cluster.
+      # Written by corediscover, for systemd 239 and later. This file is identical on every machine in the cluster.
       [Unit]
-      Description=corediscover: this machine resolves names through its agent
+      Description=corediscover: configures systemd-resolved to use the local agent
       Wants=corediscover-agent.service
       After=systemd-resolved.service docker.service corediscover-containers.service
       PartOf=corediscover-agent.service

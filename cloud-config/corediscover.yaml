@@ -1,28 +1,28 @@
-# corediscover.yaml: what all machines of the cluster have in common. `corediscover cloud-init --spec-file corediscover.yaml`
-# reads it, and so do all commands that make user-data or units; a flag of the same name wins over a line of this file.
+# corediscover.yaml: the settings shared by all machines in the cluster. Every command that generates user-data or units can read
+# it, as in `corediscover cloud-init --spec-file corediscover.yaml`. A flag overrides the setting of the same name in this file.
 
-# How many machines become servers: the first that meet. Odd, 1 to 9; with 3 one may fail, with 5 two.
+# Number of servers; the first machines to join take this role. Odd, 1 to 9. Three tolerate one failure, five tolerate two.
 servers: 3
 
-# Where the machines meet: one of `etcd`, `discovery` and `join`. Without any, in an etcd of each machine on 127.0.0.1:2379.
-# `etcd`: endpoints of an etcd that is there already.
+# How machines find each other: set one of `etcd`, `discovery` and `join`. The default is each machine's own etcd on 127.0.0.1:2379.
+# `etcd`: endpoints of an existing etcd.
 #etcd:
 #  - "http://10.0.0.1:2379"
-# `etcd_ca`, `etcd_cert` and `etcd_key`: PEM files on the machines, for an etcd with https: the authority that signed its
-# certificate, and, where it wants to know who asks, a certificate for it with its key.
+# `etcd_ca`, `etcd_cert` and `etcd_key`: PEM files on the machines, for etcd over https: the CA that signed etcd's
+# certificate and, if etcd requires client authentication, a client certificate and its key.
 #etcd_ca: "/etc/etcd/ca.pem"
 #etcd_cert: "/etc/etcd/cert.pem"
 #etcd_key: "/etc/etcd/key.pem"
-# `etcd_user_file`: a file on the machines with USER:PASSWORD, for an etcd with users. Only root needs to read it.
+# `etcd_user_file`: a file on the machines with USER:PASSWORD, if etcd requires authentication. Only root needs to read it.
 #etcd_user_file: "/etc/corediscover/etcd-user"
-# `discovery`: where the etcd2 members of CoreOS machines find each other; only for cloud-config.
+# `discovery`: the discovery URL for etcd2 on CoreOS machines; only for cloud-config.
 #discovery: "https://discovery.example.org/<token>"
-# `join`: no etcd; machines meet by gossip at these addresses, and the first of them are the servers.
+# `join`: instead of using etcd, machines join these addresses by gossip. List the servers first.
 #join:
 #  - "10.0.0.1"
 
-# `encrypt_file`: a file on the machines with the cluster key, as `corediscover keygen` prints it. Only root needs to read it.
-# Machines that meet in etcd make a key themselves.
+# `encrypt_file`: a file on the machines with the cluster key, as printed by `corediscover keygen`. Only root needs to read it.
+# Machines that find each other through etcd generate a key automatically.
 #encrypt_file: "/etc/corediscover/cluster-key"
 
 # Whether cloud-config configures and starts fleet.
@@ -31,7 +31,7 @@ fleet: false
 # Whether machines run HAProxy as a reverse proxy: `http://SERVICE.DOMAIN/` reaches the service on every machine.
 #proxy: true
 
-# How machines get the binary: "path=/PATH" (it is there), "url=URL,sha512=DIGEST" (fetched and checked) or "image=NAME".
+# How machines get the binary: "path=/PATH" (preinstalled), "url=URL,sha512=DIGEST" (downloaded and verified) or "image=NAME".
 binary: "path=/opt/bin/corediscover"
 
 # Name of the datacenter: lowercase letters, digits, - and _.
@@ -40,22 +40,23 @@ datacenter: "dc1"
 # The domain that DNS serves.
 domain: "consul"
 
-# Which address machines tell each other. "private" or "public": what /etc/environment, coreos-metadata or Afterburn says;
-# "auto": what they say as private, else the one towards the default route; "interface:eth1": the first of that interface;
-# or a template of go-sockaddr, in single quotes: '{{ GetPrivateInterfaces | include "network" "10.0.0.0/8" | attr "address" }}'.
+# The address that each machine advertises. "private" or "public": read from /etc/environment, coreos-metadata or Afterburn;
+# "auto": that private address, or else the one used for the default route; "interface:eth1": the first address of that interface;
+# or a go-sockaddr template in single quotes: '{{ GetPrivateInterfaces | include "network" "10.0.0.0/8" | attr "address" }}'.
 advertise: "auto"
 
-# What machines are called: "hostname", or "machine-id" where all host names are alike.
+# The source of node names: "hostname", or "machine-id" if all machines have the same host name.
 node: "hostname"
 
-# The agent's DNS port. Without it 53 where the oldest systemd can ask no other, else 8600.
+# The agent's DNS port. The default is 8600, or 53 if the oldest systemd cannot forward to any other port.
 #dns_port: 8600
 
-# Where HTTP and DNS listen; without it on loopback alone.
+# The addresses on which HTTP and DNS listen. The default is loopback only.
 #client:
 #  - "127.0.0.1"
 #  - "172.17.0.1"
 
-# The oldest systemd among the machines, as `systemctl --version` prints it: 219 or later. Before 239 the units use only what all
-# versions know; before 246 the resolver can only ask port 53. Without it 219 for cloud-config and with fleet, else 246.
+# The oldest systemd version among the machines, as printed by `systemctl --version`: 219 or later. Before 239, the units use only
+# directives that every version supports. Before 246, the resolver can only forward to port 53. The default is 219 for
+# cloud-config and with fleet, otherwise 246.
 #oldest_systemd: 246

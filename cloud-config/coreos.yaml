@@ -1,8 +1,8 @@
 #cloud-config
-# Written by `corediscover cloud-config`. Give this file, unchanged, to every machine: the first 3 become servers,
-# and a machine that is replaced gets the same file again. CoreOS applies it at every boot.
-# BEFORE THE FIRST BOOT: replace <token> by what `curl "https://discovery.etcd.io/new?size=3"` gives, or make
-# this file again with --discovery URL. Machines whose file still says <token> refuse to start etcd2, and say why.
+# Written by `corediscover cloud-config`. Use this file unchanged on every machine, including replacements.
+# The first 3 machines become servers. CoreOS applies the file at every boot.
+# BEFORE THE FIRST BOOT: replace <token> with the token from `curl "https://discovery.etcd.io/new?size=3"`, or
+# regenerate this file with --discovery URL. Until <token> is replaced, etcd2 fails to start and logs the reason.
 coreos:
   etcd2:
     discovery: "https://discovery.etcd.io/<token>"
@@ -24,15 +24,15 @@ coreos:
             [Service]
             EnvironmentFile=/etc/environment
             ExecStartPre=/bin/sh -c 'test -n "$$COREOS_PRIVATE_IPV4" || { echo "COREOS_PRIVATE_IPV4 in /etc/environment is empty: this machine does not know its address" >&2; exit 1; }'
-            ExecStartPre=/bin/sh -c 'case "$$ETCD_DISCOVERY" in *"<token>") echo "the discovery URL still says <token>: replace it in the user-data" >&2; exit 1;; esac'
+            ExecStartPre=/bin/sh -c 'case "$$ETCD_DISCOVERY" in *"<token>") echo "the discovery URL still contains <token>: replace it in the user-data" >&2; exit 1;; esac'
     - name: "fleet.service"
       command: "start"
     - name: "corediscover-agent.service"
       command: "start"
       content: |
-        # Written by corediscover, for systemd 219 and later. The same text serves every machine of the cluster.
+        # Written by corediscover, for systemd 219 and later. This file is identical on every machine in the cluster.
         [Unit]
-        Description=corediscover agent: finds its role, keeps the catalog, answers HTTP and DNS
+        Description=corediscover agent: cluster membership, service catalog, HTTP API and DNS
         Wants=network-online.target corediscover-resolved.service
         After=network-online.target coreos-metadata.service afterburn.service docker.service etcd2.service etcd.service etcd-member.service
         AssertFileIsExecutable=/opt/bin/corediscover
@@ -80,9 +80,9 @@ coreos:
     - name: "corediscover-registrator.service"
       command: "start"
       content: |
-        # Written by corediscover, for systemd 219 and later. The same text serves every machine of the cluster.
+        # Written by corediscover, for systemd 219 and later. This file is identical on every machine in the cluster.
         [Unit]
-        Description=corediscover registrator: registers what Docker runs
+        Description=corediscover registrator: registers Docker containers as services
         Wants=docker.service corediscover-agent.service
         After=docker.service corediscover-agent.service
         AssertFileIsExecutable=/opt/bin/corediscover
@@ -116,9 +116,9 @@ coreos:
     - name: "corediscover-containers.service"
       command: "start"
       content: |
-        # Written by corediscover, for systemd 219 and later. The same text serves every machine of the cluster.
+        # Written by corediscover, for systemd 219 and later. This file is identical on every machine in the cluster.
         [Unit]
-        Description=corediscover: DNS for containers is ready before Docker starts them
+        Description=corediscover: sets up DNS for containers before Docker starts
         After=systemd-resolved.service systemd-networkd.service
         Before=docker.service
         ConditionPathIsDirectory=/run/systemd/resolve
@@ -146,9 +146,9 @@ coreos:
     - name: "corediscover-resolved.service"
       command: "start"
       content: |
-        # Written by corediscover, for systemd 219 and later. The same text serves every machine of the cluster.
+        # Written by corediscover, for systemd 219 and later. This file is identical on every machine in the cluster.
         [Unit]
-        Description=corediscover: this machine resolves names through its agent
+        Description=corediscover: configures systemd-resolved to use the local agent
         Wants=corediscover-agent.service
         After=systemd-resolved.service docker.service corediscover-containers.service
         PartOf=corediscover-agent.service

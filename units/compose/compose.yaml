@@ -1,5 +1,5 @@
-# Written by `corediscover compose`. Put this file, unchanged, on every machine, and run `docker compose up -d` beside it:
-# the first 3 machines become servers. Both containers use the machine's own network.
+# Written by `corediscover compose`. Copy this file unchanged to every machine and run `docker compose up -d` in its directory.
+# The first 3 machines become servers. Both containers use the host network.
 services:
   agent:
     image: "corediscover:latest"
