@@ -27,8 +27,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         output.data(&made.text(cloud_config(&made.spec)?))?;
         if needs_discovery(&made.spec) {
             output.note(
-                "note: etcd2 needs a discovery URL: replace <token> in the file, or give --discovery URL; \
-                 --etcd URL uses an existing etcd",
+                "note: etcd2 needs a discovery URL: replace <token> in the file, or give --discovery URL. To use an \
+                 existing etcd instead, give --etcd URL",
             );
         }
     }

@@ -129,8 +129,9 @@ pub(super) fn explain<T>(result: Result<T, ClientError>, what: &str) -> anyhow::
         if about_tls {
             return advise(
                 error,
-                "pass the CA that signed the agent's certificate with -ca-file or CONSUL_CACERT; if the agent requires \
-                 client certificates, add -client-cert and -client-key; CONSUL_HTTP_SSL_VERIFY=false skips verification",
+                "pass the CA that signed the agent's certificate with -ca-file or CONSUL_CACERT. If the agent \
+                 requires client certificates, add -client-cert and -client-key. To skip verification, set \
+                 CONSUL_HTTP_SSL_VERIFY=false",
             );
         }
         if unreachable {

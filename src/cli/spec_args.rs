@@ -199,8 +199,8 @@ impl RenderJob {
     pub(super) fn note_etcd(&self, output: &mut Output) {
         if matches!(self.spec.etcd, Etcd::Local { .. }) {
             output.note(
-                "note: each machine needs an etcd on 127.0.0.1:2379, which this output does not install; \
-                 use --etcd URL for another etcd, or --join ADDRESS,… to work without etcd",
+                "note: each machine needs an etcd on 127.0.0.1:2379, which the generated configuration does not \
+                 install. Use --etcd URL for another etcd, or --join ADDRESS,… to work without etcd",
             );
         }
     }

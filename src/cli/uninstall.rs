@@ -74,7 +74,7 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
         .find(|unit| unit.path.starts_with(unit_files::FLEET_FOLDER))
     {
         return Err(fault(
-            format!("fleet runs {}, and would start it again", unit.path.display()),
+            format!("{} is managed by fleet, which would start it again", unit.path.display()),
             "run `fleetctl destroy` on these units to remove them from all machines",
         ));
     }
@@ -108,8 +108,8 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
         if purge && is_only {
             purge = false;
             output.note(
-                "this was the only server, so its data was kept: delete it once `corediscover status` on another \
-                 member shows a leader",
+                "the data was kept, because this was the cluster's only server. Delete the data once `corediscover \
+                 status` on another member shows a new leader",
             );
         }
     }

@@ -139,7 +139,7 @@ impl Machine {
                     errors.trim()
                 ),
                 format!(
-                    "allow sudo without a password on that machine: `{}` as root, or log in as root with --user root",
+                    "run `{}` as root on that machine to allow sudo without a password, or log in with --user root",
                     sudo_rule(user, errors.contains("must have a tty"))
                 ),
             )),

@@ -48,8 +48,8 @@ pub(super) fn log_in(session: &Session, route: &Route, keys: &Keys, is_jump: boo
         return Err(fault(
             format!("{user} cannot log in with a key; the machine allows only {methods}"),
             format!(
-                "allow key-only login on that machine, with `PubkeyAuthentication yes` and `AuthenticationMethods \
-                 {BY_KEY}` in /etc/ssh/sshd_config; {} there shows both",
+                "set `PubkeyAuthentication yes` and `AuthenticationMethods {BY_KEY}` in that machine's \
+                 /etc/ssh/sshd_config. To see the current values, run {} there",
                 SETTINGS.replace("USER", user)
             ),
         ));
@@ -271,8 +271,8 @@ impl Login<'_> {
         }
         fault(
             format!("the machine closed the connection after {count} {keys}: {tried}"),
-            "sshd does that when it is offered too many keys (`MaxAuthTries` there) or waits too long for one \
-             (`LoginGraceTime`): choose the key with --identity, or remove others from the SSH agent with `ssh-add -d`",
+            "sshd disconnects after too many keys (`MaxAuthTries`) or too long a wait (`LoginGraceTime`). Choose the \
+             key with --identity, or remove others from the SSH agent with `ssh-add -d`",
         )
     }
 
@@ -286,8 +286,8 @@ impl Login<'_> {
                  cannot provide"
             ),
             format!(
-                "use a user who needs only a key (--user), or exempt this one there: `Match User {user}` and below it \
-                 `AuthenticationMethods {BY_KEY}`, at the end of /etc/ssh/sshd_config"
+                "use --user to log in as a user who needs only a key. Alternatively, append the lines `Match User \
+                 {user}` and `AuthenticationMethods {BY_KEY}` to that machine's /etc/ssh/sshd_config"
             ),
         )
     }

@@ -36,8 +36,9 @@ impl Machine {
             .connection
             .look(&self.words_as_root(&["sh", "-c", SCRIPT]))?
             .expect_success("reading the machine's settings")?;
-        let state = State::read(&answer)
-            .map_err(|error| advise(error.into(), "or leave this machine out; nothing was changed"))?;
+        let state = State::read(&answer).map_err(|error| {
+            advise(error.into(), "fix this or leave this machine out; nothing was changed")
+        })?;
         let help = self.connection.look(&[state.program.as_str(), "agent", "--help"])?;
         if !help.text().contains(FLAG) {
             return Err(fault(

@@ -141,7 +141,7 @@ impl Reconciler {
             .map(|(id, why)| (format!("inspection of {id}"), format!("{why}; trying again")))
             .collect();
         if let Some(why) = &listing.unanswered {
-            let why = format!("{why}; until it succeeds, the services of containers are left unchanged");
+            let why = format!("{why}; services are left unchanged until the containers can be listed");
             failed.insert("listing of the containers".to_owned(), why);
         }
         for command in commands {

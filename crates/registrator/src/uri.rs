@@ -32,7 +32,8 @@ pub enum RegistryUriError {
     NotBuilt(String),
     /// `consul://host/path` meant the KV store up to version 5 of gliderlabs/registrator.
     #[error(
-        "{0} has a path; consul://host:port registers with the agent, consulkv://host:port/prefix writes KV entries"
+        "{0} must not have a path. Use consul://host:port to register with the agent, or consulkv://host:port/prefix \
+         to write KV entries"
     )]
     Path(String),
     /// Without a prefix, services would be mixed with the user's other KV entries.
@@ -153,8 +154,8 @@ mod tests {
         );
         check(
             "consul://10.0.0.1:8500/services",
-            "consul://10.0.0.1:8500/services has a path; consul://host:port registers with the agent, \
-             consulkv://host:port/prefix writes KV entries",
+            "consul://10.0.0.1:8500/services must not have a path. Use consul://host:port to register with the agent, \
+             or consulkv://host:port/prefix to write KV entries",
         );
     }
 

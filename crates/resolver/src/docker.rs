@@ -25,7 +25,7 @@ pub(super) const BRIDGE: &str = "docker0";
 const LIST_WAIT: Duration = Duration::from_secs(20);
 /// Hint for a settings file that dockerd could not read.
 const FILE_ADVICE: &str =
-    "dockerd could not start with this file either: correct it, using `dockerd --validate`";
+    "correct the file and check it with `dockerd --validate`; dockerd cannot start with it either";
 
 /// Whether to restart dockerd after changing its settings. dockerd reads `dns` only at startup, not on SIGHUP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +53,8 @@ pub(super) fn must_take_servers() -> anyhow::Result<()> {
     if system::runs_with_flag("dockerd", "--dns")? {
         return Err(fault(
             format!("dockerd runs with --dns and would not start if {DAEMON_FILE} had `dns` too"),
-            "remove --dns from dockerd's flags and put its addresses into `dns` of that file; ours will be added before them",
+            "remove --dns from dockerd's flags and put its addresses into `dns` in that file. corediscover will add \
+             its own address before them",
         ));
     }
     if let Some(file) = system::value_of_flag("dockerd", "--config-file")?
@@ -152,7 +153,7 @@ pub(super) fn add(restart: Restart, changes: &mut Changes) -> anyhow::Result<()>
     };
     if restarts {
         restart_dockerd().hint(
-            "see `journalctl -u docker`; `corediscover resolved remove --docker` removes our setting",
+            "see `journalctl -u docker`. To undo the setup, run `corediscover resolved remove --docker`",
         )?;
         changes::set(UNREAD, None)?;
         changes.made("restarted dockerd");

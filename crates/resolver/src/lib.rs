@@ -173,10 +173,10 @@ pub fn remove(containers: bool, wait: bool) -> anyhow::Result<(Vec<String>, Vec<
         });
         if giving {
             changes.note(format!(
-                "dockerd still gives {LINK_ADDRESS} to containers until it restarts, so the resolver keeps answering \
-                 there. Run `systemctl restart docker`, which stops containers unless live-restore is on, then \
-                 `corediscover resolved remove --docker` again. Containers that keep running use {LINK_ADDRESS} until \
-                 they are restarted themselves"
+                "the resolver still answers at {LINK_ADDRESS}, because dockerd gives that address to containers \
+                 until it restarts. To finish, run `systemctl restart docker` and then `corediscover resolved remove \
+                 --docker` again. The restart stops containers unless live-restore is on. Containers that keep \
+                 running use {LINK_ADDRESS} until you restart them"
             ));
         } else {
             changes.file(CONTAINERS, None)?;
@@ -189,7 +189,8 @@ pub fn remove(containers: bool, wait: bool) -> anyhow::Result<(Vec<String>, Vec<
     link::unset(serves, &mut changes)?;
     if serves && !containers {
         changes.note(format!(
-            "containers still use the resolver at {LINK_ADDRESS}; `corediscover resolved remove --docker` changes that too"
+            "containers still use the resolver at {LINK_ADDRESS}. To undo that too, run `corediscover resolved \
+             remove --docker`"
         ));
     }
     // Report this last, so that an invalid `daemon.json` does not prevent the rest from being undone.
@@ -235,8 +236,8 @@ fn check_names(target: &Target, version: u32, changes: &mut Changes) -> anyhow::
         format!(
             "the agent resolves {name}, but systemd-resolved does not, although it is configured to query the agent: {why}"
         ),
-        "`resolvectl status` shows its servers and settings: DNSSEC and DNSOverTLS must be off for the agent, and no other server \
-         may have the domain; `corediscover resolved remove` undoes our settings",
+        "check with `resolvectl status` that DNSSEC and DNSOverTLS are off for the agent, and that no other DNS \
+         server is configured for this domain. To undo the setup, run `corediscover resolved remove`",
     ))
 }
 

@@ -10,8 +10,8 @@ use super::changes::{self, Changes};
 use super::system;
 use crate::model::{LINK, LINK_ADDRESS, Target, UNMANAGED, machine_wide, unmanaged};
 
-/// Further settings of the link: it must not get queries for other names, and the agent supports none of these
-/// protocols. If the machine requires DNSSEC or TLS globally, queries to the agent would otherwise fail.
+/// The link's settings besides its server and domain. `default-route=no` keeps queries for other domains away from
+/// the agent. The rest turn off protocols that the agent does not support, even if they are enabled globally.
 const PLAIN_DNS: &[(&str, &str)] =
     &[("default-route", "no"), ("llmnr", "no"), ("mdns", "no"), ("dnssec", "no"), ("dnsovertls", "no")];
 /// Global resolver settings that enable protocols that the agent does not support.

@@ -94,8 +94,8 @@ pub(super) fn must_resolve() -> anyhow::Result<()> {
     }
     Err(fault(
         "systemd-resolved is not running on this machine",
-        "`corediscover doctor` prints the command that installs or starts it and keeps the servers from \
-         /etc/resolv.conf; or point your current resolver at the agent's DNS port",
+        "run `corediscover doctor` for a command that sets it up with the DNS servers from /etc/resolv.conf. \
+         Alternatively, point your current resolver at the agent's DNS port",
     ))
 }
 
@@ -153,7 +153,7 @@ pub(super) fn read_again(how: Reread, wait: bool) -> anyhow::Result<()> {
     run("systemctl", &["reset-failed", RESOLVER])?;
     run("systemctl", &["start", RESOLVER])
         .context("the resolver failed to restart")
-        .hint("see `journalctl -u systemd-resolved`; `corediscover resolved remove` undoes our settings")
+        .hint("see `journalctl -u systemd-resolved`. To undo the setup, run `corediscover resolved remove`")
         .map(drop)
 }
 

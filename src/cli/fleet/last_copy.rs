@@ -39,8 +39,8 @@ pub(super) fn save(
             .hint(format!("choose a writable directory with --snapshot-dir; {WITHOUT}"))?;
         let path = path.display().to_string();
         output.note(&format!(
-            "{name}: saved and verified a snapshot of its cluster in {path}; it contains all KV entries and ACL tokens, \
-             and `corediscover snapshot restore {}` loads it into a new cluster",
+            "{name}: saved and verified a snapshot of its cluster in {path}. It contains all KV entries and ACL \
+             tokens. To load it into a new cluster, run `corediscover snapshot restore {}`",
             quote(&path)
         ));
     }

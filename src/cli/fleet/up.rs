@@ -141,8 +141,8 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
     }
     if done.iter().any(|(_, done)| done.keeps) {
         output.note(&format!(
-            "existing members keep their binary; to install this one (corediscover {VERSION}) on them, one at a \
-             time, add `--binary {}`",
+            "existing members keep their binary. To upgrade them to corediscover {VERSION} one at a time, add \
+             `--binary {}`",
             own_path()
         ));
     }
@@ -386,7 +386,7 @@ fn units(
             Err(strange) if !lacking.is_empty() => {
                 let names: Vec<&str> = lacking.iter().map(|unit| unit.name).collect();
                 output.note(&format!(
-                    "{}: {AGENT} contains `{strange}`, which `fleet up` cannot parse, so it skipped {}; write them \
+                    "{}: `fleet up` cannot parse `{strange}` in {AGENT}, so it did not install {}. Write these units \
                      with `corediscover units --only UNIT`",
                     facts.name,
                     names.join(", ")

@@ -48,7 +48,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if args.file.exists() {
         return Err(fault(
             format!("{} already exists", args.file.display()),
-            "choose another name: it may be the only copy of an earlier export",
+            "choose another name: the existing file may be the only copy of an earlier export",
         ));
     }
     let client = args.connection.client()?;

@@ -58,7 +58,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             registered += 1;
         }
         let (written, nodes) = (counted(written, "key"), counted(registered, "node"));
-        output.data(&format!("{written} written, {kept} kept; {nodes} without an agent registered\n"))?;
+        output.data(&format!("{written} written, {kept} kept; registered {nodes} without an agent\n"))?;
         Ok(EXIT_FINE)
     })
 }

@@ -53,10 +53,11 @@ fn what_it_does(has_keys: bool, cluster: &str) -> anyhow::Error {
     let command = format!("corediscover operator recover -cluster {cluster}");
     if has_keys {
         return fault(
-            "recovery forms a new cluster from this server's data: writes that reached only the lost servers are lost",
+            "recovery forms a new cluster from this server's data, without any writes that reached only the lost \
+             servers",
             format!(
                 "if a majority of the servers is gone for good, run `{command}` on the server with the most recent \
-                 data; the lost servers can then rejoin only as clients"
+                 data. The lost servers can then rejoin only as clients"
             ),
         );
     }

@@ -117,8 +117,8 @@ impl Problem {
             ),
             Self::WeakMembers(_) => Finding::error(
                 self.to_string(),
-                "the cluster's policy applies to all members only once every server runs release 0.3 or later and \
-                 sets that policy in its `acl` block",
+                "the cluster's policy does not apply to all members yet. Every server must first run release 0.3 or \
+                 later and set that policy in its `acl` block",
                 configure,
             ),
             Self::ServersDisagree { .. } => Finding::warning(

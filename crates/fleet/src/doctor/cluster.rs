@@ -191,8 +191,8 @@ pub fn judge(facts: &Facts) -> Check {
         Ok(told) => told,
         Err(AgentUnavailable::Refused(why)) => {
             let text = format!(
-                "cannot access the agent at {}: {why}; -token-file takes a file with a token that has `agent`, \
-                 `node` and `operator` read; for HTTPS, pass -ca-file, -client-cert and -client-key",
+                "cannot access the agent at {}: {why}. Use -token-file to pass a token with `agent`, `node` and \
+                 `operator` read. For HTTPS, also pass -ca-file, -client-cert and -client-key",
                 facts.agent
             );
             return Check::not_checked(NAME, text);
@@ -295,8 +295,8 @@ fn finding(disagreement: &Disagreement, told: &AgentView, facts: &Facts) -> Find
         ),
         Disagreement::Open(_) => Finding::error(
             symptom,
-            "release 0.1 accepted these settings with a warning, so machines upgraded from it still start; new \
-             machines reject them",
+            "the agent starts with these settings only because it was upgraded from release 0.1, which accepted them \
+             with a warning. A new installation rejects them",
             "systemctl cat corediscover-agent.service # shows the configuration files: remove the settings there, \
              and use a firewall to block ports 8300, 8301 and 8500",
         ),

@@ -59,11 +59,12 @@ fn gossip(gossip: &Gossip) -> Option<String> {
     match ring.plain() {
         PlainText::Refused => None,
         PlainText::Ending => Some(format!(
-            "machines without the cluster's key are accepted until all machines have it; still without it: {keyless}"
+            "machines without the cluster's key are accepted until all machines have it. These machines lack the \
+             key: {keyless}"
         )),
         PlainText::Allowed => Some(format!(
-            "machines without the cluster's key are accepted until you run `corediscover keyring -plain-text refuse`; \
-             still without it: {keyless}"
+            "machines without the cluster's key are accepted until you run `corediscover keyring -plain-text \
+             refuse`. These machines lack the key: {keyless}"
         )),
     }
 }
@@ -89,7 +90,10 @@ mod tests {
         let whole = KeyRing::new(key.clone());
         assert_eq!(remarks(&told(Some(&whole), &[])), Vec::<String>::new());
         let said = remarks(&told(Some(&KeyRing::for_moving(key)), &["n2", "n3"]));
-        assert!(said[0].ends_with("until all machines have it; still without it: n2, n3"), "{said:?}");
+        assert!(
+            said[0].ends_with("until all machines have it. These machines lack the key: n2, n3"),
+            "{said:?}"
+        );
     }
 
     #[test]

@@ -43,8 +43,8 @@ impl Default for LocalMachine {
 
 /// Builds the finding for a blocked machine, which may be this one or another.
 pub(super) fn finding(found: &CutOff, here: &LocalMachine, program: &str) -> Finding {
-    let cause = "the machine is running, since it reaches the servers on port 8300; but with gossip blocked, the \
-                 other machines mark it as failed, or it marks them as failed";
+    let cause = "the machine reaches the servers on port 8300, so it is running. Because gossip is blocked, the \
+     other machines mark it as failed, or it marks them as failed";
     let fix = if found.node == here.node {
         here.allow(found.blocked)
     } else {

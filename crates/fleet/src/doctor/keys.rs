@@ -95,8 +95,8 @@ fn certificate(facts: &Facts, view: &View) -> Option<Finding> {
     Some(if certificate.initial.iter().any(is_member) {
         Finding::error(
             symptom,
-            "etcd was restored from a backup: the servers listed in that key are members of this cluster; new \
-             machines would wait for the old cluster",
+            "etcd was restored from a backup, so the key names an earlier cluster whose servers now belong to this \
+             one. New machines would wait for that earlier cluster",
             // This is safe because the leader rewrites the certificate of its formed cluster.
             facts.removal("cluster"),
         )
@@ -104,7 +104,7 @@ fn certificate(facts: &Facts, view: &View) -> Option<Finding> {
         // Never suggest removing this certificate: without it, its cluster could be bootstrapped a second time.
         Finding::error(
             symptom,
-            "two clusters use the same prefix, and new machines join the cluster recorded in etcd; give each cluster \
+            "two clusters use the same prefix, and new machines join the cluster recorded in etcd. Give each cluster \
              its own --prefix, or move the machines of one cluster to the other",
             "systemctl cat corediscover-agent.service # shows this machine's --etcd and --prefix",
         )

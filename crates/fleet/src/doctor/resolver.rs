@@ -210,8 +210,8 @@ fn judge_inside(facts: &Facts, inside: &ContainerLookup) -> Option<Finding> {
         return Some(Finding::error(
             symptom,
             format!(
-                "this machine's firewall drops DNS queries from containers, since queries from the machine \
-                 itself are answered{kept}"
+                "this machine's firewall drops DNS queries from containers (queries from the machine itself are \
+                 answered){kept}"
             ),
             facts.firewall.allow(),
         ));
@@ -220,8 +220,8 @@ fn judge_inside(facts: &Facts, inside: &ContainerLookup) -> Option<Finding> {
     Some(Finding::error(
         symptom,
         format!(
-            "the container queries {server}; the container or Docker has not been restarted since Docker was \
-             configured with the resolver's address"
+            "the container still queries {server}, because it or Docker has not been restarted since Docker's DNS \
+             setting changed"
         ),
         format!("systemctl restart docker.service && docker restart {container}"),
     ))

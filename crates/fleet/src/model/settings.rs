@@ -61,9 +61,9 @@ pub enum Refusal {
     Port(String),
     /// The change would require different resolver units.
     #[error(
-        "the change would switch DNS for containers between the agent and the resolver, but the resolver's \
-         unit was written for the current setup. The agent serves containers if it listens on port 53 of a \
-         non-loopback address: leave that as it is, or write new units with `corediscover units`"
+        "this change needs new units, because it affects whether the agent or the resolver answers DNS queries from \
+         containers. (The agent does if it listens on port 53 of a non-loopback address.) Keep the current address \
+         and port, or write new units with `corediscover units`"
     )]
     Containers,
 }

@@ -25,7 +25,8 @@ const REASONS: &[(&str, &str)] = &[
     ),
     (
         "ConditionFileIsExecutable=",
-        "on first boot the binary may not be installed yet, in which case Docker is not configured to use it either",
+        "skipped if the binary is not installed yet, as on first boot; Docker does not use the resolver at that \
+         point",
     ),
     (
         "AssertFileIsExecutable=",

@@ -84,17 +84,19 @@ pub enum SpecError {
     #[error("fleet needs etcd: use --etcd, or omit fleet and use plain units")]
     FleetWithoutEtcd,
     /// The binary is part of the container image.
-    #[error("containers take the binary from their image: use image=NAME, or omit the binary")]
+    #[error(
+        "containers take the binary from their image: use image=NAME, or do not specify a source for the binary"
+    )]
     NeedsImage,
     /// The proxy starts HAProxy, which the container image does not include.
     #[error(
-        "the container image does not include HAProxy: omit --proxy (or `proxy` in the spec file) and run the proxy outside \
-         the containers, as root on each machine: \
-         `docker cp corediscover-agent:{IMAGE_BINARY_PATH} /usr/local/bin/ && corediscover proxy`"
+        "the container image does not include HAProxy. Omit --proxy (or `proxy` in the spec file). To run the proxy \
+         outside the containers, run this as root on each machine: `docker cp corediscover-agent:{IMAGE_BINARY_PATH} \
+         /usr/local/bin/ && corediscover proxy`"
     )]
     ProxyInContainer,
     /// The binary is part of this output.
-    #[error("this output already contains the binary at {0}: do not specify a source for the binary")]
+    #[error("a system extension already contains the binary at {0}: do not specify a source for the binary")]
     HoldsBinary(&'static str),
     /// Not a supported version of Ignition.
     #[error("version `{0}` of Ignition is not supported: use 3.3.0 or 3.4.0")]

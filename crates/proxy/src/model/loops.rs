@@ -30,8 +30,8 @@ impl Listeners<'_> {
             let owner = members.find(|(_, member)| self.binds(member.address, port));
             let Some((InstanceId { node, id }, member)) = owner else { return true };
             wanted.faults.insert(format!(
-                "port {port} is not served on this machine: the instance {id:?} on {node:?} is at {}, so the proxy would \
-                 connect to its own listener in a loop; use another port in the tag `urlprefix-:{port}`, or publish the \
+                "port {port} is not served on this machine, because the proxy would connect to itself: the instance \
+                 {id:?} on {node:?} is at {}. Use another port in the tag `urlprefix-:{port}`, or publish the \
                  instance on another port",
                 member.address
             ));
@@ -66,8 +66,8 @@ impl Listeners<'_> {
             group.members.retain(|InstanceId { node, id }, member| {
                 let Some(setting) = setting(member.address) else { return true };
                 wanted.faults.insert(format!(
-                    "the instance {id:?} on {node:?} is not served: {} is the proxy's own listener, so connections would \
-                     loop; publish the instance on another port, or move the listener with {setting}",
+                    "the instance {id:?} on {node:?} is not served: {} is the proxy's own listener, so connections \
+                     would loop. Publish the instance on another port, or move the listener with {setting}",
                     member.address
                 ));
                 false

@@ -152,8 +152,8 @@ impl ModeError {
                  --dns-port 53`"
             }
             Self::NoStub(_) => {
-                "upgrade to systemd 231, or use `--mode plain --dns-port 53`; then programs send every query to the agent, \
-                 which needs `-dns-port 53` and a `-recursor`"
+                "upgrade to systemd 231, or use `--mode plain --dns-port 53`. In that mode the agent receives all \
+                 DNS queries, so start it with `-dns-port 53` and a `-recursor`"
             }
         }
     }

@@ -238,8 +238,8 @@ impl Facts {
         }
         if let Some(fix) = self.group_fix.as_ref().filter(|_| !has(REGISTRATOR)) {
             notes.push(format!(
-                "the group `docker` that the registrator runs in is missing, so containers are not \
-                 registered; run the following there as root, then run this command again: {fix}"
+                "containers are not registered, because the registrator needs the group `docker`, which is missing. \
+                 Run the following there as root, then repeat this command: {fix}"
             ));
         }
         if !self.resolved && !has(RESOLVED) {

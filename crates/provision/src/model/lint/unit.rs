@@ -131,7 +131,7 @@ fn check_fleet(entries: &[Entry], findings: &mut Vec<Finding>) {
         let finding = entry.finding(
             Rule::FleetInstall,
             "fleet 1.0 uses the [Install] section, but older versions do not",
-            "fleet itself starts the unit: only systemd without fleet needs this section",
+            "this section is only needed if the unit also runs without fleet",
         );
         findings.push(finding.into_note());
     }
