@@ -169,8 +169,8 @@ impl Etcd {
                      stored at {key} in its {foreign} API"
                 ),
                 format!(
-                    "start this machine with --etcd-api {foreign}; if that cluster is gone, or all its machines use \
-                     {own} now, remove the key: `{}`",
+                    "start this machine with --etcd-api {foreign}. If that cluster no longer exists or has \
+                     switched to {own}, remove the old certificate instead: `{}`",
                     removal(foreign, &key)
                 ),
             );

@@ -248,7 +248,7 @@ impl Driver {
                 }
             }
             Action::StopAgentAndArchive { cluster_id } => {
-                info!(%cluster_id, "the list of initial servers is closed; this machine will join the next bootstrap attempt");
+                info!(%cluster_id, "this bootstrap attempt was abandoned; this machine will join the next one");
                 self.stop_agent().await?;
                 self.runner.archive(&cluster_id).await.context("cannot archive the agent's Raft state")?;
                 return Ok(Some(Event::AgentStopped));

@@ -30,7 +30,7 @@ pub trait Platform: Debug + Send + Sync {
 impl dyn Platform {
     /// A random number, at least 0 and less than 1.
     pub fn random_share(&self) -> f64 {
-        // An f64 can represent this many bits exactly.
+        // Uses only the top 32 of the 128 random bits, because a `u32` converts to `f64` without rounding.
         let bits = u32::try_from(self.random_bits() >> 96).unwrap_or_default();
         f64::from(bits) / (f64::from(u32::MAX) + 1.0)
     }

@@ -133,8 +133,12 @@ impl KeyRing {
         }
     }
 
-    /// Whether the cluster has decided how to treat agents without the key. Until it has, one machine that
-    /// received the key while its cluster had none can make all other machines accept such agents again.
+    /// Whether the [`PlainText`] mode is final: the migration to encryption is over, and the keyring's
+    /// version is above 0.
+    ///
+    /// The version matters because a machine that is given the key during a migration creates a keyring with
+    /// version 0 and [`PlainText::Ending`]. That keyring supersedes one with version 0 and
+    /// [`PlainText::Refused`], so it would make the whole cluster accept agents without the key again.
     pub fn is_settled(&self) -> bool {
         self.version > 0 && self.plain != PlainText::Ending
     }

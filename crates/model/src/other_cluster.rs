@@ -12,8 +12,8 @@ use crate::shell::quote;
 /// The value for `operator reset --encrypt` if the target cluster has no key.
 pub const NO_KEY: &str = "none";
 /// The hint for a machine that may not move on its own; see [`may_move`].
-const KEEP_ONE: &str = "decide which cluster to keep; then move the other cluster's machines one at a time, \
-                        and export its KV entries before you move the last one (`corediscover operator export`)";
+const KEEP_ONE: &str = "decide which cluster to keep, and move the other cluster's machines to it one at a \
+    time. Before you move the last one, save that cluster's KV entries with `corediscover operator export`";
 
 /// How this machine's agent is run. Needed to build the command that moves it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -115,8 +115,7 @@ pub fn advice_on_keys(locked: &Locked, has_key: bool, place: &Place) -> String {
             (Some(_), _) => KEEP_ONE.to_owned(),
             // Clients do not reveal their cluster id to unauthenticated peers.
             (None, true) => format!(
-                "if that is this machine's own cluster, whose key changed while the machine was offline, \
-                 install the new key: {print} | \
+                "if this machine belongs to that cluster and missed a key change while offline, install the new key: {print} | \
                  {program} keyring -install -. Otherwise {KEEP_ONE}"
             ),
             (None, false) => {

@@ -2,8 +2,9 @@
 
 /// This release's version.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The Consul version that is reported to clients, which parse it from `agent/self`, gossip tags and
-/// `consul version`. Compatibility was checked against a running Consul 1.10.11; 1.21 was only read, not run.
+/// The Consul version that is reported to clients, which parse it from `agent/self`, gossip tags and `consul
+/// version`. No test runs Consul 1.21: its behaviour is known only from reading. Compatibility was checked
+/// against a running Consul 1.10.11.
 pub const CONSUL_VERSION: &str = "1.21.4";
 /// The version of consul-template whose behaviour `corediscover template` follows; scripts parse it.
 pub const CONSUL_TEMPLATE_VERSION: &str = "0.42.1";

@@ -94,8 +94,8 @@ pub enum Denied {
     NoServer,
     /// A new member has not learned the cluster's ACL policy yet. Consul clients retry on "No cluster leader".
     #[error(
-        "No cluster leader: this agent has not reached a leader yet, so it does not know the cluster's ACL policy; its log \
-         (`journalctl -u corediscover-agent`) reports why it has not joined"
+        "No cluster leader: this agent has not reached a leader yet, so it does not know the cluster's ACL \
+         policy. See `journalctl -u corediscover-agent` for why it has not joined"
     )]
     PolicyUnknown,
     /// The token lacks a permission.

@@ -102,7 +102,7 @@ impl ConsulImage {
         if keeps_previous {
             let (previous, wanted) = (previous.display(), wanted.display());
             merged.warnings.push(format!(
-                "{wanted} is not used, because {previous} already holds this agent's state; to change that, stop the \
+                "{wanted} is not used, because {previous} already holds this agent's state. To switch directories, stop the \
                  container and move the content of {previous} to {wanted}"
             ));
         }

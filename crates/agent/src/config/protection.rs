@@ -114,8 +114,8 @@ impl Settings {
         }
         if !self.ignored_protection.is_empty() {
             tracing::error!(
-                "this agent is not protected as configured and is open to anyone who can reach it: {} is not \
-                supported; it is only accepted here because this machine was upgraded from release 0.1",
+                "this agent is open to anyone who can reach it: {} is not supported and has no effect. The \
+                 agent starts with this configuration only because the machine was upgraded from release 0.1",
                 self.ignored_protection.join(", ")
             );
         }

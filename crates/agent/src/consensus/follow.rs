@@ -17,7 +17,8 @@ use crate::rpc::messages::FollowEvent;
 
 /// Time between keep-alive events.
 const ALIVE_PAUSE: Duration = Duration::from_millis(512);
-/// Time between keep-alive events in a large cluster: half of the follower's idle timeout.
+/// Time between keep-alive events in a large cluster: about half of the 2 s after which a follower gives up
+/// on a silent stream (`SILENCE_MAX` in `replica/stream.rs`).
 const ALIVE_PAUSE_LARGE: Duration = Duration::from_millis(1024);
 /// Delay after sending commands, per follower of this server. Each write costs work on every follower, so
 /// writes are batched. A write after an idle period is sent at once.

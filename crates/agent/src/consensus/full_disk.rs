@@ -90,7 +90,8 @@ fn text(space: &Space, name: &str, folder: &str) -> Option<String> {
     };
     let why = space.why.as_deref().unwrap_or("no space left");
     Some(format!(
-        "the disk of server {name} is full ({why}): {what}; no acknowledged write is lost; free up space in {folder}"
+        "the disk of server {name} is full ({why}): free up space in {folder}. Until then {what} (no \
+         acknowledged write is lost)"
     ))
 }
 

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::timing::ELECTION_MAX;
 
-/// How long a confirmation is valid. Long enough that one request to Raft per period costs little, and short
-/// enough to leave room for lost heartbeats.
+/// How long a confirmation is valid. A longer time would mean fewer requests to Raft, but it is subtracted
+/// from [`AGE_MAX`], which must stay long enough to tolerate a lost heartbeat.
 const CONFIRMATION_TTL: Duration = Duration::from_millis(100);
 /// Maximum age of a majority's last acknowledgements when Raft confirms this server's leadership.
 pub(super) const AGE_MAX: Duration = ELECTION_MAX.saturating_sub(CONFIRMATION_TTL);

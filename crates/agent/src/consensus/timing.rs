@@ -7,18 +7,23 @@ use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
 
-/// The leader's heartbeat interval. Two of three heartbeats may be lost or late before its lease expires, and
-/// three of four before a follower starts an election. While ticks are enabled, openraft ticks five times as
-/// often (`clock.rs`).
+/// The leader's heartbeat interval. Three intervals (390 ms) fit into the lease ([`ELECTION_MAX`], 400 ms),
+/// so the lease survives two lost heartbeats in a row. Four (520 ms) fit into the shortest election timeout
+/// (560 ms, see [`ELECTION_MIN`]), so three lost heartbeats cause no election.
+///
+/// While ticks are enabled, openraft ticks five times per interval (`clock.rs`).
 pub(super) const HEARTBEAT: Duration = Duration::from_millis(130);
-/// The heartbeat interval while nothing is written and no read needs the lease, since heartbeats are most of
-/// an idle leader's work. The lease still lasts from one heartbeat to the next, and each may be 0.3 s late
-/// before a follower starts an election.
+/// The heartbeat interval while nothing is written and no read needs the lease. It is longer because
+/// heartbeats are most of an idle leader's work. It is still shorter than the lease (400 ms), and a heartbeat
+/// may be about 300 ms late before the shortest election timeout (560 ms) expires.
 pub(super) const HEARTBEAT_QUIET: Duration = Duration::from_millis(256);
-/// A follower suspects the leader after [`ELECTION_MAX`] of silence. It starts an election after a further
-/// random time between `ELECTION_MIN` and `ELECTION_MAX`, so the next leader is elected 0.3 to 0.8 s after
-/// the old one dies. After a split vote the candidates retry after another such delay, and the first write
-/// still meets its 1.2 s target.
+/// The lower limit of the random part of the election timeout. A follower starts an election when it has not
+/// heard from the leader for [`ELECTION_MAX`] (400 ms) plus a random time between `ELECTION_MIN` and
+/// `ELECTION_MAX`, which makes 560 to 800 ms in total.
+///
+/// The leader may die up to [`HEARTBEAT_QUIET`] (256 ms) after its last heartbeat, so the election starts
+/// about 300 to 800 ms after its death. A split vote adds another random delay of at most 400 ms. The sum,
+/// 1.2 s, is the time within which writes must succeed again (`docs/guarantees.md`).
 pub(super) const ELECTION_MIN: Duration = Duration::from_millis(160);
 /// See [`ELECTION_MIN`]. Also how long a leader may serve reads on its lease.
 pub(super) const ELECTION_MAX: Duration = Duration::from_millis(400);

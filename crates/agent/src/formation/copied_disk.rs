@@ -114,12 +114,12 @@ async fn find_original(address: SocketAddr, me: ThisAgent<'_>, bound: &BoundGoss
 fn may_be_a_copy(data: &Path, original: SocketAddr) -> anyhow::Error {
     fault(
         format!(
-            "{} may be a copy of the data directory of the machine at {original}, which cannot be identified without \
-             its cluster's key",
+            "{} may be a copy of the data directory of the machine at {original}. Checking this requires \
+             the encryption key of that machine's cluster",
             data.display()
         ),
-        "give this machine the cluster's key with -encrypt-file; if it is a copy, start it with an empty data \
-         directory and a node name of its own",
+        "give this machine the cluster's key with -encrypt-file. If the directory is a copy, start this \
+         machine with an empty data directory and its own node name",
     )
 }
 

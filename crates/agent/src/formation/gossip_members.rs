@@ -123,7 +123,7 @@ fn size(members: usize, holds: Option<DataSummary>) -> String {
     let members = counted(members, "member");
     match holds {
         Some(holds) => format!("{members}, {holds}"),
-        None => format!("{members}; its servers do not report its contents"),
+        None => format!("{members}, amount of data unknown"),
     }
 }
 

@@ -43,8 +43,8 @@ pub(super) enum HttpError {
     Browser(#[from] browser::Refusal),
     /// 403 for a body larger than the given size, from a caller whose token allows nothing on this endpoint.
     #[error(
-        "Permission denied: the request's token allows nothing on this endpoint, so a body of more than {0} bytes is \
-not read. Send a token with the required permission."
+        "Permission denied: the request's token has no permissions for this endpoint, so a body of more \
+         than {0} bytes is not read. Send a token with the required permission."
     )]
     BodyNotPermitted(usize),
     /// `?dc=` names another datacenter; there are no routes between datacenters.

@@ -96,7 +96,8 @@ pub(super) async fn remove(api: &Api, request: &Request) -> Result<ApiResponse, 
     let names: Vec<&str> = lacking.map(|server| server.name.as_str()).collect();
     if !names.is_empty() && !request.query.has("force") {
         return Err(HttpError::Internal(format!(
-            "{} has none of the remaining keys and could not rejoin: start it first, or remove the key with -force",
+            "{} has none of the remaining keys and would be unable to rejoin. Start that server before you \
+             remove the key, or use -force",
             names.join(", ")
         )));
     }

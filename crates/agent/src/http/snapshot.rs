@@ -23,8 +23,8 @@ pub(super) async fn save(api: &Api, request: &Request) -> Result<ApiResponse, Ht
     let (answer, freshness) = consensus.read(read).await.map_err(|error| {
         if consensus.freshness().known_leader {
             HttpError::Internal(
-                "no server could send its snapshot; a snapshot larger than 60 MB must be saved from a server: \
-                 select one with -http-addr"
+                "cannot fetch the snapshot from a server. A client agent cannot relay a snapshot larger \
+                 than 60 MB: point -http-addr at a server"
                     .to_owned(),
             )
         } else {

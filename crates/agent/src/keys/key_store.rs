@@ -64,8 +64,8 @@ impl NextKey {
             Self::Known(id) => Some(ring.as_ref().and_then(|ring| ring.get(*id)).cloned().ok_or_else(|| {
                 fault(
                     format!("{} has no key with the id {id}", data.join(KEY_RING_FILE).display()),
-                    "`corediscover keyring -print` on a machine of the other cluster prints its key: pass that with \
-                     `--encrypt @FILE`",
+                    "run `corediscover keyring -print` on a machine of the other cluster, save the key to a \
+                     file, and pass it with `--encrypt @FILE`",
                 )
             })?),
         };

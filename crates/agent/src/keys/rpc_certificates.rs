@@ -7,8 +7,9 @@ use rustls::pki_types::ServerName;
 use crate::config::{RpcTls, Settings};
 use crate::rpc::Certificates;
 
-/// Returns `None` if no certificates are configured. The files may be missing if verification is off, because
-/// tools write their paths into every configuration.
+/// Returns `None` if no certificates are configured, or if their files are unusable and verification is off.
+/// The latter is not an error because configuration management tools, such as Consul's Chef cookbook, set
+/// `ca_file`, `cert_file` and `key_file` by default, even if those files do not exist.
 ///
 /// # Errors
 /// If a file cannot be used. The error names the file and the problem.

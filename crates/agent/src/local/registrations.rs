@@ -294,7 +294,7 @@ impl Shared {
 pub(super) fn warn_of_shared_id(check_id: &str, before: &str, now: &str) {
     let owner = |id: &str| if id.is_empty() { "the node".to_owned() } else { format!("the service {id:?}") };
     tracing::warn!(
-        "check {check_id:?} of {} now belongs to {}, which has a check with the same id: use unique check ids",
+        "the check id {check_id:?} is used twice: it belonged to {} and now belongs to {}. Use unique check ids",
         owner(before),
         owner(now)
     );

@@ -94,7 +94,8 @@ pub(super) struct State {
     /// ACL tokens of services, by service id.
     tokens: BTreeMap<String, Secret>,
     checks: BTreeMap<String, LocalCheck>,
-    /// The maintenance mode of removed services, by service id.
+    /// Maintenance checks of services that were deregistered while in maintenance mode, by service id. If
+    /// such a service registers again, it is put back into maintenance mode.
     pub(super) suspended: BTreeMap<String, CheckOrigin>,
     /// The local service that each alias check targets, by check id.
     pub(super) aliases: BTreeMap<String, String>,

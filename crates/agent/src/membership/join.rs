@@ -77,7 +77,8 @@ async fn join_all(gossip: &Gossip, wishes: &Joining) -> JoinReport {
             report.failures.iter().map(|(address, reason)| format!("{address}: {reason}")).collect();
         if reasons.is_empty() && report.other_clusters.is_empty() {
             reasons.push(format!(
-                "only this agent itself responded, or others with the same name {} (give each its own name with -node)",
+                "every agent that responded has this agent's name, {} (if they are other machines, give \
+                 each its own name with -node)",
                 gossip.name
             ));
         }

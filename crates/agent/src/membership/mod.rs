@@ -45,7 +45,8 @@ use crate::handle::{ClusterKeys, JoinReport, NoSuchMember, RoundTrips, UserEvent
 pub const PORT: u16 = 8301;
 /// Capacity of the driver's command queue. Each caller waits for its reply, so this limits concurrent callers.
 const COMMANDS_WAITING_MAX: usize = 256;
-/// Timeout for announcing a leave. The state machine needs at most 1.2 s.
+/// Timeout for announcing a leave. It exceeds the time that the gossip state machine needs, which announces
+/// "leaving" for its `leaving_time` and then "left" for at most `LEAVE_TIME_MAX` (1 s).
 const LEAVE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Timeout for fetching the name and tags of an agent that rejected this one.
 const LOOK_WAIT_MAX: Duration = Duration::from_secs(2);

@@ -21,7 +21,7 @@ use crate::rpc::{Connection, Identity, Method, RemoteError, RpcError, decode, en
 
 /// Hint for a server that does not respond.
 const ADVICE_SILENT: &str =
-    "try again in a moment; if it never responds, stop its agent or override with -force";
+    "Try again in a moment. If that machine never responds, stop its agent or use -force";
 
 /// A server of our cluster that responds.
 struct Survivor {
@@ -50,8 +50,8 @@ impl Roles {
         if server.server.is_in_touch() {
             let leader = mine.leader_name.as_deref().unwrap_or("a server");
             return Err(format!(
-                "the cluster has a leader, so there is nothing to recover; if that leader, {leader}, has lost its quorum, \
-                 run the recovery there"
+                "the cluster has a leader, so there is nothing to recover. If you believe that the leader \
+                 ({leader}) has lost its quorum, run the recovery there"
             ));
         }
         #[cfg(test)]
@@ -99,9 +99,9 @@ impl Roles {
         recovery: &Recovery,
     ) -> Result<(), String> {
         if !recovery.force {
-            return Err("this machine is a client and has no log: recover the cluster on a server. If every server is \
-                        permanently lost, repeat the command here with -force: that keeps the nodes, services and \
-                        checks, but loses the KV entries"
+            return Err("this machine is a client and has no Raft log: recover the cluster on a server. If \
+                every server is permanently lost, repeat the command here with -force. That keeps the \
+                nodes, services and checks, but loses the KV entries"
                 .to_owned());
         }
         let own = self.cluster_to_recover(recovery)?;
@@ -110,8 +110,8 @@ impl Roles {
         }
         if let Some(later) = self.later_client(&own) {
             return Err(format!(
-                "{later} is in a cluster that was recovered more often; it may be the successor of {own}, which this \
-                 machine will join"
+                "cluster {own} may have been recovered already, because {later} is in a cluster that has \
+                 had more recoveries. If so, this machine will join that cluster"
             ));
         }
         let alive = self.other_servers();
@@ -178,8 +178,8 @@ impl Roles {
         others.extend(&alive);
         if let Some(later) = self.later_client(own).filter(|_| !force) {
             return Err(format!(
-                "{later} is in a cluster that was recovered more often; it may be the successor of {own}, which this \
-                 server will join; {ADVICE_SILENT}"
+                "cluster {own} may have been recovered already, because {later} is in a cluster that has \
+                 had more recoveries. If so, this server will join that cluster. {ADVICE_SILENT}"
             ));
         }
         let mut survivors = Vec::new();
@@ -193,8 +193,8 @@ impl Roles {
                 // not respond is suspicious.
                 Err(error) if (alive.contains(&address) || error.is_about_trust()) && !force => {
                     return Err(format!(
-                        "the server at {address} is alive but does not respond ({error}); it may be recovering the cluster; \
-                         {ADVICE_SILENT}"
+                        "the server at {address} is alive but does not respond ({error}), and may be \
+                         recovering the cluster. {ADVICE_SILENT}"
                     ));
                 }
                 Err(error) => tracing::info!(%address, %error, "recovery check: a server does not respond"),
@@ -262,8 +262,8 @@ impl Roles {
             return Ok(());
         }
         Err(format!(
-            "the server at {address} is in another cluster and does not report whether that is the successor of {own} \
-             ({silent}); {ADVICE_SILENT}"
+            "the server at {address} is in another cluster and does not report whether that cluster was \
+             recovered from {own} ({silent}). {ADVICE_SILENT}"
         ))
     }
 
@@ -293,8 +293,8 @@ impl Roles {
         let mut all = all.chain(taken.iter().map(|(survivor, founder)| (survivor.name(), founder)));
         if let Some((who, founder)) = all.find(|(_, founder)| binding(founder)) {
             return Err(format!(
-                "{who} has promised that {founder} may recover the cluster: repeat the command there; if {founder} is \
-                 permanently lost, use -force here"
+                "{who} has promised that {founder} may recover the cluster. Run the command on {founder}, \
+                 or use -force here if that machine is permanently lost"
             ));
         }
         // The servers that hold older promises must have yielded to this one.
@@ -335,15 +335,17 @@ impl Roles {
             )),
             // Servers of older versions do not support recovery promises.
             Err(RpcError::Remote(RemoteError::Unavailable(why))) => {
-                tracing::warn!(name, %address, why, "a remaining server cannot promise not to recover the cluster");
+                tracing::warn!(name, %address, why, "a remaining server cannot promise to leave the \
+                    recovery to this server");
                 Ok(None)
             }
             Err(error) if recovery.force => {
-                tracing::warn!(name, %address, %error, "a remaining server has not promised not to recover the cluster");
+                tracing::warn!(name, %address, %error, "a remaining server has not promised to leave the \
+                    recovery to this server");
                 Ok(None)
             }
             Err(error) => Err(format!(
-                "{name} at {address} has not promised to leave the recovery to this server ({error}); {ADVICE_SILENT}"
+                "{name} at {address} has not promised to leave the recovery to this server ({error}). {ADVICE_SILENT}"
             )),
         }
     }

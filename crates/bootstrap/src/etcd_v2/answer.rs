@@ -185,11 +185,12 @@ pub(super) fn claim_revision(machine: &Pair, details: &Pair) -> Revision {
     hasher.finish().cast_signed()
 }
 
-/// Reads the claims and the certificate from a response that lists the prefix; `None` if the v2 API is not
-/// served.
+/// Parses etcd's response to a listing of `prefix` into the claims and the bootstrap certificate. Returns
+/// `None` if this etcd does not serve the v2 API.
 ///
 /// # Errors
-/// The same errors as the store reports.
+/// If etcd rejected the request, the response cannot be parsed, or the keys at `prefix` hold another
+/// program's data.
 pub fn view_of_answer(prefix: &str, status: u16, body: &[u8]) -> Result<Option<View>> {
     tree_of(prefix, status, body)?.map(|tree| tree.view(&Keys::new(prefix))).transpose()
 }

@@ -20,9 +20,10 @@ use crate::etcd::Tls;
 use crate::user::User;
 use crate::version::Version;
 
-/// Timeout for one endpoint. During an election, etcd responds within two election timeouts (2 s).
+/// Timeout for one endpoint. During an election, etcd responds within two of its election timeouts, which are
+/// 1 s each by default.
 const ATTEMPT_DEADLINE: Duration = Duration::from_secs(5);
-/// Total timeout across all endpoints: enough for three unresponsive ones.
+/// Total timeout across all endpoints: three times [`ATTEMPT_DEADLINE`], enough for three unresponsive ones.
 const CALL_DEADLINE: Duration = Duration::from_secs(15);
 /// Timeout for opening a TCP connection.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);

@@ -26,7 +26,8 @@ use super::etcd::Tls;
 use super::keys::{Keys, Pair, view_of};
 use super::user::{User, explained};
 
-/// Timeout of a call to one endpoint. During an election, etcd responds within two election timeouts (2 s).
+/// Timeout of a call to one endpoint. During an election, etcd responds within two of its election timeouts,
+/// which are 1 s each by default.
 const CALL_DEADLINE: Duration = Duration::from_secs(5);
 /// Delay between retries while etcd's members elect a leader.
 const ELECTION_PAUSE: Duration = Duration::from_millis(200);

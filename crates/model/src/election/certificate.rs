@@ -77,7 +77,7 @@ pub enum TransitionError {
     Formed,
     /// A majority of the initial servers is bound to the list. They may commit a log entry at any time, so
     /// the list cannot be closed.
-    #[error("{bound} of {members} initial servers are bound, which is a majority")]
+    #[error("{bound} of {members} initial servers have confirmed, which is a majority")]
     MayCommit {
         /// Number of bound machines.
         bound: usize,

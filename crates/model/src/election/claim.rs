@@ -54,9 +54,11 @@ impl Incarnation {
 }
 
 impl Incarnation {
-    /// The Raft node id for the server generation `life`, which counts deliberate deletions of the Raft log.
-    /// A server that becomes a client deletes its log and votes, so it needs a new node id if it becomes a
-    /// server again.
+    /// The Raft node id of this incarnation in a given server generation. `life` is the generation: the
+    /// number of times that the machine has deliberately deleted its Raft log.
+    ///
+    /// A server that becomes a client deletes its log and its record of votes, so it needs a new node id if
+    /// it becomes a server again.
     pub fn node_id_in_life(&self, life: u32) -> u64 {
         if life == 0 {
             return self.node_id();
@@ -103,11 +105,12 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// The cluster that a machine already belongs to, or is bound to.
+/// The cluster that a machine belongs to, or that it has promised to form as one of the initial servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterTag {
     pub id: ClusterId,
-    /// Whether the machine knows that the cluster has formed. If not, the cluster may have been closed since.
+    /// Whether the machine knows that the cluster has formed. If not, the other machines may have abandoned
+    /// this bootstrap attempt and started another.
     pub formed: bool,
 }
 

@@ -6,8 +6,17 @@
 //! * [`gossip_birth`]: bootstrap without etcd, in which servers agree on one certificate over gossip.
 //! * [`record`]: the state that a machine keeps on disk, and the plan for its agent.
 //!
-//! The central invariant (I1): a list of initial servers is only closed (replaced by another) if it can never
-//! commit a log entry. So at most one list can form a cluster.
+//! Terms:
+//!
+//! * A machine is *bound* to a list of initial servers, and to the cluster that the list would form, once it
+//!   has promised to initialise Raft with that list and no other.
+//! * A cluster has *formed* once it has committed a log entry.
+//! * A list and its cluster id are *closed* when they are abandoned for good and replaced by another list.
+//! * A server generation (`life` in the code) counts how often a machine has deliberately deleted its Raft
+//!   log.
+//!
+//! The central invariant (I1): a list of initial servers is only closed if it can never commit a log entry.
+//! So at most one list can form a cluster.
 
 pub mod birth;
 pub mod certificate;

@@ -110,9 +110,10 @@ impl fmt::Display for Waiting {
                 let missing: Vec<&str> = missing.iter().map(MachineId::as_str).collect();
                 write!(
                     f,
-                    "cluster {} needs {} of its initial servers to form, but these are not running: {}; \
-                     start them with their existing data directories (if those are lost, stop all machines, run \
-                     `corediscover operator reset` on each, and delete the bootstrap certificate from the store)",
+                    "cluster {} needs {} of its initial servers to form, but these are not running: {}. \
+                     Start them with their existing data directories. If the directories are lost, stop all \
+                     machines, run `corediscover operator reset` on each, and delete the bootstrap \
+                     certificate from the store",
                     certificate.cluster_id,
                     certificate.majority(),
                     missing.join(", ")

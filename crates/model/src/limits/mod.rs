@@ -33,9 +33,9 @@ pub enum LimitError {
     },
     /// The response would repeat too much data.
     #[error(
-        "The response would exceed the limit of {} MiB of repeated data, because every check repeats the tags of its service, \
-         and every instance repeats its node. The largest share comes from {largest}: give it fewer tags, checks or instances, \
-         or request fewer rows",
+        "The response would exceed the limit of {} MiB of repeated data (each check repeats its service's \
+         tags, and each instance repeats its node). The largest share comes from {largest}. Give it fewer \
+         tags, checks or instances, or request fewer rows",
         response::REPEATED_COST_MAX >> 20
     )]
     Response {

@@ -21,7 +21,8 @@ use crate::pace;
 const GOSSIPED_MAX: usize = 8;
 /// The shortest window.
 const WINDOW_MIN: Duration = Duration::from_secs(3);
-/// Window length per member: three times the interval between two exchanges.
+/// Window length per member: three times `REPAIR_PACE` in `sync.rs` (10 ms per member), so that a window
+/// spans three exchanges of member lists.
 const WINDOW_PACE: Duration = Duration::from_millis(30);
 
 /// How a claim reached this member.

@@ -27,7 +27,7 @@ pub struct Note(Vec<u8>);
 
 /// The note given is longer than [`NOTE_BYTES_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the round-trip note is {0} bytes long; the limit is {NOTE_BYTES_MAX}")]
+#[error("the payload of a round-trip probe is {0} bytes long; the limit is {NOTE_BYTES_MAX}")]
 pub struct NoteTooLong(pub usize);
 
 impl Note {

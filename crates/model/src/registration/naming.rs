@@ -92,7 +92,8 @@ fn is_newer(new: &DesiredService, held: &DesiredService) -> bool {
     new.container != held.container && (&new.started_at, &new.container) > (&held.started_at, &held.container)
 }
 
-/// Returns the services of one container. A container that is neither running nor paused has none.
+/// Returns the services of one container. A container has services only while it is running, paused or
+/// stopping.
 pub fn read(facts: &Facts, rules: &Rules) -> Reading {
     let (services, remarks) = read_with_ports(facts, rules);
     Reading { services: services.into_iter().map(|(_, wanted)| wanted).collect(), remarks }

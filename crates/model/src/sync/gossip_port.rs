@@ -73,7 +73,10 @@ pub struct GossipPort {
 impl GossipPort {
     fn text(&self, node: &str) -> String {
         let Self { blocked, port, only_other } = self;
-        let or = only_other.as_ref().map(|other| format!(", or that of {other} does")).unwrap_or_default();
+        let or = only_other
+            .as_ref()
+            .map(|other| format!(". The cause may also be the firewall of {other}"))
+            .unwrap_or_default();
         format!(
             "{node} is cut off from gossip: its firewall drops {blocked} packets for port {port} (UDP and TCP){or}"
         )
@@ -143,7 +146,10 @@ mod tests {
         assert!(!touched, "anti-entropy leaves it alone: {owned:?}");
         let two = GossipPort { blocked: Blocked::Both, only_other: Some("m2".to_owned()), ..found };
         let command = format!("{:?}", plan_gossip_port(row, Some(&two)).unwrap());
-        assert!(command.contains("incoming and outgoing packets") && command.contains("or that of m2 does"));
+        assert!(
+            command.contains("incoming and outgoing packets")
+                && command.contains("may also be the firewall of m2")
+        );
         let command = plan_gossip_port(row, None).unwrap();
         catalog.apply(3, &command).result.unwrap();
         assert!(catalog.node("m1").unwrap().checks.get(GOSSIP_PORT_CHECK).is_none());

@@ -84,7 +84,8 @@ pub(crate) fn is_past_first_life(disk: &dyn Disk, data: &Path) -> anyhow::Result
 fn load(disk: &dyn Disk, data: &Path) -> anyhow::Result<u32> {
     let path = data.join(LIFE_FILE);
     let Some(bytes) = read_if_there_on(disk, &path)? else { return Ok(0) };
-    let advice = "the file keeps this server from voting twice and cannot be restored: start with an empty data directory";
+    let advice = "start with an empty data directory: the file cannot be restored, and without it this \
+        server could vote twice";
     let record: Record = LIFE_FORMAT.decode(&bytes).map_err(|error| error.about(&path, advice))?;
     Ok(record.life)
 }

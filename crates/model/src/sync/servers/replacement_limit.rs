@@ -105,8 +105,8 @@ impl ReplacementLimit {
         let recent = self.ages(now).filter(|age| *age < HOUR).count();
         (recent >= REPLACEMENTS_PER_HOUR_MAX).then(|| {
             format!(
-                "the hourly limit is reached: {recent} servers count as replaced within the last hour; \
-                 find out why they fail, or request the replacement manually"
+                "the hourly limit on automatic replacements is reached ({recent} counted in the last hour). \
+                 Find out why servers keep failing, or request the replacement manually"
             )
         })
     }
