@@ -304,7 +304,7 @@ fn directories_and_variables_of_the_consul_image_are_supported() {
 }
 
 #[test]
-fn existing_state_in_data_takes_precedence_over_a_new_consul_data_volume() {
+fn volume_with_existing_state_is_preferred_to_an_empty_consul_volume() {
     let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let (old_mount, new_mount) = (mount(old.path(), "/data"), mount(new.path(), "/consul/data"));
     let acls = format!("--env=CONSUL_LOCAL_CONFIG={DENY}");

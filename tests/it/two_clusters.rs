@@ -205,7 +205,7 @@ fn an_export_in_format_1_can_be_imported() {
     let import = run(&machine, &["operator", "import", file]);
     assert_eq!(
         printed(&import.stdout),
-        "3 keys written, 0 kept; 1 node without an agent registered\n",
+        "3 keys written, 0 kept; registered 1 node without an agent\n",
         "{import:?}"
     );
     let entry = machine.get("/v1/kv/app/name%20with%20blank").unwrap();
@@ -247,7 +247,7 @@ fn move_to_other_cluster(lone: &mut Machine, there: &Machine) {
     assert_eq!(there.read("/v1/kv/both?raw"), (200, b"trio".to_vec()));
 
     let (_, text, error) = lone.types(&import);
-    assert_eq!(text, "1 key written, 1 kept; 1 node without an agent registered\n", "{error}");
+    assert_eq!(text, "1 key written, 1 kept; registered 1 node without an agent\n", "{error}");
     assert_eq!(there.read("/v1/kv/app/port?raw"), (200, b"6379".to_vec()));
     assert_eq!(there.read("/v1/kv/both?raw"), (200, b"trio".to_vec()), "existing keys are kept");
     let printer = there.get("/v1/catalog/service/ipp").unwrap();

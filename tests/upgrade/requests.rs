@@ -112,7 +112,7 @@ impl User {
         Ok(())
     }
 
-    /// Reads the key of the most recent acknowledged write through any agent.
+    /// Reads the key of the most recently acknowledged write, whichever agent accepted that write.
     fn read(&mut self) -> Result<(), Outcome> {
         let Some(key) = self.acknowledged.lock().unwrap().last().cloned() else {
             return Err(Outcome::Failed("nothing is written yet".to_owned()));

@@ -118,7 +118,8 @@ fn without_a_token_nothing_is_compiled_and_no_large_body_is_parsed() {
         ("PUT", "/v1/txn"),
         ("POST", "/v1/internal/acl/authorize"),
     ] {
-        assert_response(anonymous(method, path, &large), 403, "more than 65536 bytes is not read");
+        let reason = "lacks permission for this endpoint, so a body of more than 65536 bytes is not read";
+        assert_response(anonymous(method, path, &large), 403, reason);
     }
     assert_response(anonymous("POST", "/v1/acl/login", &large), 413, "max size: 65536 bytes");
     assert_response(send(&machine, MANAGEMENT, "PUT", "/v1/config", &large), 400, "invalid character");
@@ -151,14 +152,14 @@ fn with_a_token_a_costly_filter_gets_a_400_that_names_the_limit() {
     let selective = format!("Name == `check-7` and not {costly}");
     assert_response(get("/v1/health/state/any", &selective), 200, "check-7");
 
-    // A filter that runs outside the async threads still blocks until its timeout or a change.
+    // A blocking query still waits when its filter is evaluated outside the async threads.
     let path = with_filter("/v1/catalog/nodes", r"Node matches `(?i)^OTH[\w-]+$`");
     let blocking = format!("{path}&index=1000000&wait=10ms");
     assert_response(send(&machine, MANAGEMENT, "GET", &blocking, ""), 200, "192.0.2.1");
 }
 
 #[test]
-fn with_a_token_a_costly_query_event_or_name_gets_a_400_that_names_the_limit() {
+fn costly_authorized_requests_get_a_400_that_names_the_limit() {
     let machine = capped();
     let manage = |method, path: &str, body: &str| send(&machine, MANAGEMENT, method, path, body);
     let searching = |service: Value| json!({ "Name": "q", "Service": service }).to_string();

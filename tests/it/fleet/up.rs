@@ -298,8 +298,8 @@ fn adds_units_for_software_installed_later_and_keeps_existing_ones() {
     site.ssh(1, &["rm", &format!("{path}registrator.service")]);
     let (code, _, stderr) = site.up(2, &[]);
     assert_eq!(code, 0, "{stderr}");
-    let expected = "10.77.0.2: corediscover-agent.service contains `-dns-port ${PORT}`, which `fleet up` cannot parse, \
-                so it skipped corediscover-registrator.service; ";
+    let expected = "10.77.0.2: `fleet up` cannot parse `-dns-port ${PORT}` in corediscover-agent.service, \
+                so it did not install corediscover-registrator.service. ";
     assert!(stderr.contains(expected) && stderr.contains("10.77.0.2: nothing to change\n"), "{stderr}");
     assert_eq!(unit("registrator"), "");
 }

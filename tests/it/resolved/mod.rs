@@ -130,7 +130,7 @@ fn only_link_mode_works_if_dns_over_tls_is_required() {
     let output = machine.output(&["corediscover", "resolved", "apply", "--mode", "drop-in"]);
     let told = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{told}");
-    assert!(told.contains("the agent resolves ") && told.contains("DNSOverTLS must be off"), "{told}");
+    assert!(told.contains("the agent resolves ") && told.contains("DNSOverTLS are off"), "{told}");
     machine.resolved(&["apply"]);
     assert_resolves(&machine, "web.service.consul", "10.1.2.3");
 }

@@ -42,8 +42,9 @@ pub(super) enum HttpError {
     #[error(transparent)]
     Browser(#[from] browser::Refusal),
     /// 403 for a body larger than the given size, from a caller whose token allows nothing on this endpoint.
+    /// The CLI adds a hint about tokens if the message contains "lacks permission".
     #[error(
-        "Permission denied: the request's token has no permissions for this endpoint, so a body of more \
+        "Permission denied: the request's token lacks permission for this endpoint, so a body of more \
          than {0} bytes is not read. Send a token with the required permission."
     )]
     BodyNotPermitted(usize),
